@@ -51,7 +51,7 @@ use revisions::trial::Fetch;
 pub use action::{Action, Promises, Work};
 pub use actions::{ACTIONS, account_error, editfiles};
 pub use options::RunOptions;
-pub use phases::{Ending, Setup};
+pub use phases::{Ending, Setup, exit_status};
 pub use records::ledger::{dismiss_leftovers, read_leftovers};
 pub use records::triggers::dismiss_commands;
 pub use reporting::event::Event;
@@ -77,17 +77,17 @@ pub use rules::owner;
 
 /// Runs the agent.
 pub fn run(setup: Setup<'_>) -> Ending {
-    phases::run(setup, &actions::TABLE).0
+    phases::run(setup, &actions::TABLE).ending
 }
 
 /// Tries whether this host can fetch its policy. For [`RunOptions::dry_run`] with [`RunOptions::update_only`].
 pub fn try_fetch(setup: Setup<'_>) -> Fetch {
-    phases::run(setup, &actions::TABLE).2.into_fetch()
+    phases::run(setup, &actions::TABLE).trial.into_fetch()
 }
 
 /// Reads the policies that a run would read, `update.conf` first, and changes nothing. For [`RunOptions::parse_only`] with
 /// [`RunOptions::keep_text`].
 pub fn look(setup: Setup<'_>) -> (Ending, Vec<Program>) {
-    let (ending, programs, _) = phases::run(setup, &actions::TABLE);
-    (ending, programs)
+    let finished = phases::run(setup, &actions::TABLE);
+    (finished.ending, finished.programs)
 }

@@ -21,8 +21,7 @@ const MAX_VERSION: usize = 100;
 /// How a run ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ending {
-    /// Exit status: 1 for errors in the policy or a fatal failure, 2 if cf.preconf ended the run, 3 if a new policy was
-    /// broken and the last good one ran. With `--exit-status`, 1 also for a promise that could not be kept.
+    /// See [`super::exit_status`].
     pub status: u8,
     /// The promises of both phases.
     pub counts: Counts,
@@ -36,7 +35,7 @@ pub struct Ending {
     pub outcome: Option<RevisionOutcome>,
     /// What is left behind or not undone on this host.
     pub leftovers: Vec<Leftover>,
-    /// Those of the main phase.
+    /// The site rules that the policy of the main phase has set.
     pub site_rules: SiteRules,
     /// The host is paused, so only a dry run has evaluated the policy.
     pub pause: Option<Pause>,
@@ -79,8 +78,8 @@ pub(super) struct Results {
     pub site_rules: SiteRules,
     pub pause: Option<Pause>,
     pub unhealthy: Vec<String>,
-    /// For [`crate::RunOptions::keep_text`].
-    pub looked_at: Vec<Program>,
+    /// The policies that were read, for [`crate::RunOptions::keep_text`].
+    pub programs: Vec<Program>,
 }
 
 impl AgentRun<'_> {
@@ -88,7 +87,7 @@ impl AgentRun<'_> {
     pub(super) fn close_logs(&mut self) -> bool {
         let counts = self.results.counts;
         let is_whole = self.results.end == End::Whole && !self.results.dry;
-        let Ok(parts) = self.parts() else { return true };
+        let parts = &mut self.parts;
 
         let undo = parts.state.undo();
         if counts.repaired > 0 {
@@ -110,12 +109,12 @@ impl AgentRun<'_> {
             return false;
         }
 
-        let has_gaps = undo.has_gaps() || finished.is_err() && undo.changes() > 0;
+        let has_gaps = undo.has_gaps() || (finished.is_err() && undo.changes() > 0);
         if has_gaps && counts.failed == 0 {
             // A log has failed after the last change, so no other finding explains the failure.
             let finding = ActionFinding {
                 in_update_phase: false,
-                action: Default::default(),
+                action: "",
                 rule: None,
                 object: parts.paths.state().display().to_string(),
                 what: What::Failure {
@@ -139,8 +138,8 @@ impl AgentRun<'_> {
         let dry = self.results.dry;
         let version = self.results.version.take();
         let is_whole = self.results.end == End::Whole && !dry;
-        let keeps = self.duties.keeps_summary && self.results.end != End::Busy && self.results.pause.is_none();
-        let Ok(parts) = self.parts() else { return };
+        let is_recorded = self.duties.keeps_summary && self.results.end != End::Busy && self.results.pause.is_none();
+        let parts = &mut self.parts;
 
         let run = RunSummary {
             began: parts.now.timestamp().as_second(),
@@ -155,15 +154,15 @@ impl AgentRun<'_> {
             skipped,
         };
 
-        if keeps && !dry {
+        if is_recorded && !dry {
             statistics::keep(parts);
         }
         if is_whole && parts.state.is_resumed {
             // After an error the next run ignores the locks once more.
             let _ = Pause::remove_if(&parts.paths.state(), clock::seconds(), |pause| pause.is_over);
         }
-        messages::conclude(parts, run, keeps);
-        if keeps {
+        messages::conclude(parts, run, is_recorded);
+        if is_recorded {
             parts.state.checkpoint();
         }
     }

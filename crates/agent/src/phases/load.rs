@@ -18,22 +18,22 @@ const MAX_DATA: u64 = 1 << 20;
 
 pub(super) struct Loaded {
     pub program: Program,
-    /// The files as they are now.
-    pub read: PolicySnapshot,
-    /// If there are any, the program is the last good one.
+    /// The policy files as they are on the disk.
+    pub snapshot: PolicySnapshot,
+    /// The errors in those files. If there are any, `program` is the last good policy instead.
     pub errors: Vec<PolicyError>,
 }
 
 impl AgentRun<'_> {
-    /// Reads a policy. Errors in it are reported; without a last good one the run ends.
+    /// Reads a policy. If it has errors, reports them and falls back to the last good policy; without one, the run ends.
     pub(super) fn load(&mut self, entry: &str, phase: Phase, context: Context) -> Result<Loaded, EarlyExit> {
-        let (result, read) = self.read(entry, phase, context.clone())?;
-        let parts = self.parts()?;
+        let (result, snapshot) = self.read(entry, phase, context.clone());
+        let parts = &mut self.parts;
         let errors = match result {
             Ok(program) => {
                 return Ok(Loaded {
                     program,
-                    read,
+                    snapshot,
                     errors: Vec::new(),
                 });
             }
@@ -41,18 +41,22 @@ impl AgentRun<'_> {
         };
         say_errors(&mut parts.report, &errors);
 
-        let kept = parts.state.store().filter(|_| !parts.options.is_named());
-        let kept = kept.and_then(|store| PolicySnapshot::load(store, kept_as(phase)).ok());
-        let Some(kept) = kept.filter(|kept| !kept.is_empty()) else {
-            return Err(EarlyExit(1));
-        };
+        if parts.options.is_named() {
+            return Err(EarlyExit::FAILED);
+        }
+        let kept = parts
+            .state
+            .store()
+            .and_then(|store| PolicySnapshot::load(store, kept_as(phase)).ok())
+            .filter(|kept| !kept.is_empty())
+            .ok_or(EarlyExit::FAILED)?;
 
         let since = jiff::Timestamp::from_second(kept.since).unwrap_or_default();
         let inputs = parts.machine.inputs().to_path_buf();
         let mut reader = Reader::replaying(parts.machine, kept).in_run(inputs, parts.files.clone());
         let check = policy::Options::default();
-        let program = policy::load(entry.as_bytes().as_bstr(), phase, &check, context, &mut reader);
-        let program = program.map_err(|_| EarlyExit(1))?;
+        let program = policy::load(entry.as_bytes().as_bstr(), phase, &check, context, &mut reader)
+            .map_err(|_| EarlyExit::FAILED)?;
         let used = reader.used;
         report_files(parts, phase, used);
 
@@ -63,45 +67,43 @@ impl AgentRun<'_> {
             "{entry} is broken (see above); running the last valid policy, first read at {when}"
         ));
         self.results.outdated = true;
-        Ok(Loaded { program, read, errors })
+        Ok(Loaded {
+            program,
+            snapshot,
+            errors,
+        })
     }
 
     /// Checks the policy that the update phase has just fetched, so that a broken `update.conf` is reported by the run
-    /// that received it. `before`: the files that the phase was read from; `told`: their errors.
-    pub(super) fn arrived(
-        &mut self,
-        before: &PolicySnapshot,
-        told: &[PolicyError],
-        context: Context,
-    ) -> Result<(), EarlyExit> {
-        if !self.duties.keeps_policy || (told.is_empty() && before.is_current(self.parts()?.machine)) {
-            return Ok(());
+    /// that received it. `before` has the files that the phase was read from, and `reported` their errors.
+    pub(super) fn check_fetched(&mut self, before: &PolicySnapshot, reported: &[PolicyError], context: Context) {
+        if !self.duties.keeps_policy || (reported.is_empty() && before.is_current(self.parts.machine)) {
+            return;
         }
-        match self.read(UPDATE, Phase::Update, context)?.0 {
+
+        let (result, _) = self.read(UPDATE, Phase::Update, context);
+        match result {
             Ok(_) => self.results.outdated = false,
-            Err(errors) if errors == told => {}
+            Err(errors) if errors == reported => {}
             Err(errors) => {
                 self.results.outdated = true;
-                let report = &mut self.parts()?.report;
+                let report = &mut self.parts.report;
                 say_errors(report, &errors);
                 report.error(format_args!(
                     "the fetched {UPDATE} is broken (see above); the last valid one stays in effect"
                 ));
             }
         }
-        Ok(())
     }
 
-    /// Reads the current files. If they have no error they become the last good policy.
-    #[allow(clippy::type_complexity)]
+    /// Reads the current files. If they have no error, they become the last good policy.
     fn read(
         &mut self,
         entry: &str,
         phase: Phase,
         context: Context,
-    ) -> Result<(Result<Program, Vec<PolicyError>>, PolicySnapshot), EarlyExit> {
-        let keeps = self.duties.keeps_policy;
-        let parts = self.parts()?;
+    ) -> (Result<Program, Vec<PolicyError>>, PolicySnapshot) {
+        let parts = &mut self.parts;
         let check = policy::Options {
             any_section: parts.options.parse_only,
             keep_text: parts.options.keep_text,
@@ -111,7 +113,7 @@ impl AgentRun<'_> {
         let reader = Reader::recording(parts.machine, now, parts.options.secure_input);
         let mut reader = reader.in_run(inputs, parts.files.clone());
         let loaded = policy::load(entry.as_bytes().as_bstr(), phase, &check, context, &mut reader);
-        let read = reader.read;
+        let snapshot = reader.read;
         let used = reader.used;
         parts.report.notes(parts.machine.take_notes());
 
@@ -125,31 +127,35 @@ impl AgentRun<'_> {
             report_files(parts, phase, used);
         }
 
-        if let (Ok(program), Some(store)) = (&loaded, parts.state.store())
+        if let Ok(program) = &loaded
             && !program.files.is_empty()
+            && let Err(error) = self.record_policy(&snapshot, program, phase)
         {
-            let kept = if keeps {
-                read.keep(store, kept_as(phase))
-            } else {
-                Ok(read.clone())
-            };
-            let stands = kept.and_then(|kept| {
-                if keeps && phase == Phase::Main {
-                    let standing = kept.stand(store, program)?;
-                    parts.sources.runs(&standing);
-                    Ok(standing.id)
-                } else {
-                    Ok(kept.id())
-                }
-            });
-            match stands {
-                Ok(id) => parts.state.undo().set_policy(&id),
-                Err(error) => parts.report.error(format_args!(
-                    "Cannot save this policy as the last known good one: {error}"
-                )),
-            }
+            self.parts.report.error(format_args!(
+                "Cannot save this policy as the last known good one: {error}"
+            ));
         }
-        Ok((loaded, read))
+        (loaded, snapshot)
+    }
+
+    /// Names a valid policy in the undo log. If this run keeps its policy, also saves it as the last good one, and tells the servers
+    /// which main policy this host runs.
+    fn record_policy(&mut self, snapshot: &PolicySnapshot, program: &Program, phase: Phase) -> std::io::Result<()> {
+        let Some(store) = self.parts.state.store() else {
+            return Ok(());
+        };
+
+        let id = if !self.duties.keeps_policy {
+            snapshot.id()
+        } else if phase == Phase::Main {
+            let current = snapshot.keep(store, kept_as(phase))?.stand(store, program)?;
+            self.parts.sources.runs(&current);
+            current.id
+        } else {
+            snapshot.keep(store, kept_as(phase))?.id()
+        };
+        self.parts.state.undo().set_policy(&id);
+        Ok(())
     }
 }
 
@@ -160,18 +166,21 @@ fn report_files(parts: &mut RunParts<'_>, phase: Phase, used: UsedFiles) {
     }
 
     let mut files = used.policy;
-    // The update phase reads its data before it fetches the new one.
-    let data = used.data.into_inner().into_iter().filter(|_| phase == Phase::Main);
-    for path in data.filter(|path| path.starts_with(parts.machine.inputs())) {
-        if !std::fs::metadata(&path).is_ok_and(|meta| !meta.is_file() || meta.len() > MAX_DATA) {
-            // A function may have read only the beginning.
-            let content = std::fs::read(&path).ok();
-            files.push((path, content));
+    // The update phase reads its data files before it fetches their new versions, so only those of the main phase count.
+    if phase == Phase::Main {
+        for path in used.data.into_inner() {
+            let is_unfit = |meta: std::fs::Metadata| !meta.is_file() || meta.len() > MAX_DATA;
+            if path.starts_with(parts.machine.inputs()) && !std::fs::metadata(&path).is_ok_and(is_unfit) {
+                // A function of the policy may have read only the beginning.
+                let content = std::fs::read(&path).ok();
+                files.push((path, content));
+            }
         }
     }
     parts.report.policy_files(phase, &files);
 }
 
+/// The name under which the last good policy of a phase is saved.
 fn kept_as(phase: Phase) -> &'static str {
     match phase {
         Phase::Update => last_good::UPDATE,
@@ -186,7 +195,7 @@ fn check_files(program: Program) -> Result<Program, Vec<PolicyError>> {
         return Ok(program);
     }
 
-    let wrong = |file: &std::path::PathBuf| {
+    let error_of = |file: &std::path::PathBuf| {
         let error = check_private(file).err()?;
         let file: Arc<str> = Arc::from(file.to_string_lossy().as_ref());
         Some(PolicyError {
@@ -197,6 +206,6 @@ fn check_files(program: Program) -> Result<Program, Vec<PolicyError>> {
             kind: None,
         })
     };
-    let errors: Vec<PolicyError> = program.files.iter().filter_map(wrong).collect();
+    let errors: Vec<PolicyError> = program.files.iter().filter_map(error_of).collect();
     if errors.is_empty() { Ok(program) } else { Err(errors) }
 }

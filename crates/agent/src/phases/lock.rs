@@ -1,5 +1,7 @@
-//! One agent at a time. A scheduled run gives way; a push or its preview waits.
+//! The lock that lets only one agent run at a time. If another agent holds it, a scheduled run ends, and a push or its preview waits.
 
+use std::io;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bstr::ByteSlice;
@@ -17,8 +19,9 @@ const EXPIRE_AFTER: i64 = 120;
 
 /// How long a push waits for another agent.
 const PUSH_WAIT: Duration = Duration::from_secs(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What a run has passed on the way to its first change.
+/// The checks that a run has passed on the way to its first change.
 #[derive(Default)]
 pub(super) struct Admission {
     lock: Option<AgentLock>,
@@ -26,13 +29,27 @@ pub(super) struct Admission {
     pub has_begun: bool,
 }
 
+impl Admission {
+    /// Takes the lock, or returns the agent that holds it.
+    fn try_lock(&mut self, dir: &Path, now: i64) -> io::Result<Option<LockHolder>> {
+        match AgentLock::take(dir, now)? {
+            Ok(lock) => {
+                self.lock = Some(lock);
+                Ok(None)
+            }
+            Err(holder) => Ok(Some(holder)),
+        }
+    }
+}
+
 impl AgentRun<'_> {
-    /// Takes the lock of the agent, and only then reads those of promises, which another run may have set meanwhile.
-    pub(super) fn only_one(&mut self, context: &Context) -> Result<(), EarlyExit> {
+    /// Takes the lock of the agent, and only then reads the locks of promises, which another run may have set meanwhile.
+    pub(super) fn lock_agent(&mut self, context: &Context) -> Result<(), EarlyExit> {
         if self.admission.lock.is_none() {
             self.take_lock(context)?;
-            let parts = self.parts()?;
-            if parts.state.verify_results(&mut parts.report) && parts.options.uses_locks() {
+            let parts = &mut self.parts;
+            let has_valid_results = parts.state.verify_results(&mut parts.report);
+            if has_valid_results && parts.options.uses_locks() {
                 parts.state.read_locks(&mut parts.report);
             }
         }
@@ -41,15 +58,18 @@ impl AgentRun<'_> {
 
     /// An agent that holds the lock for longer than `ExpireAfter` is terminated.
     fn take_lock(&mut self, context: &Context) -> Result<(), EarlyExit> {
-        let parts = self.parts.as_mut().ok_or(EarlyExit(5))?;
+        let parts = &mut self.parts;
         let options = parts.options;
         // The caller of a method holds the lock.
-        let Some(store) = parts.state.store().cloned().filter(|_| options.method.is_none()) else {
+        if options.method.is_some() {
+            return Ok(());
+        }
+        let Some(store) = parts.state.store().cloned() else {
             return Ok(());
         };
 
-        let minutes = context.get("ExpireAfter");
-        let expire = minutes
+        let expire = context
+            .get("ExpireAfter")
             .and_then(|text| text.to_str().ok()?.trim().parse().ok())
             .unwrap_or(EXPIRE_AFTER);
         let mut deadline = None;
@@ -57,7 +77,7 @@ impl AgentRun<'_> {
         loop {
             let now = jiff::Timestamp::now().as_second();
             let holder = if options.uses_locks() {
-                AgentLock::take(store.dir(), now).map(|taken| taken.map(|lock| self.admission.lock = Some(lock)).err())
+                self.admission.try_lock(store.dir(), now)
             } else if options.pushed && !options.no_locks {
                 // A preview would show what the other run is about to change.
                 AgentLock::holder(store.dir())
@@ -74,32 +94,38 @@ impl AgentRun<'_> {
                     return Ok(());
                 }
             };
-            let ran = (now - since) / 60;
 
-            if ran >= expire && pid > 1 && std::mem::take(&mut may_terminate) {
+            let minutes = (now - since) / 60;
+            if minutes >= expire && pid > 1 && may_terminate {
                 if !options.uses_locks() {
                     return Ok(());
                 }
                 parts.report.error(format_args!(
-                    "Another cfagent (process {pid}) has been running for {ran} minutes (ExpireAfter {expire}); terminating it"
+                    "Another cfagent (process {pid}) has been running for {minutes} minutes (ExpireAfter {expire}); terminating it"
                 ));
                 end_process(pid);
-            } else if options.pushed
-                && Instant::now() < *deadline.get_or_insert_with(|| announce_wait(&mut parts.report, pid, now - since))
-            {
-                std::thread::sleep(Duration::from_millis(100));
-            } else {
-                self.results.end = End::Busy;
-                parts.report.error(format_args!(
-                    "Another cfagent (process {pid}) has been running for {ran} minutes; nothing was done"
-                ));
-                return Err(EarlyExit(1));
+                may_terminate = false;
+                continue;
             }
+
+            if options.pushed {
+                let deadline = deadline.get_or_insert_with(|| announce_wait(&mut parts.report, pid, now - since));
+                if Instant::now() < *deadline {
+                    std::thread::sleep(POLL_INTERVAL);
+                    continue;
+                }
+            }
+
+            self.results.end = End::Busy;
+            parts.report.error(format_args!(
+                "Another cfagent (process {pid}) has been running for {minutes} minutes; nothing was done"
+            ));
+            return Err(EarlyExit::FAILED);
         }
     }
 }
 
-/// Returns the end of the wait.
+/// Says that this run waits for another agent. Returns the deadline of the wait.
 fn announce_wait(report: &mut Report<'_>, pid: i32, seconds: i64) -> Instant {
     let text = format_args!("Waiting for another cfagent (process {pid}, started {seconds} s ago)");
     report.say(Level::Silent, text);
@@ -110,11 +136,7 @@ fn announce_wait(report: &mut Report<'_>, pid: i32, seconds: i64) -> Instant {
 fn end_process(pid: i32) {
     use nix::sys::signal::{Signal, kill};
     for signal in [Signal::SIGINT, Signal::SIGTERM, Signal::SIGKILL] {
-        let has_ended = || {
-            wait::until(Duration::from_secs(2), Duration::from_millis(100), || {
-                !process_exists(pid)
-            })
-        };
+        let has_ended = || wait::until(Duration::from_secs(2), POLL_INTERVAL, || !process_exists(pid));
         if kill(nix::unistd::Pid::from_raw(pid), signal).is_err() || has_ended() {
             return;
         }

@@ -1,136 +1,144 @@
 //! The main phase, and the options that only ask about its policy.
 
-use bstr::{BString, ByteSlice};
+use bstr::{BString, ByteSlice, ByteVec};
 
 use super::ending::End;
 use super::messages::say_classes;
-use super::{AgentRun, EarlyExit, unread_policy};
+use super::{AgentRun, EarlyExit, exit_status, unread_policy};
 use crate::reporting::event::Event;
 use crate::reporting::report::{Level, Report};
 use crate::rules::owner;
 use crate::run::{Run, RunParts, settings, statistics};
-use dsau_policy::{Context, Phase, PolicyError, Pos, Section};
+use dsau_policy::{Context, Phase, PolicyError, Pos, Program, Section};
 use dsau_transfer::state::Classes;
 
-impl AgentRun<'_> {
-    pub(super) fn main(&mut self, mut context: Context, looks_only: bool) -> Result<(), EarlyExit> {
-        let parts = self.parts()?;
-        let options = parts.options;
-        if !looks_only {
-            statistics::look_at_machine(&mut parts.state, &mut context);
-        }
-        if let (false, Some(store)) = (looks_only, parts.state.store()) {
-            let now = parts.now.timestamp().as_second();
-            if let Ok((classes, _)) = store.read::<Classes>(Classes::FILE) {
-                for class in classes.holding(now) {
-                    context.define(<Vec<u8> as bstr::ByteVec>::unescape_bytes(class));
-                }
-            }
-        }
+/// What is left to do when the main policy has been read.
+enum Task {
+    /// The options only ask about the policy, or it has nothing for this host.
+    Nothing,
+    CheckHealth(Program),
+    Apply(Program),
+}
 
-        if !looks_only {
-            follow_identity(parts, &mut context);
+impl AgentRun<'_> {
+    /// Reads the main policy, and applies it unless the options ask for something else.
+    pub(super) fn main(mut self, context: Context) -> (Self, Result<(), EarlyExit>) {
+        match self.prepare_main(context) {
+            Ok(Task::Nothing) => (self, Ok(())),
+            Ok(Task::CheckHealth(program)) => (self.check_health(program), Ok(())),
+            Ok(Task::Apply(program)) => self.apply(program),
+            Err(exit) => (self, Err(exit)),
         }
-        settings::ignore_interfaces(&mut context, parts.machine);
+    }
+
+    /// Reads the policy, and answers the options that only ask about it.
+    fn prepare_main(&mut self, mut context: Context) -> Result<Task, EarlyExit> {
+        let options = self.parts.options;
+        if !options.looks_only() {
+            statistics::look_at_machine(&mut self.parts.state, &mut context);
+            define_persistent_classes(&self.parts, &mut context);
+            follow_identity(&mut self.parts, &mut context);
+        }
+        settings::ignore_interfaces(&mut context, self.parts.machine);
+
         let entry = options.file.clone().unwrap_or_else(|| "cfagent.conf".into());
         let program = self.load(&entry.to_str_lossy(), Phase::Main, context)?.program;
         if options.file.is_some() && program.files.is_empty() {
-            return Err(self.no_such_policy(&entry)?);
+            self.report_missing_policy(&entry);
+            return Err(EarlyExit::FAILED);
         }
 
-        let parts = self.parts()?;
-        if parts.report.shows(Level::Verbose) {
-            say_classes(&mut parts.report, &program.context);
+        let report = &mut self.parts.report;
+        let context = &program.context;
+        if report.shows(Level::Verbose) {
+            say_classes(report, context);
         }
         if options.print_sysadm {
-            let sysadm = program
-                .context
-                .get("sysadm")
-                .map(|text| program.context.expand(text.as_bstr()));
-            parts.report.bare(Level::Error, &sysadm.unwrap_or_default());
-            return Ok(());
+            let sysadm = settings::setting(context, "sysadm");
+            report.bare(Level::Error, &sysadm.unwrap_or_default());
+            return Ok(Task::Nothing);
         }
-
         if options.print_schedule {
-            for class in program.context.list("schedule") {
-                parts.report.bare(Level::Error, format!("[{class}]").as_bytes());
+            for class in context.list("schedule") {
+                report.bare(Level::Error, format!("[{class}]").as_bytes());
             }
-            return Ok(());
+            return Ok(Task::Nothing);
         }
         if options.parse_only {
-            return self.keep(program);
+            self.keep_program(program);
+            return Ok(Task::Nothing);
         }
-        check_access(&mut parts.report, &program.context)?;
 
+        check_access(report, context)?;
+        Ok(self.choose_task(program, &entry))
+    }
+
+    /// Decides what to do with a policy that this user may run. `entry` is the name of its first file.
+    fn choose_task(&mut self, program: Program, entry: &BString) -> Task {
+        let options = self.parts.options;
         if options.checks_health {
-            let run = Run::new(self.parts.take().ok_or(EarlyExit(5))?, Phase::Main, program);
-            self.results.unhealthy = (self.actions.unhealthy_services)(&run);
-            self.parts = run.into_parts().map(|(parts, _)| parts);
-            return Ok(());
+            return Task::CheckHealth(program);
         }
+
         if !options.if_class.is_empty() && !options.if_class.iter().any(|class| program.context.has(class)) {
             let classes = bstr::join(" ", &options.if_class);
             let text = format!(
                 "nothing relevant to do here: none of the classes {} is defined",
                 classes.as_bstr()
             );
-            parts.report.say(Level::Silent, text);
+            self.parts.report.say(Level::Silent, text);
             self.results.end = End::NotConcerned;
-            return Ok(());
+            return Task::Nothing;
         }
 
         if self.duties.previews_push && options.diff {
-            let changed = unread_policy::show_changes(self.parts()?, &program);
-            self.results.counts.repaired += changed;
+            self.results.counts.repaired += unread_policy::show_changes(&mut self.parts, &program);
         }
 
-        let parts = self.parts()?;
-        let nothing = !program.context.has("any");
-        if (program.sequence.is_empty() && program.section(Section::Services).next().is_none()) || nothing {
-            let file = program
-                .files
-                .first()
-                .map_or_else(|| entry.to_string(), |path| path.display().to_string());
-            if !parts.report.levels.no_warnings {
-                for text in [
-                    "actionsequence is empty",
-                    "perhaps cfagent.conf/update.conf have not yet been set up?",
-                ] {
-                    let line = format!("{}:{file}:1: Warning: {text}", parts.report.prefix());
-                    parts.report.complain(&line);
-                }
-            }
-
-            if options.query.is_none() {
-                // With status 0, the caller would take this run for a success.
-                if program.files.is_empty() && (options.pushed || options.exit_status) {
-                    self.results.status = 1;
-                }
-                return Ok(());
-            }
+        let report = &mut self.parts.report;
+        let has_actions = !program.sequence.is_empty() || program.section(Section::Services).next().is_some();
+        let is_empty = !has_actions || !program.context.has("any");
+        if is_empty {
+            warn_about_empty_policy(report, &program, entry);
         }
-
         if let Some(names) = &options.query {
             for name in names {
                 let value = program.context.expand(format!("$({name})").as_bytes().as_bstr());
-                parts.report.bare(Level::Error, format!("{name}={value}").as_bytes());
+                report.bare(Level::Error, format!("{name}={value}").as_bytes());
             }
-            return Ok(());
+            return Task::Nothing;
         }
+        if is_empty {
+            // With status 0, the caller would take a run without a policy for a success.
+            if program.files.is_empty() && (options.pushed || options.exit_status) {
+                self.results.status = exit_status::FAILED;
+            }
+            return Task::Nothing;
+        }
+        Task::Apply(program)
+    }
 
-        let is_current = !self.results.outdated && self.results.counts.failed == 0;
-        self.parts()?.state.has_current_policy = is_current;
+    fn check_health(mut self, program: Program) -> Self {
+        let run = Run::new(self.parts, Phase::Main, program);
+        self.results.unhealthy = (self.actions.unhealthy_services)(&run);
+        (self.parts, _) = run.into_parts();
+        self
+    }
+
+    fn apply(mut self, program: Program) -> (Self, Result<(), EarlyExit>) {
+        self.parts.state.has_current_policy = !self.results.outdated && self.results.counts.failed == 0;
         self.results.site_rules = program.context.site_rules();
-        self.phase(program, Phase::Main)?;
-        if options.is_whole() {
-            self.results.end = End::Whole;
+
+        let (mut run, result) = self.phase(program, Phase::Main);
+        if result.is_ok() && run.parts.options.is_whole() {
+            run.results.end = End::Whole;
         }
-        Ok(())
+        (run, result.map(drop))
     }
 
     /// Reports that the file of `-f` does not exist.
-    fn no_such_policy(&mut self, entry: &BString) -> Result<EarlyExit, EarlyExit> {
-        let parts = self.parts()?;
+    fn report_missing_policy(&mut self, entry: &BString) {
+        let parts = &mut self.parts;
         let prefix = parts.report.prefix();
         let done = if parts.options.parse_only { "checked" } else { "done" };
         let mut place = String::new();
@@ -162,7 +170,35 @@ impl AgentRun<'_> {
             kind: None,
         };
         parts.report.fault(&error, Event::Error);
-        Ok(EarlyExit(1))
+    }
+}
+
+fn warn_about_empty_policy(report: &mut Report<'_>, program: &Program, entry: &BString) {
+    if report.levels.no_warnings {
+        return;
+    }
+
+    let file = program
+        .files
+        .first()
+        .map_or_else(|| entry.to_string(), |path| path.display().to_string());
+    for text in [
+        "actionsequence is empty",
+        "perhaps cfagent.conf/update.conf have not yet been set up?",
+    ] {
+        let line = format!("{}:{file}:1: Warning: {text}", report.prefix());
+        report.complain(&line);
+    }
+}
+
+/// Defines the classes that earlier runs have stored, and that have not expired.
+fn define_persistent_classes(parts: &RunParts<'_>, context: &mut Context) {
+    if let Some(store) = parts.state.store()
+        && let Ok((classes, _)) = store.read::<Classes>(Classes::FILE)
+    {
+        for class in classes.holding(parts.now.timestamp().as_second()) {
+            context.define(Vec::unescape_bytes(class));
+        }
     }
 }
 
@@ -176,13 +212,13 @@ fn follow_identity(parts: &mut RunParts<'_>, context: &mut Context) {
 fn check_access(report: &mut Report<'_>, context: &Context) -> Result<(), EarlyExit> {
     let allowed = context.list("access");
     let me = nix::unistd::getuid().as_raw();
-    let fits = |user: &BString| owner::uid(user.as_bstr()) == Ok(me);
-    if allowed.is_empty() || allowed.iter().any(fits) {
+    let is_me = |user: &BString| owner::uid(user.as_bstr()) == Ok(me);
+    if allowed.is_empty() || allowed.iter().any(is_me) {
         return Ok(());
     }
     report.error(format_args!(
         "Access denied: user {} is not in the access list of this policy",
         owner::user_name(me)
     ));
-    Err(EarlyExit(1))
+    Err(EarlyExit::FAILED)
 }

@@ -1,6 +1,6 @@
 //! Messages about a policy or a run as a whole.
 
-use bstr::{BStr, BString, ByteSlice};
+use bstr::{BString, ByteSlice};
 
 use crate::reporting::event::{Event, SummaryEvent};
 use crate::reporting::report::{Level, Report};
@@ -9,7 +9,7 @@ use dsau_base::text::DiagnosticKind;
 use dsau_policy::{self as policy, Context, PolicyError};
 use dsau_transfer::state::{Durability, RunSummary, Runs};
 
-/// Errors in a policy: first the message of cfengine 2, which tools look for, then the position and a hint on lines of their
+/// Prints the errors in a policy: first the message of cfengine 2, which tools look for, then the position and a hint on lines of their
 /// own.
 pub(super) fn say_errors(report: &mut Report<'_>, errors: &[PolicyError]) {
     for error in errors {
@@ -33,7 +33,7 @@ pub(super) fn say_warnings(report: &mut Report<'_>, warnings: &[PolicyError]) {
             report.fault(warning, Event::Warning);
         }
         if warning.kind.as_deref() == Some(&DiagnosticKind::UnreadableFile) {
-            // About the machine, not the policy: printed on all levels, in the two lines of cfengine 2.
+            // This concerns the machine, not the policy, so it is printed on all levels. cfengine 2 prints these two lines.
             report.error(words);
             report.error(detail.unwrap_or_default());
             point_at(report, warning, None);
@@ -46,7 +46,7 @@ pub(super) fn say_warnings(report: &mut Report<'_>, warnings: &[PolicyError]) {
     }
 }
 
-/// The position; on a terminal also the line with a caret; the hint.
+/// Prints the position of an error and its hint. On a terminal, also prints the line with a caret.
 fn point_at(report: &mut Report<'_>, error: &PolicyError, detail: Option<&str>) {
     let detail = detail.map_or(String::new(), |text| format!(": {text}"));
     report.complain(&format!("  --> {}{detail}", error.pos));
@@ -69,6 +69,7 @@ pub(super) fn say_classes(report: &mut Report<'_>, context: &Context) {
     );
 }
 
+/// Prints the shares of kept, repaired and failed objects at the end of a phase.
 pub(super) fn say_outcome(run: &mut Run<'_>) {
     let tally = run.effects.report.tally;
     let all = (tally.kept + tally.repaired + tally.failed).max(1);
@@ -77,7 +78,6 @@ pub(super) fn say_outcome(run: &mut Run<'_>) {
         .query
         .get("cfinputs_version")
         .unwrap_or_else(|| BString::from("(not specified)"));
-    let version: &BStr = version.as_bstr();
     let text = format!(
         "Outcome of version {version}: Promises observed to be kept {}%, Promises repaired {}%, Promises not repaired {}%",
         percent(tally.kept),
@@ -87,12 +87,16 @@ pub(super) fn say_outcome(run: &mut Run<'_>) {
     run.effects.report.verbose(text);
 }
 
-/// Reports the end of a run and records it, unless the run only read the policy.
-pub(super) fn conclude(parts: &mut RunParts<'_>, run: RunSummary, keeps: bool) {
+/// Reports the end of a run. With `is_recorded`, also adds it to the runs of this host.
+pub(super) fn conclude(parts: &mut RunParts<'_>, run: RunSummary, is_recorded: bool) {
     parts.report.verbose(format_args!("Summary: {run}"));
     let errors = parts.report.errors;
     parts.report.event(|| Event::Summary(SummaryEvent::of(&run, errors)));
-    let Some(store) = parts.state.store().filter(|_| keeps) else {
+
+    if !is_recorded {
+        return;
+    }
+    let Some(store) = parts.state.store() else {
         return;
     };
 

@@ -1,5 +1,11 @@
 //! A whole run: `cf.preconf`, the update phase, the main phase, the records at its end. See cfagent(8).
 //!
+//! The update phase runs `update.conf`, which fetches the policy; the main phase runs that policy. [`AgentRun::execute`] has the steps
+//! in their order.
+//!
+//! Both phases work with the same [`RunParts`]: the report, the state and the connections. A phase owns them while it runs, so each
+//! function that runs a phase takes the [`AgentRun`] by value, and returns it beside its result.
+//!
 //! | file | owns |
 //! |---|---|
 //! | `start`, `preconf` | the first context and the state directory; `cf.preconf` |
@@ -8,9 +14,10 @@
 //! | `update_phase`, `main_phase`, `method` | what is particular to each phase |
 //! | `load`, `phase` | reading the policy of any phase; running it |
 //! | `messages`, `unread_policy` | what is printed about a policy |
-//! | `ending` | the result, and its record |
+//! | `ending`, `exit_status` | the result of the run, and its record |
 
 mod ending;
+pub mod exit_status;
 mod load;
 mod lock;
 mod main_phase;
@@ -69,66 +76,86 @@ pub struct Setup<'a> {
     pub env: HashMap<BString, BString>,
 }
 
-/// Ends the run with this exit status.
+/// Ends the run with this [`exit_status`].
 struct EarlyExit(u8);
 
-/// Runs the agent with these actions. Also gives the policies that were read, for [`RunOptions::keep_text`].
-pub(super) fn run(setup: Setup<'_>, actions: &'static ActionTable) -> (Ending, Vec<Program>, Trial) {
+impl EarlyExit {
+    const FAILED: EarlyExit = EarlyExit(exit_status::FAILED);
+}
+
+/// What a run leaves to its caller.
+pub(super) struct FinishedRun {
+    pub ending: Ending,
+    /// The policies that were read, for [`RunOptions::keep_text`].
+    pub programs: Vec<Program>,
+    pub trial: Trial,
+}
+
+/// Runs the agent with these actions.
+pub(super) fn run(setup: Setup<'_>, actions: &'static ActionTable) -> FinishedRun {
     let began = Instant::now();
     let options = setup.options;
     let paths = setup.paths;
-    let mut whole = AgentRun::new(setup, actions);
-    let status = match whole.execute(None) {
-        Ok(()) if whole.results.outdated => 3,
-        Ok(()) => whole.results.status,
+    let (mut run, result) = AgentRun::new(setup, actions).execute(None);
+    let mut status = match result {
+        Ok(()) if run.results.outdated => exit_status::OUTDATED_POLICY,
+        Ok(()) => run.results.status,
         Err(EarlyExit(status)) => status,
     };
 
-    if !options.keep_text && !whole.close_logs() {
-        whole.results.counts.failed = whole.results.counts.failed.max(1);
-    }
-
-    let status = match status {
-        0 if options.exit_status && whole.results.counts.failed > 0 => 1,
-        status => status,
-    };
     if !options.keep_text {
-        whole.conclude(status, began);
+        let is_recorded = run.close_logs();
+        if !is_recorded {
+            run.results.counts.failed = run.results.counts.failed.max(1);
+        }
+    }
+    if status == exit_status::COMPLETE && options.exit_status && run.results.counts.failed > 0 {
+        status = exit_status::FAILED;
+    }
+    if !options.keep_text {
+        run.conclude(status, began);
     }
 
-    let kept = whole
-        .parts
-        .map(|parts| (parts.state.trial, parts.state.leftovers, parts.state.rewrites.new));
-    let (mut trial, remains, rewritten) = kept.unwrap_or_default();
-    let mut leftovers = remains.unwrap_or_else(|| ledger::read_remains(&paths.state()));
+    let mut trial = std::mem::take(&mut run.parts.state.trial);
+    let examined_leftovers = run.parts.state.leftovers.take();
+    let rewritten = std::mem::take(&mut run.parts.state.rewrites.new);
+    drop(run.parts);
+
+    let mut leftovers = examined_leftovers.unwrap_or_else(|| ledger::read_remains(&paths.state()));
     leftovers.extend(Rewrites::read(&paths.state()).leftovers(&rewritten));
 
     let ending = Ending {
         status,
-        counts: whole.results.counts,
-        not_concerned: whole.results.end == End::NotConcerned,
-        is_aborted: whole.results.end == End::Aborted,
+        counts: run.results.counts,
+        not_concerned: run.results.end == End::NotConcerned,
+        is_aborted: run.results.end == End::Aborted,
         revision: trial.revision().map(|revision| revision.number),
-        outcome: (!options.dry_run)
-            .then(|| trial.outcome(&paths.state(), &options.withdraw, options.pushed))
-            .flatten(),
+        outcome: if options.dry_run {
+            None
+        } else {
+            trial.outcome(&paths.state(), &options.withdraw, options.pushed)
+        },
         leftovers,
-        site_rules: whole.results.site_rules,
-        pause: whole.results.pause,
-        unhealthy: whole.results.unhealthy,
+        site_rules: run.results.site_rules,
+        pause: run.results.pause,
+        unhealthy: run.results.unhealthy,
     };
-    (ending, whole.results.looked_at, trial)
+    FinishedRun {
+        ending,
+        programs: run.results.programs,
+        trial,
+    }
 }
 
+/// A run, outside of its phases.
 struct AgentRun<'a> {
-    /// None while a phase has it.
-    parts: Option<RunParts<'a>>,
+    parts: RunParts<'a>,
     host: &'a HostFacts,
     env: HashMap<BString, BString>,
     actions: &'static ActionTable,
     duties: Duties,
     admission: Admission,
-    /// The method call of `-Z`; none while a phase has it.
+    /// The method call that this run carries out, with `-Z`.
     called: Option<Called>,
     results: Results,
 }
@@ -136,13 +163,13 @@ struct AgentRun<'a> {
 /// What a run does around its phases.
 #[derive(Default)]
 struct Duties {
-    /// It has yet to sleep for `SplayTime`.
+    /// The run has yet to sleep for `SplayTime`.
     splays: bool,
-    /// A valid policy becomes the last good one. That of `-f` neither replaces it nor falls back to it.
+    /// A valid policy becomes the last good one. A policy named with `-f` neither replaces that nor falls back to it.
     keeps_policy: bool,
-    /// It is recorded among the runs of this host.
+    /// The run is recorded among the runs of this host.
     keeps_summary: bool,
-    /// It shows the effects of a new policy instead of its transfer, and then the changes that have none in the main phase.
+    /// The run is the preview of a push. It shows the effects of the new policy instead of its transfer; see also [`unread_policy`].
     previews_push: bool,
 }
 
@@ -168,7 +195,7 @@ impl<'a> AgentRun<'a> {
         let mut report = Report::new(setup.sink, format!("cfengine:{}", setup.host.short), setup.levels);
         report.downloads = Downloads::read(&setup.paths.state());
         AgentRun {
-            parts: Some(RunParts {
+            parts: RunParts {
                 options: setup.options,
                 paths: setup.paths,
                 report,
@@ -178,7 +205,7 @@ impl<'a> AgentRun<'a> {
                 resources: Resources::default(),
                 files: Default::default(),
                 now: setup.now,
-            }),
+            },
             host: setup.host,
             env: setup.env,
             actions,
@@ -189,79 +216,92 @@ impl<'a> AgentRun<'a> {
         }
     }
 
-    fn parts(&mut self) -> Result<&mut RunParts<'a>, EarlyExit> {
-        self.parts.as_mut().ok_or(EarlyExit(5))
-    }
-
-    /// `promised` is given for the dry run that precedes a shortcut.
-    fn execute(&mut self, promised: Option<Promised>) -> Result<(), EarlyExit> {
-        let options = self.parts()?.options;
-        if let Some(digest) = &options.method {
+    /// Carries out the whole run. `promised` is given for the dry run that precedes a shortcut; see [`withdrawal`].
+    fn execute(mut self, promised: Option<Promised>) -> (Self, Result<(), EarlyExit>) {
+        if let Some(digest) = &self.parts.options.method {
             return self.method(digest);
         }
 
-        let context = self.context()?;
-        let looks_only = options.looks_only();
-        if !looks_only {
-            self.open_state()?;
+        let context = match self.prepare(promised) {
+            Ok(context) => context,
+            Err(exit) => return (self, Err(exit)),
+        };
+        let (mut run, result) = self.phases(context.clone());
+        if run.results.end != End::Withdrawn {
+            return (run, result);
+        }
+
+        // The policy that has run so far is that of a withdrawn revision. Revert it, and begin again.
+        run.results.end = End::Partial;
+        run.results.status = exit_status::COMPLETE;
+        run.results.outdated = false;
+        match run.withdraw(&context) {
+            Ok(()) => run.phases(context),
+            Err(exit) => (run, Err(exit)),
+        }
+    }
+
+    /// Takes the steps before the first phase. Returns the context with which that phase begins.
+    fn prepare(&mut self, promised: Option<Promised>) -> Result<Context, EarlyExit> {
+        let options = self.parts.options;
+        let paths = self.parts.paths;
+        let context = self.initial_context()?;
+        if !options.looks_only() {
+            self.open_state();
         }
         self.end_if_paused(&context)?;
+        self.parts.state.trial.promised = promised;
 
         let hard_class = self.host.hard_class();
-        let parts = self.parts()?;
-        parts.state.trial.promised = promised;
-        let skip = options.no_preconf || options.parse_only;
-        if !skip && !preconf::run(parts.paths, &hard_class, &mut parts.report) {
-            return Err(EarlyExit(2));
+        if !options.no_preconf && !options.parse_only {
+            preconf::run(paths, &hard_class, &mut self.parts.report)?;
         }
-        if !looks_only {
-            parts.resources = Resources::load(parts.paths, &hard_class, &mut parts.report);
+        if options.looks_only() {
+            return Ok(context);
         }
+        self.parts.resources = Resources::load(paths, &hard_class, &mut self.parts.report);
 
-        if !looks_only && options.applies_revision() && trial::is_due(&parts.paths.state(), &options.withdraw) {
+        if options.applies_revision() && trial::is_due(&paths.state(), &options.withdraw) {
             if options.dry_run {
-                self.plan_shortcut()?;
+                self.plan_shortcut();
             } else {
                 self.withdraw(&context)?;
             }
         }
-
-        let result = self.phases(context.clone(), looks_only);
-        if self.results.end != End::Withdrawn {
-            return result;
-        }
-
-        // The policy that has run so far is that of the withdrawn revision.
-        self.results.end = End::Partial;
-        self.results.status = 0;
-        self.results.outdated = false;
-        self.withdraw(&context)?;
-        self.phases(context, looks_only)
+        Ok(context)
     }
 
-    fn phases(&mut self, mut context: Context, looks_only: bool) -> Result<(), EarlyExit> {
-        let options = self.parts()?.options;
+    /// Runs the update phase and then the main phase, as far as the options ask for them.
+    fn phases(mut self, mut context: Context) -> (Self, Result<(), EarlyExit>) {
+        let options = self.parts.options;
         let failed_before = self.results.counts.failed;
-        if options.file.is_none() && !options.print_schedule && privileged(self.parts()?.paths) {
-            context = self.update(context, looks_only)?;
+        if options.file.is_none() && !options.print_schedule && may_update_policy(self.parts.paths) {
+            match self.update(context) {
+                (run, Ok(updated)) => {
+                    self = run;
+                    context = updated;
+                }
+                (run, Err(exit)) => return (run, Err(exit)),
+            }
         }
-        let has_fetched = self.parts()?.state.trial.revision().is_some() && self.results.counts.failed == failed_before;
-        if options.update_only || self.results.may_have_withdrawn_policy && !has_fetched {
-            return Ok(());
+
+        // The policy of a withdrawn revision must not run again.
+        let has_fetched = self.parts.state.trial.revision().is_some() && self.results.counts.failed == failed_before;
+        if options.update_only || (self.results.may_have_withdrawn_policy && !has_fetched) {
+            return (self, Ok(()));
         }
-        self.main(context, looks_only)
+        self.main(context)
     }
 
     /// Keeps the program for [`RunOptions::keep_text`].
-    fn keep(&mut self, program: Program) -> Result<(), EarlyExit> {
-        if self.parts()?.options.keep_text && !program.files.is_empty() {
-            self.results.looked_at.push(program);
+    fn keep_program(&mut self, program: Program) {
+        if self.parts.options.keep_text && !program.files.is_empty() {
+            self.results.programs.push(program);
         }
-        Ok(())
     }
 }
 
-/// Only root updates the policy of a machine. With `DSAU_ROOT` its owner does.
-fn privileged(paths: &Paths) -> bool {
+/// Only root updates the policy of a machine. With `DSAU_ROOT`, the user who has set that variable does.
+fn may_update_policy(paths: &Paths) -> bool {
     nix::unistd::geteuid().is_root() || paths.at("/") != std::path::Path::new("/")
 }

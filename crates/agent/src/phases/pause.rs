@@ -1,6 +1,6 @@
 //! A run on a paused host. It only ends a trial that the master has withdrawn; see "Pausing" in cfagent(8).
 
-use super::{AgentRun, EarlyExit};
+use super::{AgentRun, EarlyExit, exit_status};
 use crate::reporting::report::Level;
 use crate::revisions::trial;
 use dsau_base::sys::clock;
@@ -10,20 +10,22 @@ use dsau_transfer::state::Pause;
 impl AgentRun<'_> {
     /// Takes the lock before the first change. The host may have been paused while this run slept or waited for the lock.
     pub(super) fn begin(&mut self, context: &Context) -> Result<(), EarlyExit> {
-        self.only_one(context)?;
-        if !std::mem::replace(&mut self.admission.has_begun, true) {
+        self.lock_agent(context)?;
+        if !self.admission.has_begun {
+            self.admission.has_begun = true;
             self.end_if_paused(context)?;
         }
         Ok(())
     }
 
-    /// A dry run goes on, and shows what resuming would change. A method belongs to a run that began before the pause.
+    /// Ends the run if the host is paused. A dry run goes on, and shows what resuming would change. A method also goes on, because
+    /// it belongs to a run that began before the pause.
     pub(super) fn end_if_paused(&mut self, context: &Context) -> Result<(), EarlyExit> {
-        let is_known = self.results.pause.is_some();
-        let parts = self.parts()?;
+        let has_seen_pause = self.results.pause.is_some();
+        let parts = &mut self.parts;
         let options = parts.options;
         let paths = parts.paths;
-        if is_known || options.looks_only() || options.method.is_some() {
+        if has_seen_pause || options.looks_only() || options.method.is_some() {
             return Ok(());
         }
 
@@ -41,10 +43,15 @@ impl AgentRun<'_> {
 
         let on_trial = trial::withdrawn_trials(&paths.state(), &options.withdraw);
         if !on_trial.is_empty() {
-            self.only_one(context)?;
-            let undo = self.parts()?.state.undo();
+            self.lock_agent(context)?;
+            let undo = self.parts.state.undo();
             self.report_withdrawal(trial::withdraw(paths, &undo, &on_trial, None))?;
         }
-        Err(EarlyExit(u8::from(options.exit_status && !options.pushed)))
+
+        if options.exit_status && !options.pushed {
+            Err(EarlyExit::FAILED)
+        } else {
+            Err(EarlyExit(exit_status::COMPLETE))
+        }
     }
 }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use bstr::{BString, ByteSlice};
 
+use super::{EarlyExit, exit_status};
 use crate::reporting::report::Report;
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::{self, Argv, Command};
@@ -12,23 +13,23 @@ use dsau_base::sys::process::{self, Argv, Command};
 /// The output that ends the run.
 const ABORT: &[u8] = b"cfengine-preconf-abort";
 
-/// False: the script ends the run.
-pub fn run(paths: &Paths, hard_class: &str, report: &mut Report<'_>) -> bool {
+/// Runs the script, if there is one. Only its output can end the run; a failure to start it is reported.
+pub(super) fn run(paths: &Paths, hard_class: &str, report: &mut Report<'_>) -> Result<(), EarlyExit> {
     let places: [PathBuf; 2] = [paths.inputs().join("cf.preconf"), paths.work().join("cf.preconf")];
     let Some((script, meta)) = places
         .into_iter()
         .find_map(|path| Some((path.clone(), path.metadata().ok()?)))
     else {
-        return true;
+        return Ok(());
     };
 
     let shown = script.display();
-    let ours = meta.uid() == 0 || meta.uid() == nix::unistd::geteuid().as_raw();
-    if !ours || meta.mode() & 0o022 != 0 {
+    let has_trusted_owner = meta.uid() == 0 || meta.uid() == nix::unistd::geteuid().as_raw();
+    if !has_trusted_owner || meta.mode() & 0o022 != 0 {
         report.error(format_args!(
             "{shown} was not run: it is owned by another user or writable by others"
         ));
-        return true;
+        return Ok(());
     }
 
     report.verbose(format_args!("Running {shown}"));
@@ -38,13 +39,17 @@ pub fn run(paths: &Paths, hard_class: &str, report: &mut Report<'_>) -> bool {
         hard_class.into(),
         hard_class.into(),
     ];
-    let mut go_on = true;
+    let mut is_aborted = false;
     let outcome = process::run(&Command::new(Argv::Direct(argv)), &mut |line| {
-        go_on &= line.find(ABORT).is_none();
+        is_aborted |= line.contains_str(ABORT);
         report.inform(line.as_bstr());
     });
     if let Err(error) = outcome {
         report.error(format_args!("{shown} cannot be run: {error}"));
     }
-    go_on
+
+    if is_aborted {
+        return Err(EarlyExit(exit_status::PRECONF_ABORT));
+    }
+    Ok(())
 }

@@ -1,35 +1,35 @@
-//! `SplayTime`: spreads the runs of many clients. The delay of a machine is always the same; name, address and user decide
-//! it.
+//! `SplayTime`: spreads the runs of many clients. The delay follows from host name, address and user,
+//! so it is always the same on one machine.
 
 use std::time::Duration;
 
 use bstr::ByteSlice;
 
-use super::{AgentRun, EarlyExit};
+use super::AgentRun;
 use dsau_policy::Context;
+
+/// A larger `SplayTime` counts as one day.
+const MAX_MINUTES: u64 = 24 * 60;
 
 impl AgentRun<'_> {
     /// `SplayTime`: sleeps once a run, so that clients do not all come at the same moment.
-    pub(super) fn splay(&mut self, context: &Context) -> Result<(), EarlyExit> {
-        let host = self.host;
-        let parts = self.parts.as_mut().ok_or(EarlyExit(5))?;
+    pub(super) fn splay(&mut self, context: &Context) {
         let minutes = context
             .get("SplayTime")
             .and_then(|text| text.to_str().ok()?.trim().parse::<u64>().ok())
             .unwrap_or(0);
         if !self.duties.splays || minutes == 0 {
-            return Ok(());
+            return;
         }
         self.duties.splays = false;
 
         let address = context.get("ipaddress").unwrap_or_default();
-        let seed = format!("{}+{address}+{}", host.full, nix::unistd::getuid());
-        let seconds = seconds(&seed, minutes.min(24 * 60) * 60);
-        parts
+        let seed = format!("{}+{address}+{}", self.host.full, nix::unistd::getuid());
+        let seconds = seconds(&seed, minutes.min(MAX_MINUTES) * 60);
+        self.parts
             .report
             .verbose(format_args!("Sleeping for SplayTime {seconds} seconds"));
         std::thread::sleep(Duration::from_secs(seconds));
-        Ok(())
     }
 }
 

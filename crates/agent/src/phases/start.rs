@@ -10,12 +10,10 @@ use dsau_transfer::state::{AgentLock, Store};
 
 impl AgentRun<'_> {
     /// The context before any policy is read: hard classes, time, `-D`, `-N`.
-    pub(super) fn context(&mut self) -> Result<Context, EarlyExit> {
-        let host = self.host;
-        let hard = self.host.hard_class();
-        let env = self.env.clone();
-        let parts = self.parts()?;
-        let mut context = facts::initial_context(host, &parts.now);
+    pub(super) fn initial_context(&mut self) -> Result<Context, EarlyExit> {
+        let hard_class = self.host.hard_class();
+        let parts = &mut self.parts;
+        let mut context = facts::initial_context(self.host, &parts.now);
         if dsau_base::sys::pid_file::is_running(&parts.paths.pid_file("cfexecd"), "cfexecd") {
             context.define(facts::SCHEDULER_CLASS);
         }
@@ -27,19 +25,19 @@ impl AgentRun<'_> {
         if parts.options.underscore_classes {
             context.underscore_classes();
         }
-        context.set_env(env);
+        context.set_env(self.env.clone());
         for class in &parts.options.define {
             context.define_list(class);
         }
 
         for list in &parts.options.negate {
             for class in policy::class_list(list) {
-                if class == hard.as_bytes() {
+                if class == hard_class.as_bytes() {
                     parts.report.complain("cf:::1: Illegal exception");
                     parts
                         .report
                         .complain(&format!("::Cannot negate the reserved class [{class}]"));
-                    return Err(EarlyExit(1));
+                    return Err(EarlyExit::FAILED);
                 }
                 context.negate(class);
             }
@@ -52,24 +50,25 @@ impl AgentRun<'_> {
     }
 
     /// Opens the state directory, and completes an interrupted update of the policy.
-    pub(super) fn open_state(&mut self) -> Result<(), EarlyExit> {
-        let parts = self.parts()?;
+    pub(super) fn open_state(&mut self) {
+        let parts = &mut self.parts;
         let dir = parts.paths.state();
         if parts.options.dry_run {
             if dir.is_dir() {
                 parts.state = RunState::open(Store::reading(&dir));
             }
-            return Ok(());
+            return;
         }
 
         match Store::open(&dir) {
             Ok(store) => {
                 let now = parts.now.timestamp().as_second();
                 // An agent that holds the lock completes its own update.
-                let is_alone = !matches!(AgentLock::take(&dir, now), Ok(Err(_)));
-                if is_alone {
+                let is_locked_by_other = matches!(AgentLock::take(&dir, now), Ok(Err(_)));
+                if !is_locked_by_other {
                     policy_journal::recover(&store, &mut parts.report);
                 }
+
                 parts.state = RunState::open(store);
                 parts.state.note_changes(now);
                 if let Err(error) = trial::resume(&dir, &parts.options.program) {
@@ -83,6 +82,5 @@ impl AgentRun<'_> {
                 parts.report.error(text);
             }
         }
-        Ok(())
     }
 }

@@ -1,5 +1,7 @@
-//! What the preview of a push shows of the policy itself. The effects of new rules are seen in its main phase. `cfservd.conf`,
-//! `update.conf` and what they import have none there, so their changes are shown.
+//! Shows changed policy files in the preview of a push.
+//!
+//! A preview normally shows what the new rules would do in the main phase. That phase does not read `cfservd.conf`, `update.conf` and the
+//! files that they import, so for these the preview shows a diff.
 
 use std::fs::File;
 
@@ -7,7 +9,7 @@ use crate::reporting::diff;
 use crate::run::RunParts;
 use dsau_policy::Program;
 
-/// Shows how policy files change that the main phase does not read, and gives their number.
+/// Shows the diff of each policy file that the main phase does not read. Returns how many of them differ.
 pub(super) fn show_changes(parts: &mut RunParts<'_>, main: &Program) -> u64 {
     let mut changed = 0;
     for (path, new) in parts.machine.given_policy() {
@@ -16,7 +18,9 @@ pub(super) fn show_changes(parts: &mut RunParts<'_>, main: &Program) -> u64 {
         }
         let lines = diff::with_file(path, File::open(path).ok(), new);
         parts.report.diff(&lines);
-        changed += u64::from(!lines.is_empty());
+        if !lines.is_empty() {
+            changed += 1;
+        }
     }
     changed
 }

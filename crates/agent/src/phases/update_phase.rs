@@ -5,34 +5,40 @@ use super::{AgentRun, EarlyExit};
 use dsau_policy::{Context, Phase};
 
 impl AgentRun<'_> {
-    /// The update phase. Its variables stay for the main phase, its classes do not.
-    pub(super) fn update(&mut self, context: Context, looks_only: bool) -> Result<Context, EarlyExit> {
+    /// Runs `update.conf`, if there is one. Returns the context for the main phase.
+    pub(super) fn update(mut self, context: Context) -> (Self, Result<Context, EarlyExit>) {
         let before = context.clone();
-        let loaded = self.load(UPDATE, Phase::Update, context)?;
+        let loaded = match self.load(UPDATE, Phase::Update, context) {
+            Ok(loaded) => loaded,
+            Err(exit) => return (self, Err(exit)),
+        };
         if loaded.program.files.is_empty() {
-            return Ok(before);
+            return (self, Ok(before));
+        }
+        if self.parts.options.looks_only() {
+            let after = loaded.program.context.clone();
+            self.keep_program(loaded.program);
+            return (self, Ok(main_context(after, &before)));
         }
 
-        let mut after = if looks_only {
-            let context = loaded.program.context.clone();
-            self.keep(loaded.program)?;
-            context
-        } else {
-            let is_silent = self.duties.previews_push;
-            let report = &mut self.parts()?.report;
-            let levels = report.levels;
-            report.levels.silent |= is_silent;
-            let after = self.phase(loaded.program, Phase::Update)?;
-            self.parts()?.report.levels = levels;
-            self.arrived(&loaded.read, &loaded.errors, before.clone())?;
-            after
-        };
-        for class in after.classes() {
-            if !before.has(&class) {
-                after.undefine(class);
-            }
+        let levels = self.parts.report.levels;
+        self.parts.report.levels.silent |= self.duties.previews_push;
+        let (mut run, result) = self.phase(loaded.program, Phase::Update);
+        if result.is_ok() {
+            run.parts.report.levels = levels;
+            run.check_fetched(&loaded.snapshot, &loaded.errors, before.clone());
         }
-        after.clear_list("actionsequence");
-        Ok(after)
+        (run, result.map(|after| main_context(after, &before)))
     }
+}
+
+/// The main phase inherits the variables of the update phase, but neither its classes nor its action sequence.
+fn main_context(mut after_update: Context, before_update: &Context) -> Context {
+    for class in after_update.classes() {
+        if !before_update.has(&class) {
+            after_update.undefine(class);
+        }
+    }
+    after_update.clear_list("actionsequence");
+    after_update
 }

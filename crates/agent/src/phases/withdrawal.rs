@@ -1,11 +1,15 @@
 //! Reverts withdrawn revisions, outside of both phases, and reports it.
+//!
+//! The master withdraws a revision in a rollback, or when its trial fails. The host then reverts the changes that it has recorded for that
+//! revision. Where a revert would not lead to the revision that comes next, the host takes a *shortcut*: a dry run shows how the disk
+//! should be with the next revision, and the host goes there directly. See [`crate::revisions::trial`].
 
 use std::io;
 
 use bstr::ByteSlice;
 
 use super::ending::End;
-use super::{AgentRun, EarlyExit, Setup};
+use super::{AgentRun, EarlyExit, Setup, exit_status};
 use crate::Query;
 use crate::options::RunOptions;
 use crate::records::ledger::Ledger;
@@ -14,6 +18,7 @@ use crate::reporting::report::{Level, Levels, Report, Sink};
 use crate::revisions::trial::{self, Promised, Shortcut, Way, Withdrawal};
 use dsau_policy::{Context, Section};
 
+/// The result of the dry run that precedes a shortcut.
 enum Forecast {
     Shortcut(Box<Shortcut>),
     CannotFetch,
@@ -21,6 +26,7 @@ enum Forecast {
     Incomplete,
 }
 
+/// Drops the messages of that dry run.
 struct Discard;
 
 impl Sink for Discard {
@@ -31,18 +37,23 @@ impl Sink for Discard {
     fn syslog(&mut self, _priority: &str, _line: &str) {}
 }
 
-/// At the end of a phase. A command counts also if its class does not hold now: it may have run to make that so.
+/// Adds the copies and commands of a phase that has ended to what the dry run has promised. A command counts even if its class does not
+/// hold: an earlier run of that command may be the reason.
 pub(super) fn add_policy(promised: &mut Promised, query: &Query<'_>, ledger: &Ledger) {
     promised.copies.clone_from(&ledger.observed.borrow().provided);
-    let rules = query.all_rules().iter();
-    for rule in rules.filter(|rule| rule.section == Section::ShellCommands) {
+    for rule in query
+        .all_rules()
+        .iter()
+        .filter(|rule| rule.section == Section::ShellCommands)
+    {
         let line = query.context().expand(rule.promiser.as_bstr());
         let title = format!("shellcommands {}", program_of(&line.to_str_lossy()));
         promised.titles.insert(title);
     }
 }
 
-fn found(report: &mut Report<'_>, object: &str, what: What, is_shown: bool) {
+/// Sends a finding that belongs to no action and no rule.
+fn report_finding(report: &mut Report<'_>, object: &str, what: What, is_shown: bool) {
     let finding = ActionFinding {
         in_update_phase: false,
         action: "",
@@ -55,11 +66,8 @@ fn found(report: &mut Report<'_>, object: &str, what: What, is_shown: bool) {
 
 impl AgentRun<'_> {
     /// Makes a silent dry run of the withdrawal and of the revision that follows it.
-    fn forecast(&mut self, way: Way) -> Result<Forecast, EarlyExit> {
-        let host = self.host;
-        let actions = self.actions;
-        let env = self.env.clone();
-        let parts = self.parts()?;
+    fn forecast(&mut self, way: Way) -> Forecast {
+        let parts = &mut self.parts;
         let own = parts.options;
         let options = RunOptions {
             dry_run: true,
@@ -76,62 +84,69 @@ impl AgentRun<'_> {
         let setup = Setup {
             options: &options,
             paths: parts.paths,
-            host,
+            host: self.host,
             machine: &mut *parts.machine,
             sources: &mut *parts.sources,
             sink: &mut sink,
             levels: Levels::default(),
             now: parts.now.clone(),
-            env,
+            env: self.env.clone(),
         };
-        let mut dry = AgentRun::new(setup, actions);
-        let result = dry.execute(Some(Promised::default()));
+        let (mut dry, result) = AgentRun::new(setup, self.actions).execute(Some(Promised::default()));
         let is_whole = result.is_ok() && dry.results.end == End::Whole && !dry.results.outdated;
-        let parts = dry.parts()?;
-        Ok(
-            match (parts.state.trial.revision().cloned(), parts.state.trial.promised.take()) {
-                (None, _) => Forecast::CannotFetch,
-                (Some(revision), Some(promised)) if is_whole => Forecast::Shortcut(Box::new(Shortcut {
-                    revision,
-                    promised,
-                    outcome: parts.files.clone(),
-                    ledger: Ledger::of(&parts.paths.state()),
-                    is_known: way == Way::PreferShortcut,
-                })),
-                _ => Forecast::Incomplete,
-            },
-        )
+
+        let trial = &mut dry.parts.state.trial;
+        match (trial.revision().cloned(), trial.promised.take()) {
+            (None, _) => Forecast::CannotFetch,
+            (Some(revision), Some(promised)) if is_whole => Forecast::Shortcut(Box::new(Shortcut {
+                revision,
+                promised,
+                outcome: dry.parts.files.clone(),
+                ledger: Ledger::of(&dry.parts.paths.state()),
+                is_known: way == Way::PreferShortcut,
+            })),
+            _ => Forecast::Incomplete,
+        }
     }
 
-    /// Has the preview of a rollback show the shortcut that the host would take.
-    pub(super) fn plan_shortcut(&mut self) -> Result<(), EarlyExit> {
-        let parts = self.parts()?;
-        let options = parts.options;
-        let way = |target| trial::way(parts.paths, &parts.state.undo(), &options.withdraw, None, Some(target));
-        if let Some(way) = options.withdraw_to.map(way).filter(|way| *way != Way::Revert)
-            && let Forecast::Shortcut(shortcut) = self.forecast(way)?
-        {
-            self.parts()?.state.shortcut = Some(*shortcut);
+    /// In the preview of a rollback: finds the shortcut that the host would take, so that the main phase can show it.
+    pub(super) fn plan_shortcut(&mut self) {
+        let options = self.parts.options;
+        if options.withdraw_to.is_none() {
+            return;
         }
-        Ok(())
+
+        let way = trial::way(
+            self.parts.paths,
+            &self.parts.state.undo(),
+            &options.withdraw,
+            None,
+            options.withdraw_to,
+        );
+        if way != Way::Revert
+            && let Forecast::Shortcut(shortcut) = self.forecast(way)
+        {
+            self.parts.state.shortcut = Some(*shortcut);
+        }
     }
 
     /// Reverts what the command line or the server of this run has withdrawn, and what an interrupted revert has left.
     pub(super) fn withdraw(&mut self, context: &Context) -> Result<(), EarlyExit> {
         self.begin(context)?;
-        let parts = self.parts()?;
-        let served = std::mem::take(&mut parts.state.trial);
+        let parts = &mut self.parts;
+        let ended_trial = std::mem::take(&mut parts.state.trial);
         let options = parts.options;
         let paths = parts.paths;
         let undo = parts.state.undo();
-        let served = served.revision();
+        let served = ended_trial.revision();
 
         undo.set_digests(parts.state.digests());
         let way = trial::way(paths, &undo, &options.withdraw, served, options.withdraw_to);
-        let mut forecast = (way != Way::Revert).then(|| self.forecast(way)).transpose()?;
+        let mut forecast = (way != Way::Revert).then(|| self.forecast(way));
         if matches!((way, &forecast), (Way::Shortcut { .. }, Some(Forecast::CannotFetch))) {
+            // The `update.conf` of the withdrawn revision may be the cause.
             trial::revert_update_conf(paths, &undo, &options.withdraw);
-            forecast = Some(self.forecast(way)?);
+            forecast = Some(self.forecast(way));
         }
 
         let withdrawal = match (forecast, way) {
@@ -156,80 +171,92 @@ impl AgentRun<'_> {
         self.report_withdrawal(withdrawal)
     }
 
-    /// An unfinished revert ends the run, unless a rule may remove its cause.
+    /// Reports a withdrawal, and takes over its results. An unfinished revert ends the run, unless a rule may remove its cause.
     pub(super) fn report_withdrawal(&mut self, withdrawal: io::Result<Withdrawal>) -> Result<(), EarlyExit> {
-        let parts = self.parts()?;
-        let options = parts.options;
-        let report = &mut parts.report;
+        let parts = &mut self.parts;
         let withdrawal = withdrawal.unwrap_or_else(|error| Withdrawal {
             unfinished: Some(error),
             ..Withdrawal::default()
         });
 
-        // No policy has been read that could ask for it, so a revert is logged on every site.
-        let may_log = nix::unistd::geteuid().is_root() && !options.dry_run;
-        let logs_changes = std::mem::replace(&mut report.levels.syslog_changes, may_log);
-        for number in &withdrawal.revisions {
-            if may_log {
-                report.log("LOG_NOTICE", &format!("revision {number} is withdrawn"));
-            }
-            report.say(Level::Inform, format_args!("Reverting revision {number}"));
-        }
+        report_changes(&mut parts.report, &withdrawal, parts.options);
+        report_problems(&mut parts.report, &withdrawal, parts.options);
 
-        for (object, kind) in &withdrawal.changes {
-            if report.itemizes(object.as_ref()) || !matches!(kind, ChangeKind::Removed | ChangeKind::Reverted) {
-                report.inform(format_args!("{object}: {}", kind.name()));
-            }
-            let change = Change {
-                kind: *kind,
-                detail: String::new(),
-                may_follow: false,
-                diff: Vec::new(),
-                private: false,
-            };
-            found(report, object, What::Change(change), options.diff);
-        }
-
-        report.summarize_downloads();
-        report.flush_change_log();
-        report.levels.syslog_changes = logs_changes;
-        // cfrun lists them at the end of a push.
-        for line in withdrawal.remains.iter().filter(|_| !options.pushed) {
-            report.error(format_args!("Not undone: {line}"));
-        }
-        for (object, cause) in &withdrawal.failures {
-            report.error(format_args!("{object}, with the previous files: {cause}"));
-        }
-        for warning in &withdrawal.warnings {
-            report.say(Level::Silent, format_args!("Warning: {warning}"));
-        }
         parts.state.drains.results.extend(withdrawal.drains.results);
         parts.state.drains.is_way_back = true;
         parts.state.begun_services = withdrawal.begun_services;
-        self.results.counts.repaired += u64::from(!withdrawal.changes.is_empty());
+        if !withdrawal.changes.is_empty() {
+            self.results.counts.repaired += 1;
+        }
 
         let Some(error) = withdrawal.unfinished else {
             return Ok(());
         };
-
         self.results.counts.failed += 1;
-        self.results.status = 1;
+        self.results.status = exit_status::FAILED;
         self.results.may_have_withdrawn_policy = !withdrawal.has_earlier_policy;
-        let parts = self.parts()?;
         parts.state.trial.is_reverting = true;
+
         parts.report.error(format_args!(
             "Cannot revert the withdrawn revision: {error}; the next run tries again"
         ));
-
         let failure = What::Failure {
             cause: error.to_string(),
             output: Vec::new(),
         };
-        found(&mut parts.report, "withdrawn revision", failure, false);
+        report_finding(&mut parts.report, "withdrawn revision", failure, false);
+
         if trial::is_transient(&error) && self.results.pause.is_none() {
             Ok(())
         } else {
-            Err(EarlyExit(1))
+            Err(EarlyExit::FAILED)
         }
+    }
+}
+
+/// Reports the reverted revisions and their changes.
+fn report_changes(report: &mut Report<'_>, withdrawal: &Withdrawal, options: &RunOptions) {
+    // No policy has been read that could set `SyslogChanges`, so a revert is logged on every site.
+    let may_log = nix::unistd::geteuid().is_root() && !options.dry_run;
+    let logs_changes = std::mem::replace(&mut report.levels.syslog_changes, may_log);
+    for number in &withdrawal.revisions {
+        if may_log {
+            report.log("LOG_NOTICE", &format!("revision {number} is withdrawn"));
+        }
+        report.say(Level::Inform, format_args!("Reverting revision {number}"));
+    }
+
+    for (object, kind) in &withdrawal.changes {
+        if report.itemizes(object.as_ref()) || !matches!(kind, ChangeKind::Removed | ChangeKind::Reverted) {
+            report.inform(format_args!("{object}: {}", kind.name()));
+        }
+        let change = Change {
+            kind: *kind,
+            detail: String::new(),
+            may_follow: false,
+            diff: Vec::new(),
+            private: false,
+        };
+        report_finding(report, object, What::Change(change), options.diff);
+    }
+
+    report.summarize_downloads();
+    report.flush_change_log();
+    report.levels.syslog_changes = logs_changes;
+}
+
+/// Reports what was not undone, what has failed with the previous files, and the warnings.
+fn report_problems(report: &mut Report<'_>, withdrawal: &Withdrawal, options: &RunOptions) {
+    // In a push, cfrun lists the remains at the end.
+    if !options.pushed {
+        for line in &withdrawal.remains {
+            report.error(format_args!("Not undone: {line}"));
+        }
+    }
+    for (object, cause) in &withdrawal.failures {
+        report.error(format_args!("{object}, with the previous files: {cause}"));
+    }
+    for warning in &withdrawal.warnings {
+        report.say(Level::Silent, format_args!("Warning: {warning}"));
     }
 }

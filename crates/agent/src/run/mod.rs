@@ -35,7 +35,7 @@ use crate::reporting::outcome::{Activity, Counts, Outcome};
 use crate::reporting::report::{Report, RuleSwitches};
 use crate::rules::path_text::is_absolute_or_home;
 use crate::rules::promise::{BadAttr, BytesPath, Job, boolean};
-use crate::sources::{OpenOptions, Sources};
+use crate::sources::{OpenOptions, Sources, Unavailable};
 use dsau_base::sys::Paths;
 use dsau_policy::data::ElementSet;
 use dsau_policy::facts::Machine;
@@ -124,7 +124,7 @@ impl<'a> Run<'a> {
             resources: parts.resources,
             now: parts.now,
             dead_servers: HashMap::new(),
-            sources: Some(parts.sources),
+            sources: parts.sources,
             abort_classes: Vec::new(),
             has_files: program.sequence.iter().any(|entry| entry.is_of("files"))
                 && parts.options.just.is_empty()
@@ -170,8 +170,8 @@ impl<'a> Run<'a> {
         run
     }
 
-    /// For the next phase.
-    pub fn into_parts(self) -> Option<(RunParts<'a>, Context)> {
+    /// Ends a phase. Returns the parts for the next one, and the classes and variables as they are now.
+    pub fn into_parts(self) -> (RunParts<'a>, Context) {
         let query = self.query;
         let effects = self.effects;
         let parts = RunParts {
@@ -179,7 +179,7 @@ impl<'a> Run<'a> {
             paths: query.paths,
             report: effects.report,
             machine: query.machine,
-            sources: query.sources?,
+            sources: query.sources,
             state: effects.state,
             resources: query.resources,
             // `DryRun` in one phase does not make the next one dry.
@@ -190,7 +190,7 @@ impl<'a> Run<'a> {
             },
             now: query.now,
         };
-        Some((parts, query.context))
+        (parts, query.context)
     }
 
     /// How to connect to servers, as `control:` says.
@@ -217,11 +217,9 @@ impl<'a> Run<'a> {
         options: &OpenOptions,
         work: impl FnOnce(&mut Self, &mut dyn Source) -> T,
     ) -> Result<T, SourceError> {
-        // Taken out of the run, which is borrowed as a whole while the source lives.
-        let Some(sources) = self.query.sources.take() else {
-            let why = "no server connection is available";
-            return Err(SourceError::Unreachable(why.into()));
-        };
+        // The source borrows the connections, and `work` borrows the whole run, so they are taken out of it meanwhile.
+        // `Unavailable` has no size, so nothing is leaked.
+        let sources = std::mem::replace(&mut self.query.sources, Box::leak(Box::new(Unavailable)));
 
         let result = sources.open(server, options).map(|mut source| {
             let source = source.as_mut();
@@ -242,7 +240,7 @@ impl<'a> Run<'a> {
         for note in sources.take_notes() {
             self.effects.report.error(note);
         }
-        self.query.sources = Some(sources);
+        self.query.sources = sources;
         result
     }
 

@@ -31,8 +31,8 @@ pub struct Query<'a> {
     pub now: jiff::Zoned,
     /// Servers that did not answer in this run, and the error.
     pub dead_servers: HashMap<BString, String>,
-    /// Connections to servers; none while an action uses one.
-    pub(super) sources: Option<&'a mut dyn Sources>,
+    /// Connections to servers; see [`super::Run::with_source`].
+    pub(super) sources: &'a mut dyn Sources,
     pub(super) rules: Vec<Rc<Rule>>,
     /// Indices of the rules of each section, in text order.
     pub(super) sections: HashMap<Section, Vec<usize>>,

@@ -13,7 +13,7 @@ use dsau_transfer::sync::Compress;
 /// How to connect to a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OpenOptions {
-    /// The policy of this host comes from it.
+    /// The policy of this host comes from this server.
     pub is_master: bool,
     /// `trustkey=true`: accept the key of an unknown server.
     pub trust: bool,
@@ -49,6 +49,15 @@ pub trait Sources {
     /// The servers that answered since the last call.
     fn take_sightings(&mut self) -> Vec<Sighting> {
         Vec::new()
+    }
+}
+
+/// Stands in for the connections of a run while a copy uses them.
+pub(crate) struct Unavailable;
+
+impl Sources for Unavailable {
+    fn open(&mut self, _server: &BStr, _options: &OpenOptions) -> Result<Box<dyn Source + '_>, SourceError> {
+        Err(SourceError::Unreachable("no server connection is available".into()))
     }
 }
 
