@@ -1,4 +1,7 @@
-//! Rules that did not run for lack of a class that another promise defines. While that one is locked, they keep their failures.
+//! Rules that did not run for lack of a class that another promise defines.
+//!
+//! The report of a host keeps the last failure of each promise. A promise that depends on a class of another one, its *definer*, does not
+//! run while the definer is locked, but its failure must not disappear for that. So the end of a phase names these dependents.
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -19,12 +22,12 @@ pub(super) struct Definer {
     rule: Rc<Rule>,
     entry_class: ClassExpr,
     classes: Vec<BString>,
-    /// Those that it was the first to define.
+    /// The classes that this promise was the first to define.
     defined: Vec<BString>,
 }
 
-/// A rule whose class does not hold, or that of its entry of the action sequence.
-struct Waiting {
+/// A rule that has not run, because its own class or the class of its entry of the action sequence does not hold.
+struct WaitingRule {
     action: &'static Action,
     rule: usize,
     entry_class: ClassExpr,
@@ -34,11 +37,14 @@ struct Waiting {
 
 /// The classes that a promise may define each time it is checked.
 pub(super) fn classes_of(run: &Run<'_>, job: &Job) -> Vec<BString> {
-    // A change of files is not repeated, and the commands that it triggers are owed.
-    let define = (!changes_files(job.rule.section)).then_some("define");
-    let mut classes: Vec<_> = define
-        .into_iter()
-        .chain(["elsedefine", "failover"])
+    // The `define=` of a file is left out: its change is not repeated, and the commands that it triggers are recorded as owed.
+    let attributes: &[&str] = if changes_files(job.rule.section) {
+        &["elsedefine", "failover"]
+    } else {
+        &["define", "elsedefine", "failover"]
+    };
+    let mut classes: Vec<_> = attributes
+        .iter()
         .flat_map(|attribute| run.query.class_list(job, attribute))
         .collect();
     if let Body::Edit(commands) = &job.rule.body {
@@ -82,18 +88,18 @@ impl Schedule {
     pub(super) fn report_dependents(&mut self, run: &mut Run<'_>) {
         let locked = std::mem::take(&mut self.locked_classes);
         let checked: HashSet<_> = self.definers.drain(..).flat_map(|definer| definer.classes).collect();
-        if locked.is_empty() && checked.is_empty() || run.effects.dry || !run.effects.report.listens() {
+        if (locked.is_empty() && checked.is_empty()) || run.effects.dry || !run.effects.report.listens() {
             return;
         }
 
         let mut waiting = self.waiting(run);
         for (mut classes, is_locked) in [(locked, true), (checked, false)] {
             loop {
-                let found = Vec::from_iter(waiting.extract_if(.., |one| one.waits_for(run, &classes)));
+                let found: Vec<_> = waiting.extract_if(.., |rule| rule.waits_for(run, &classes)).collect();
                 if found.is_empty() {
                     break;
                 }
-                for Waiting { action, rule, .. } in found {
+                for WaitingRule { action, rule, .. } in found {
                     let jobs = expand(run, action, rule);
                     for job in jobs.iter().filter(|job| !self.done.contains(&job.id)) {
                         classes.extend(classes_of(run, job));
@@ -105,13 +111,13 @@ impl Schedule {
         }
     }
 
-    /// Tells the revision which commands a changed golden file would trigger on this host. They are not new in the next one.
+    /// Records with the revision which commands a changed golden file would trigger on this host. If the next revision triggers such
+    /// a command, that does not count as a new one.
     pub(super) fn note_steps(&self, run: &mut Run<'_>) {
-        let Some(action) = self
-            .actions
-            .find(b"shellcommands")
-            .filter(|_| run.effects.state.trial.is_open())
-        else {
+        if !run.effects.state.trial.is_open() {
+            return;
+        }
+        let Some(action) = self.actions.find(b"shellcommands") else {
             return;
         };
 
@@ -119,44 +125,51 @@ impl Schedule {
             let class = &run.query.all_rules()[rule].class;
             if !run.query.holds(class) && class.eval(&|name| run.query.has(name) || name.ends_with(b"_changed")) {
                 for job in expand(run, action, rule) {
-                    run.effects
-                        .state
-                        .trial
-                        .note_step(&RunState::key(run.query.phase, action.name, &job));
+                    let key = RunState::key(run.query.phase, action.name, &job);
+                    run.effects.state.trial.note_step(&key);
                 }
             }
         }
     }
 
-    fn waiting(&self, run: &Run<'_>) -> Vec<Waiting> {
-        let mut entries = vec![(self.actions.services, ClassExpr::any(), Vec::new())];
+    /// The rules of `services:` and of the action sequence that have not run for lack of a class.
+    fn waiting(&self, run: &Run<'_>) -> Vec<WaitingRule> {
+        let mut waiting = self.waiting_in(run, self.actions.services, &ClassExpr::any(), &[]);
         for entry in &self.sequence {
             let text = run.query.expand(entry.text.as_bstr());
-            let mut words = text.split_str(".");
-            let action = words.next().and_then(|word| self.actions.find(word));
-            entries.extend(action.map(|action| (action, entry.class.clone(), words.map(BString::from).collect())));
-        }
-
-        let mut waiting = Vec::new();
-        for (action, entry_class, suffixes) in entries {
-            let has_run = run.query.holds(&entry_class);
-            waiting.extend(
-                self.ordered(run, action)
-                    .into_iter()
-                    .filter(|rule| !(has_run && run.applies(*rule)))
-                    .map(|rule| Waiting {
-                        action,
-                        rule,
-                        entry_class: entry_class.clone(),
-                        suffixes: suffixes.clone(),
-                    }),
-            );
+            let words: Vec<_> = text.split_str(".").map(BString::from).collect();
+            if let [word, suffixes @ ..] = words.as_slice()
+                && let Some(action) = self.actions.find(word)
+            {
+                waiting.extend(self.waiting_in(run, action, &entry.class, suffixes));
+            }
         }
         waiting
     }
+
+    /// The same for one entry.
+    fn waiting_in(
+        &self,
+        run: &Run<'_>,
+        action: &'static Action,
+        entry_class: &ClassExpr,
+        suffixes: &[BString],
+    ) -> Vec<WaitingRule> {
+        let has_run = run.query.holds(entry_class);
+        self.ordered(run, action)
+            .into_iter()
+            .filter(|rule| !(has_run && run.applies(*rule)))
+            .map(|rule| WaitingRule {
+                action,
+                rule,
+                entry_class: entry_class.clone(),
+                suffixes: suffixes.to_vec(),
+            })
+            .collect()
+    }
 }
 
-impl Waiting {
+impl WaitingRule {
     /// Whether the rule would have run with some of these classes.
     fn waits_for(&self, run: &Run<'_>, classes: &HashSet<BString>) -> bool {
         let class = &run.query.all_rules()[self.rule].class;

@@ -8,6 +8,7 @@ use crate::run::Run;
 use crate::run::state::RunState;
 use dsau_policy::Phase;
 
+/// The name of the lock of a promise. In a method it begins with the call, so that other arguments have other locks.
 pub(super) fn lock_key(run: &Run<'_>, operator: &str, job: &Job) -> String {
     let key = RunState::key(run.query.phase, operator, job);
     match &run.effects.called {

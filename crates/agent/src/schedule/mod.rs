@@ -1,8 +1,21 @@
 //! The passes of one phase through the action sequence.
 //!
+//! The action sequence lists the actions in their order; an *entry* is one item of it, such as `copy` or `copy.IfElapsed60`. A *promise*
+//! ([`Job`]) is a rule with one value for each list in it. A *pass* goes through all entries, and carries out each promise whose class
+//! holds and that is not done yet. Promises define classes, so a further pass may find more to do. After the passes, the agent removes what
+//! no longer applies, and then carries out `services:` and `alerts:`.
+//!
 //! On a strict site, the crate `policy` completes the action sequence and adds two early stages: one for what the installation of packages
 //! depends on, and one that creates missing accounts. `turn` decides for each promise whether it runs now, later or in part. A promise that
 //! has run in part stays open and is counted only once.
+//!
+//! | file | owns |
+//! |---|---|
+//! | `promise` | the beginning and the end of a promise: its lock, outcome and event |
+//! | `turn` | whether a promise must wait for a later entry |
+//! | `identity` | the name of a promise in locks and events |
+//! | `dependents` | rules that wait for a class of another promise |
+//! | `no_effect` | the messages about parts of a policy that have no effect |
 
 mod dependents;
 mod identity;
@@ -29,7 +42,9 @@ use dsau_policy::{BEFORE_PACKAGES, ClassExpr, Phase, PolicyError, Section, Seque
 use promise::{ActionPromises, Suspended};
 use turn::Waiting;
 
-/// How often a service is carried out at most in one phase. What is left fails, and stays owed.
+/// The most passes that follow when a step after the regular passes has defined classes.
+const FURTHER_PASSES: u32 = 2;
+/// How often a service is carried out at most in one phase. Work that is left after that fails, and stays owed.
 const SERVICE_ROUNDS: usize = 3;
 /// How often an account rule is repeated at most in one phase.
 const USER_REPEATS: usize = 3;
@@ -38,15 +53,16 @@ const USER_REPEATS: usize = 3;
 pub struct Schedule {
     actions: &'static ActionTable,
     sequence: Vec<SequenceEntry>,
-    /// Promises by [`Job::id`].
+    /// The promises that have begun or were skipped, by [`Job::id`].
     pub(super) done: HashSet<(usize, usize)>,
+    /// The number of the current pass, from 1.
     pub(super) pass: u32,
     pub(super) entry_minutes: EntryMinutes,
     /// The class of the current entry of the action sequence.
     entry_class: ClassExpr,
-    /// Its stage.
+    /// The stage of the current entry.
     stage: Stage,
-    /// See [`turn::providers_follow`]. Only in the first pass, so that every promise gets its turn.
+    /// See [`turn::providers_follow`]. It is true only in the first pass, so that every promise gets its turn.
     providers_follow: bool,
     waiting: Waiting,
     /// Promises of which only a part is done.
@@ -54,11 +70,11 @@ pub struct Schedule {
     suspended: BTreeMap<(usize, usize), Suspended>,
     /// Entries of the action sequence that `-j` or `-o` excludes.
     left_out: Vec<BString>,
-    /// Promises that a rejection held, and that run again.
+    /// Promises that were held back because a service had rejected their change, and that run again.
     released: Vec<(usize, usize)>,
     /// Classes that locked or excluded promises might have defined.
     locked_classes: HashSet<BString>,
-    /// In the order in which they were checked.
+    /// The promises that may have defined classes, in the order in which they were checked.
     definers: Vec<Definer>,
 }
 
@@ -90,6 +106,7 @@ impl Schedule {
         }
     }
 
+    /// Carries out a whole phase, with at most this many regular passes.
     pub fn execute(&mut self, run: &mut Run<'_>, passes: u32) {
         for class in run.query.classes() {
             run.check_abort(&class);
@@ -118,6 +135,7 @@ impl Schedule {
             self.report_dependents(run);
             self.note_steps(run);
         }
+
         self.end_unfinished(run);
         owed::report(run);
         (self.actions.unwatch)(run);
@@ -127,26 +145,26 @@ impl Schedule {
         run.effects.state.save(&mut run.effects.report);
     }
 
-    /// Up to `count` further passes. False if the run was stopped before the end of one.
+    /// Makes up to `count` passes. Returns false if the run was stopped before the end of one.
     fn passes(&mut self, run: &mut Run<'_>, count: u32) -> bool {
         for _ in 0..count {
             self.pass += 1;
             let sequence = self.sequence.clone();
-            for (at, entry) in sequence.iter().enumerate() {
-                let effects = &mut run.effects;
-                if effects.stop.is_some() {
+            for (index, entry) in sequence.iter().enumerate() {
+                if run.effects.stop.is_some() {
                     return false;
                 }
 
-                let before = effects.activity;
-                self.entry_before(run, entry, &sequence[at + 1..]);
+                let activity_before = run.effects.activity;
+                let later = &sequence[index + 1..];
+                self.entry_before(run, entry, later);
                 for earlier in self.waiting.take_after(entry) {
-                    self.entry_before(run, &earlier, &sequence[at + 1..]);
+                    self.entry_before(run, &earlier, later);
                 }
 
-                let effects = &mut run.effects;
                 // After changes the locks are written at once, otherwise once a second.
-                if effects.activity == before {
+                let effects = &mut run.effects;
+                if effects.activity == activity_before {
                     effects.state.save_at_times(&mut effects.report);
                 } else {
                     effects.state.save(&mut effects.report);
@@ -162,26 +180,23 @@ impl Schedule {
 
     /// Removes what no longer applies. The removals define classes, which may start further rules.
     fn remove_former(&mut self, run: &mut Run<'_>) {
-        let options = run.query.options;
-        let before = run.effects.counts.repaired;
-        let is_whole =
-            options.just.is_empty() && options.avoid.is_empty() && options.off.is_empty() && !options.is_named();
-        if run.query.phase != Phase::Main || run.effects.stop.is_some() || !is_whole {
+        if run.query.phase != Phase::Main || run.effects.stop.is_some() || !run.query.options.is_whole() {
             return;
         }
 
+        let repaired_before = run.effects.counts.repaired;
         let classes = run.query.classes();
         self.visit(run, self.actions.former);
-        if run.effects.counts.repaired != before {
+        if run.effects.counts.repaired != repaired_before {
             owed::note_classes(run, &classes);
             if self.more_to_do(run) {
-                self.passes(run, 2);
+                self.passes(run, FURTHER_PASSES);
             }
         }
     }
 
-    /// Carries out `services:`. Their classes may start further rules, and those, a revert or the step of another service may
-    /// change the files or the state of a service again.
+    /// Carries out `services:`. First repeats the promises that were held back for a rejected change, if the files of their
+    /// service differ from the rejected ones by now.
     fn services(&mut self, run: &mut Run<'_>) {
         let action = self.actions.services;
         if run.query.rules(action.section).is_empty() {
@@ -199,11 +214,13 @@ impl Schedule {
                 break;
             }
             self.done.retain(|id| !self.released.contains(id));
-            self.passes(run, 2);
+            self.passes(run, FURTHER_PASSES);
         }
         self.service_rounds(run);
     }
 
+    /// Carries out the services until they are settled. Their classes may start further rules. Such a rule, a revert or the step of
+    /// another service may change the files or the state of a service again, which needs a further round.
     fn service_rounds(&mut self, run: &mut Run<'_>) {
         let action = self.actions.services;
         for round in 0..=SERVICE_ROUNDS {
@@ -219,7 +236,7 @@ impl Schedule {
     /// Runs the rules whose classes hold by now, and makes the services due that are no longer settled.
     fn follow_up(&mut self, run: &mut Run<'_>) {
         if self.more_to_do(run) {
-            self.passes(run, 2);
+            self.passes(run, FURTHER_PASSES);
             run.effects.state.services.note_action();
         }
         let unsettled = (self.actions.unsettled_services)(run);
@@ -243,17 +260,7 @@ impl Schedule {
                 return run.effects.count(Outcome::Failed);
             }
 
-            let rules = self.ordered(run, action);
-            let done = self.done.clone();
-            self.done.retain(|(rule, _)| !rules.contains(rule));
-            run.effects.accounts.is_repeated = true;
-            // The suffixes of an entry define classes.
-            let is_users = |entry: &&SequenceEntry| entry.is_of(action.name) && entry.stage == Stage::Main;
-            for entry in self.sequence.clone().iter().filter(is_users) {
-                self.entry(run, entry);
-            }
-            run.effects.accounts.is_repeated = false;
-            self.done.extend(done);
+            self.reapply_users(run, action);
             self.follow_up(run);
             if !run.query.options.excludes(self.actions.services.name) && !run.effects.state.services.is_exhausted {
                 self.service_rounds(run);
@@ -261,11 +268,27 @@ impl Schedule {
         }
     }
 
+    /// Runs the entries of `users` again, as if none of their promises were done.
+    fn reapply_users(&mut self, run: &mut Run<'_>, action: &Action) {
+        let rules = self.ordered(run, action);
+        let done = self.done.clone();
+        self.done.retain(|(rule, _)| !rules.contains(rule));
+
+        // Whole entries are run, because their suffixes define classes.
+        run.effects.accounts.is_repeated = true;
+        for entry in &self.sequence.clone() {
+            if entry.is_of(action.name) && entry.stage == Stage::Main {
+                self.entry(run, entry);
+            }
+        }
+        run.effects.accounts.is_repeated = false;
+        self.done.extend(done);
+    }
+
     /// Reports the promises that `-j` or `-o` excluded in all passes.
     fn pass_over_left_out(&mut self, run: &mut Run<'_>) {
         for entry in std::mem::take(&mut self.left_out) {
-            let word = entry.split(|byte| *byte == b'.').next().unwrap_or_default();
-            let Some(action) = self.actions.find(word) else {
+            let Some(action) = self.actions.find(action_word(&entry)) else {
                 continue;
             };
             for job in self.jobs(run, action) {
@@ -285,15 +308,16 @@ impl Schedule {
         self.waiting.end_entry(entry);
     }
 
+    /// Runs one entry of the action sequence: a module, or an action with its suffixes.
     fn entry(&mut self, run: &mut Run<'_>, entry: &SequenceEntry) {
         if !run.query.holds(&entry.class) {
             return;
         }
 
         let text = run.query.expand(entry.text.as_bstr());
-        let wanted = |list: &[BString]| list.contains(&text);
+        let is_in = |list: &[BString]| list.contains(&text);
         let options = run.query.options;
-        if (!options.just.is_empty() && !wanted(&options.just)) || wanted(&options.avoid) {
+        if (!options.just.is_empty() && !is_in(&options.just)) || is_in(&options.avoid) {
             self.left_out.push(text.clone());
             return run.effects.report.verbose(format_args!("Skipping {text}"));
         }
@@ -305,28 +329,17 @@ impl Schedule {
             return;
         }
 
-        let mut words = text.split(|byte| *byte == b'.');
-        let word = words.next().unwrap_or_default();
+        let word = action_word(&text);
         let Some(action) = self.actions.find(word) else {
             return unknown_action(run, entry, word);
         };
         if action.section == Section::Services {
             return;
         }
+
         self.entry_class = entry.class.clone();
         self.stage = entry.stage;
-
-        let mut set = Vec::new();
-        for suffix in words.chain((entry.stage == Stage::BeforePackages).then_some(BEFORE_PACKAGES.as_bytes())) {
-            if let Some(minutes) = minutes_of(suffix, b"IfElapsed") {
-                self.entry_minutes.if_elapsed = Some(minutes);
-            } else if let Some(minutes) = minutes_of(suffix, b"ExpireAfter") {
-                self.entry_minutes.expire_after = Some(minutes);
-            } else if !run.query.has(suffix) {
-                run.define_for_entry(suffix);
-                set.push(BString::from(suffix));
-            }
-        }
+        let suffix_classes = self.apply_suffixes(run, &text);
 
         let phase = if run.query.phase == Phase::Update {
             "Update"
@@ -344,29 +357,10 @@ impl Schedule {
             let report = &mut run.effects.report;
             report.verbose(format_args!("{} is disabled by an option", action.name));
         } else if self.pass == 1 || !action.once || self.has_released(run, action) {
-            let classes = changes_files(action.section).then(|| run.query.classes());
-            let repairs = run.effects.activity.repairs;
-            self.visit(run, action);
-            if action.section == Section::Copy {
-                run.undefine_incomplete();
-            }
-
-            let has_repaired = run.effects.activity.repairs != repairs;
-            let may_install = matches!(action.section, Section::Packages | Section::ShellCommands);
-            if may_install && !run.effects.dry && has_repaired {
-                (self.actions.watch)(run);
-            }
-            if let Some(classes) = classes
-                && has_repaired
-                && let Some(commands) = self.actions.find(b"shellcommands")
-            {
-                owed::note_classes(run, &classes);
-                let due = self.jobs(run, commands);
-                owed::announce(run, &due);
-            }
+            self.run_action(run, action);
         }
 
-        for class in set {
+        for class in suffix_classes {
             run.undefine(class);
         }
         self.entry_minutes = EntryMinutes::default();
@@ -374,6 +368,56 @@ impl Schedule {
         self.stage = Stage::Main;
     }
 
+    /// Applies the suffixes of the current entry. `IfElapsedN` and `ExpireAfterN` set times; any other is a class that holds during
+    /// the entry. Returns the classes that did not hold before.
+    fn apply_suffixes(&mut self, run: &mut Run<'_>, text: &[u8]) -> Vec<BString> {
+        let mut suffixes: Vec<&[u8]> = text.split(|byte| *byte == b'.').skip(1).collect();
+        if self.stage == Stage::BeforePackages {
+            suffixes.push(BEFORE_PACKAGES.as_bytes());
+        }
+
+        let mut defined = Vec::new();
+        for suffix in suffixes {
+            if let Some(minutes) = minutes_of(suffix, b"IfElapsed") {
+                self.entry_minutes.if_elapsed = Some(minutes);
+            } else if let Some(minutes) = minutes_of(suffix, b"ExpireAfter") {
+                self.entry_minutes.expire_after = Some(minutes);
+            } else if !run.query.has(suffix) {
+                run.define_for_entry(suffix);
+                defined.push(BString::from(suffix));
+            }
+        }
+        defined
+    }
+
+    /// Runs the action of an entry, and follows up on its repairs.
+    fn run_action(&mut self, run: &mut Run<'_>, action: &'static Action) {
+        let classes_before = changes_files(action.section).then(|| run.query.classes());
+        let repairs_before = run.effects.activity.repairs;
+        self.visit(run, action);
+        if action.section == Section::Copy {
+            run.undefine_incomplete();
+        }
+        if run.effects.activity.repairs == repairs_before {
+            return;
+        }
+
+        // A package or a command may have installed a service, whose files must be watched.
+        if matches!(action.section, Section::Packages | Section::ShellCommands) && !run.effects.dry {
+            (self.actions.watch)(run);
+        }
+
+        // The commands that the changed files trigger are recorded at once, in case the run is killed before they start.
+        if let Some(classes_before) = classes_before
+            && let Some(commands) = self.actions.find(b"shellcommands")
+        {
+            owed::note_classes(run, &classes_before);
+            let due = self.jobs(run, commands);
+            owed::announce(run, &due);
+        }
+    }
+
+    /// Whether the action has a promise that was held back, and must run again.
     fn has_released(&self, run: &Run<'_>, action: &Action) -> bool {
         !self.released.is_empty() && self.jobs(run, action).iter().any(|job| self.released.contains(&job.id))
     }
@@ -408,9 +452,9 @@ impl Schedule {
     pub(super) fn ordered(&self, run: &Run<'_>, action: &Action) -> Vec<usize> {
         let rules = run.query.all_rules();
         let mut numbers: Vec<usize> = (0..rules.len())
-            .filter(|at| action.covers(rules[*at].section))
+            .filter(|number| action.covers(rules[*number].section))
             .collect();
-        numbers.sort_by_key(|at| (action.order)(&rules[*at]));
+        numbers.sort_by_key(|number| (action.order)(&rules[*number]));
         numbers
     }
 
@@ -434,17 +478,13 @@ impl Schedule {
 
     /// Whether a rule that was not done holds by now.
     fn more_to_do(&self, run: &Run<'_>) -> bool {
-        let words: HashSet<&[u8]> = self
-            .sequence
-            .iter()
-            .map(|entry| entry.text.split(|byte| *byte == b'.').next().unwrap_or_default())
-            .collect();
-        words
+        let words: HashSet<&[u8]> = self.sequence.iter().map(|entry| action_word(&entry.text)).collect();
+        let has_due_promise = words
             .into_iter()
             .filter_map(|word| self.actions.find(word))
             .filter(|action| !action.once)
-            .any(|action| !self.jobs(run, action).is_empty())
-            || run.query.site_rules().runs_in_stages && self.has_early_rule(run)
+            .any(|action| !self.jobs(run, action).is_empty());
+        has_due_promise || (run.query.site_rules().runs_in_stages && self.has_early_rule(run))
     }
 
     /// Whether a rule under `before_packages` holds by now, although it has missed that stage.
@@ -457,14 +497,20 @@ impl Schedule {
     }
 }
 
+/// The name of the action in an entry: `copy` in `copy.IfElapsed60`.
+fn action_word(entry: &[u8]) -> &[u8] {
+    entry.split(|byte| *byte == b'.').next().unwrap_or_default()
+}
+
+/// The promises of a rule, whether its class holds or not.
 fn expand(run: &Run<'_>, action: &Action, number: usize) -> Vec<Job> {
     let rule = &run.query.all_rules()[number];
     (action.expand)(&run.query, rule)
         .into_iter()
         .enumerate()
-        .map(|(at, (object, other))| Job {
+        .map(|(expansion, (object, other))| Job {
             rule: Rc::clone(rule),
-            id: (number, at),
+            id: (number, expansion),
             object,
             other,
         })
@@ -479,6 +525,7 @@ fn changes_files(section: Section) -> bool {
     )
 }
 
+/// Reports an entry that names no action, and stops the run.
 fn unknown_action(run: &mut Run<'_>, entry: &SequenceEntry, word: &[u8]) {
     let message = format!("Undefined action {} in sequence", word.as_bstr());
     let report = &mut run.effects.report;
@@ -497,6 +544,7 @@ fn unknown_action(run: &mut Run<'_>, entry: &SequenceEntry, word: &[u8]) {
     run.effects.stop = Some(StopReason::Fatal);
 }
 
+/// The number in a suffix such as `IfElapsed60`.
 fn minutes_of(suffix: &[u8], word: &[u8]) -> Option<i64> {
     std::str::from_utf8(suffix.strip_prefix(word)?).ok()?.parse().ok()
 }

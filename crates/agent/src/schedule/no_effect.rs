@@ -1,4 +1,5 @@
-//! Reports once a run what a policy says that has no effect on Linux. cfagent.conf(5) has the same table.
+//! The sections, attributes and variables that a policy may use, but that have no effect on Linux.
+//! cfagent.conf(5) has the same table.
 
 use std::collections::HashSet;
 
@@ -66,18 +67,19 @@ static TABLE: &[IgnoredFeature] = &[
     variable("SkipIdentify", "clients are identified by their keys"),
 ];
 
+/// With `--verbose`, reports once each feature of the table that the policy uses.
 pub fn report(run: &mut Run<'_>) {
     if !run.effects.report.shows(crate::Level::Verbose) {
         return;
     }
 
-    let mut told: HashSet<&'static str> = HashSet::new();
+    let mut reported: HashSet<&'static str> = HashSet::new();
     for rule in run.query.all_rules() {
         if !run.query.holds(&rule.class) {
             continue;
         }
-        for vain in TABLE {
-            let (name, pos) = match vain.what {
+        for feature in TABLE {
+            let (name, pos) = match feature.what {
                 FeatureKind::Section(section) if rule.section == section => (section.name(), &rule.pos),
                 FeatureKind::Attribute(name) => match rule.attrs.get(name) {
                     Some(attr) => (name, &attr.pos),
@@ -85,18 +87,18 @@ pub fn report(run: &mut Run<'_>) {
                 },
                 _ => continue,
             };
-            if told.insert(name) {
+            if reported.insert(name) {
                 let mark = if rule.section.name() == name { ":" } else { "=" };
                 run.effects.report.verbose(format_args!(
                     "{}:{}: {name}{mark} has no effect here: {}",
-                    pos.file, pos.line, vain.why
+                    pos.file, pos.line, feature.why
                 ));
             }
         }
     }
 
-    for vain in TABLE {
-        let FeatureKind::Variable(name) = vain.what else {
+    for feature in TABLE {
+        let FeatureKind::Variable(name) = feature.what else {
             continue;
         };
         if let Some((_, pos)) = run.query.placed_list(name).last() {
@@ -106,14 +108,14 @@ pub fn report(run: &mut Run<'_>) {
                 .unwrap_or_else(|| "control: ".into());
             run.effects
                 .report
-                .verbose(format_args!("{place}{name} has no effect here: {}", vain.why));
+                .verbose(format_args!("{place}{name} has no effect here: {}", feature.why));
         }
     }
 }
 
 /// The names as a policy writes them: `scli:`, `flags=`, `FullEncryption`.
 pub fn names() -> Vec<String> {
-    let name = |vain: &IgnoredFeature| match vain.what {
+    let name = |feature: &IgnoredFeature| match feature.what {
         FeatureKind::Section(section) => format!("{}:", section.name()),
         FeatureKind::Attribute(name) => format!("{name}="),
         FeatureKind::Variable(name) => name.to_string(),

@@ -1,4 +1,7 @@
-//! The life of one promise: lock, outcome, event.
+//! The life of one promise: its beginning, its lock, its outcome and its event.
+//!
+//! The *lock* of a promise records when it was last checked; within `IfElapsed` minutes of that, a run skips the promise. From its
+//! beginning to its end a promise is *open* ([`OpenPromise`]), and collects the outcomes of its objects.
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
@@ -24,7 +27,7 @@ use dsau_transfer::state::Durability;
 /// See [`Promises::suspend`].
 pub(super) struct Suspended {
     promise: OpenPromise,
-    at: Instant,
+    suspended_at: Instant,
     entry_class: ClassExpr,
 }
 
@@ -64,11 +67,12 @@ impl Promises for ActionPromises<'_> {
     fn resume(&mut self, run: &mut Run<'_>, job: &Job) {
         if let Some(Suspended {
             mut promise,
-            at,
+            suspended_at,
             entry_class,
         }) = self.schedule.suspended.remove(&job.id)
         {
-            promise.since += at.elapsed();
+            // The interruption does not count towards the duration of the promise.
+            promise.since += suspended_at.elapsed();
             run.effects.begun.insert(job.id, promise);
             self.schedule.entry_class = entry_class;
         }
@@ -90,36 +94,44 @@ impl Schedule {
         if !self.begin_unlocked(run, action, job) {
             return false;
         }
-        if run.query.options.uses_locks() && !run.effects.dry && !is_return(&job.rule) {
-            let minutes = self.if_elapsed(run, job);
-            let key = lock_key(run, action.operator, job);
-            let now = run.query.now.timestamp().as_second();
-            let is_urgent = run.is_pushed() || run.effects.state.is_resumed || run.effects.state.trial.is_due();
-            if let Some(elapsed) = run.effects.state.elapsed(&key, now)
-                && elapsed < minutes
-                && !(is_urgent && self.is_due_when_pushed(run, action, job))
-                && !copies_revision(run, job)
-                && !owed::is_release_step(run, &job.rule)
-            {
-                let object = RunState::shown(action.operator, job);
-                let text = format!("Nothing promised for [{object}] ({elapsed}/{minutes} minutes elapsed)");
-                run.effects.report.verbose(text);
-                run.effects.left(job);
-                if let Some(begun) = run.effects.begun.get_mut(&job.id) {
-                    begun.locked = true;
-                }
-                note_unchecked(run, action.name, job);
-                self.end(run, job);
-                return false;
-            }
+        if !run.query.options.uses_locks() || run.effects.dry || is_return(&job.rule) {
+            return true;
+        }
 
-            if let Some(begun) = run.effects.begun.get_mut(&job.id) {
-                begun.key = Some(key);
-            }
+        let minutes = self.if_elapsed(run, job);
+        let key = lock_key(run, action.operator, job);
+        let now = run.query.now.timestamp().as_second();
+        let is_urgent = run.is_pushed() || run.effects.state.is_resumed || run.effects.state.trial.is_due();
+        if let Some(elapsed) = run.effects.state.elapsed(&key, now)
+            && elapsed < minutes
+            && !(is_urgent && self.is_due_when_pushed(run, action, job))
+            && !copies_revision(run, job)
+            && !owed::is_release_step(run, &job.rule)
+        {
+            let object = RunState::shown(action.operator, job);
+            let text = format!("Nothing promised for [{object}] ({elapsed}/{minutes} minutes elapsed)");
+            run.effects.report.verbose(text);
+            self.end_locked(run, action, job);
+            return false;
+        }
+
+        if let Some(begun) = run.effects.begun.get_mut(&job.id) {
+            begun.key = Some(key);
         }
         true
     }
 
+    /// Ends a promise that its lock keeps from running.
+    fn end_locked(&mut self, run: &mut Run<'_>, action: &Action, job: &Job) {
+        run.effects.left(job);
+        if let Some(begun) = run.effects.begun.get_mut(&job.id) {
+            begun.locked = true;
+        }
+        note_unchecked(run, action.name, job);
+        self.end(run, job);
+    }
+
+    /// See [`Promises::begin_unlocked`].
     fn begin_unlocked(&mut self, run: &mut Run<'_>, action: &Action, job: &Job) -> bool {
         if !run.applies(job.id.0) || self.done.contains(&job.id) {
             return false;
@@ -136,33 +148,14 @@ impl Schedule {
 
         let part = match turn {
             Turn::Later | Turn::Wait => return false,
-            Turn::Only(part) => Some(part).filter(|_| error.is_none()),
-            Turn::Whole => None,
+            Turn::Only(part) if error.is_none() => Some(part),
+            // A rule with an error fails as a whole.
+            Turn::Only(_) | Turn::Whole => None,
         };
+
         self.done.insert(job.id);
         enter(run, action, job);
-
-        let mut begun = OpenPromise {
-            part,
-            is_reversible: action.is_reversible,
-            operator: action.operator,
-            ..OpenPromise::new(action.name)
-        };
-        if let Some((_, earlier)) = self.unfinished.remove(&job.id) {
-            // What was kept or has failed is judged again.
-            (begun.objects.repaired, begun.earlier) = (earlier.objects.repaired, earlier.earlier);
-            if earlier.objects.failed == 0 {
-                begun.copied_early = earlier.copied_early;
-            }
-        }
-
-        if let Some(Suspended { promise, at, .. }) = self.suspended.remove(&job.id) {
-            begun = OpenPromise {
-                since: promise.since + at.elapsed(),
-                left: false,
-                ..promise
-            };
-        }
+        let begun = self.open_promise(action, job, part);
         run.effects.begun.insert(job.id, begun);
 
         if let Some(error) = error {
@@ -174,7 +167,35 @@ impl Schedule {
         true
     }
 
-    /// Its changes and its classes are recorded at once: later rules depend on them, and the run may be killed.
+    /// The record of a promise that begins. It continues that of an earlier part, or that of a suspended promise.
+    fn open_promise(&mut self, action: &Action, job: &Job, part: Option<Part>) -> OpenPromise {
+        let mut begun = OpenPromise {
+            part,
+            is_reversible: action.is_reversible,
+            operator: action.operator,
+            ..OpenPromise::new(action.name)
+        };
+        if let Some((_, first_part)) = self.unfinished.remove(&job.id) {
+            // Only the repairs carry over. Objects that were kept or have failed are checked again.
+            begun.objects.repaired = first_part.objects.repaired;
+            begun.earlier = first_part.earlier;
+            if first_part.objects.failed == 0 {
+                begun.copied_early = first_part.copied_early;
+            }
+        }
+
+        match self.suspended.remove(&job.id) {
+            Some(suspended) => OpenPromise {
+                since: suspended.promise.since + suspended.suspended_at.elapsed(),
+                left: false,
+                ..suspended.promise
+            },
+            None => begun,
+        }
+    }
+
+    /// See [`Promises::suspend`]. The changes and classes of the promise are recorded at once: later rules depend on them, and
+    /// the run may be killed.
     fn suspend(&mut self, run: &mut Run<'_>, job: &Job) {
         run.effects.park(job);
         let Some(promise) = run.effects.begun.remove(&job.id) else {
@@ -183,18 +204,15 @@ impl Schedule {
 
         self.note_classes(run, job, &promise);
         tell_trial(run, job, &promise, PromiseOutcome::Skipped);
-        let at = Instant::now();
-        let entry_class = self.entry_class.clone();
-        self.suspended.insert(
-            job.id,
-            Suspended {
-                promise,
-                at,
-                entry_class,
-            },
-        );
+        let suspended = Suspended {
+            promise,
+            suspended_at: Instant::now(),
+            entry_class: self.entry_class.clone(),
+        };
+        self.suspended.insert(job.id, suspended);
     }
 
+    /// Remembers the classes that a promise may define, for [`super::dependents`].
     fn note_classes(&mut self, run: &Run<'_>, job: &Job, begun: &OpenPromise) {
         let classes = classes_of(run, job);
         if begun.locked {
@@ -214,6 +232,7 @@ impl Schedule {
             return;
         };
 
+        // After a part, the promise stays due for the rest.
         if begun.part.take().is_some() {
             self.done.remove(&job.id);
             self.unfinished.insert(job.id, (job.clone(), begun));
@@ -221,7 +240,8 @@ impl Schedule {
         }
 
         let took = begun.since.elapsed();
-        // Nothing keeps the results of a method, and a revision that fails may be withdrawn and repaired.
+        // The next run retries a failure whatever its locks say, if nothing would keep that failure (in a method), or if the revision is
+        // new, and so may be withdrawn and repaired.
         let is_retried = run.query.options.method.is_some() || run.effects.state.trial.is_first_run();
         if let Some(key) = begun.key.take() {
             let now = run.query.now.timestamp().as_second();
@@ -231,11 +251,14 @@ impl Schedule {
             let mut keys = self.locks_of_definers(&job.rule);
             keys.push(lock_key(run, begun.operator, job));
             if is_retried {
-                keys.into_iter().for_each(|key| run.effects.state.unlock(key));
+                for key in keys {
+                    run.effects.state.unlock(key);
+                }
             } else {
                 run.effects.state.failed.extend(keys);
             }
         }
+
         self.note_classes(run, job, &begun);
         tell_trial(run, job, &begun, begun.outcome());
         record_outcome(run, job, begun, took);
@@ -244,7 +267,8 @@ impl Schedule {
     /// Ends the promises whose rest had no turn, because the run was stopped or their class no longer holds.
     pub(super) fn end_unfinished(&mut self, run: &mut Run<'_>) {
         for (job, mut begun) in std::mem::take(&mut self.unfinished).into_values() {
-            (begun.left, begun.key) = (true, None);
+            begun.left = true;
+            begun.key = None;
             run.effects.report.forget_heard();
             run.effects.begun.insert(job.id, begun);
             self.end(run, &job);
@@ -290,12 +314,14 @@ fn acts_each_time(section: Section) -> bool {
     matches!(section, Section::ShellCommands | Section::Alerts | Section::Methods)
 }
 
+/// Whether a block of `editfiles:` runs a script.
 fn has_script(job: &Job) -> bool {
     matches!(&job.rule.body, Body::Edit(edits) if edits.iter().any(|edit| edit.name.starts_with("RunScript")))
 }
 
-/// What the records of a promise need, so that it does nothing twice after a power cut. Without them it is checked again too early.
-/// That does no harm if it has only looked, or if it acts only on a difference that it has removed, as a copy and a service do.
+/// Whether the lock and the result of a promise must be synced, so that it does nothing twice after a power cut. If they are lost, the
+/// promise is checked again too early. That does no harm if it has only looked, or if it acts only on a difference that it has removed,
+/// as a copy and a service do.
 fn durability_of(job: &Job, begun: &OpenPromise) -> Durability {
     let has_acted =
         acts_each_time(job.rule.section) || has_script(job) || begun.objects.repaired + begun.objects.failed > 0;
@@ -306,7 +332,7 @@ fn durability_of(job: &Job, begun: &OpenPromise) -> Durability {
     }
 }
 
-/// What the run does from now on belongs to this promise.
+/// Attributes the changes and messages that follow to this promise.
 fn enter(run: &mut Run<'_>, action: &Action, job: &Job) {
     run.enter(job);
     let effects = &mut run.effects;
@@ -346,6 +372,7 @@ fn is_routine(job: &Job) -> bool {
     )
 }
 
+/// Passes the result of a promise to the trial of the revision, which needs it for a confirmation or a withdrawal.
 fn tell_trial(run: &mut Run<'_>, job: &Job, begun: &OpenPromise, outcome: PromiseOutcome) {
     let trial = &run.effects.state.trial;
     if !trial.is_open() && trial.promised.is_none() && begun.objects.failed == 0 {
@@ -355,7 +382,7 @@ fn tell_trial(run: &mut Run<'_>, job: &Job, begun: &OpenPromise, outcome: Promis
     let is_command = job.rule.section == Section::ShellCommands;
     let object = job.object.to_str_lossy();
     let pos = &job.rule.pos;
-    // Lines of the policy move.
+    // Errors are stored without their position, because the lines of a policy move between revisions.
     let place = format!("{}:{}", pos.file, pos.line);
     let errors = run.effects.report.take_errors().into_iter();
     let end = trial::PromiseEnd {
@@ -368,7 +395,7 @@ fn tell_trial(run: &mut Run<'_>, job: &Job, begun: &OpenPromise, outcome: Promis
         method_dir: (job.rule.section == Section::Methods).then(|| run.query.machine.modules()),
         is_reversible: begun.is_reversible,
         // A command that has failed has run, too.
-        has_acted: begun.objects.repaired > 0 || is_command && begun.objects.failed > 0,
+        has_acted: begun.objects.repaired > 0 || (is_command && begun.objects.failed > 0),
         needs_policy: owed::needs_policy(&job.rule),
         has_changed: begun.objects.repaired > 0 && run.query.phase == Phase::Main,
         is_routine: is_routine(job),
@@ -401,10 +428,10 @@ fn record_outcome(run: &mut Run<'_>, job: &Job, begun: OpenPromise, took: Durati
     effects.report.summarize_downloads();
 
     let Some(heard) = effects.report.heard() else { return };
-    let mut whole = begun.earlier.map(|earlier| *earlier).unwrap_or_default();
-    whole.join(heard);
+    let mut log = begun.earlier.map(|earlier| *earlier).unwrap_or_default();
+    log.join(heard);
     let Tally { kept, repaired, failed } = begun.objects;
-    let mut told = PromiseEvent {
+    let mut event = PromiseEvent {
         outcome,
         is_passed_over: begun.why.is_some(),
         why: begun.why,
@@ -413,6 +440,6 @@ fn record_outcome(run: &mut Run<'_>, job: &Job, begun: OpenPromise, took: Durati
         seconds: seconds(took),
         ..identity(run, begun.action, job)
     };
-    whole.fill(&mut told);
-    run.effects.report.event(|| Event::Promise(Box::new(told)));
+    log.fill(&mut event);
+    run.effects.report.event(|| Event::Promise(Box::new(event)));
 }

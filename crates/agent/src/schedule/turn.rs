@@ -12,20 +12,20 @@ use crate::run::{Part, Query, Run};
 use dsau_policy::{BEFORE_PACKAGES, Body, Section, SequenceEntry, Stage};
 
 pub(super) enum Turn {
-    /// It belongs to a later stage.
+    /// The promise belongs to a later stage.
     Later,
-    /// It is tried again after each entry that may bring what it lacks.
+    /// The promise is tried again after each entry that may bring what it lacks.
     Wait,
-    /// The promise stays open, and is carried out as a whole later.
+    /// Only this part is carried out. The promise stays open, and is carried out as a whole later.
     Only(Part),
     Whole,
 }
 
-/// `providers_follow` says whether later entries may bring files or accounts.
+/// Decides the turn of a promise in a stage. `providers_follow` says whether later entries may bring files or accounts.
 pub(super) fn of(run: &Run<'_>, job: &Job, stage: Stage, providers_follow: bool) -> Turn {
     let query = &run.query;
     let turn = match stage {
-        // Its class holds at no other time.
+        // The class of this rule holds at no other time.
         Stage::BeforePackages if job.rule.class.names().contains(&BEFORE_PACKAGES.into()) => return Turn::Whole,
         Stage::BeforePackages => before_packages(job),
         // The files that follow must get the new ID.
@@ -44,10 +44,11 @@ pub(super) fn of(run: &Run<'_>, job: &Job, stage: Stage, providers_follow: bool)
 /// The promises that wait for a later entry.
 #[derive(Default)]
 pub(super) struct Waiting {
-    /// Their entries, in order.
+    /// The entries that have such promises, in order.
     entries: Vec<SequenceEntry>,
-    /// The classes that they may define.
+    /// The classes that those promises may define.
     classes: HashSet<BString>,
+    /// A promise of the current entry waits.
     has_grown: bool,
 }
 
@@ -57,18 +58,18 @@ impl Waiting {
             self.classes.extend(query.class_list(job, attribute));
         }
         if let Body::Edit(commands) = &job.rule.body {
-            for command in commands
-                .iter()
-                .filter(|command| matches!(command.name, "DefineClasses" | "ElseDefineClasses" | "DefineInGroup"))
-            {
-                self.classes
-                    .extend(dsau_policy::class_list(&query.expand(command.arg.as_bstr())));
+            for command in commands {
+                if matches!(command.name, "DefineClasses" | "ElseDefineClasses" | "DefineInGroup") {
+                    let list = query.expand(command.arg.as_bstr());
+                    self.classes.extend(dsau_policy::class_list(&list));
+                }
             }
         }
         self.has_grown = true;
     }
 
-    /// A command runs only once, so it must not overtake a change that triggers it.
+    /// Whether a command must wait too, because it uses a class of a waiting promise. It runs only once, so it must not overtake a
+    /// change that triggers it.
     pub fn holds_up(&self, job: &Job) -> bool {
         matches!(job.rule.section, Section::ShellCommands | Section::Processes)
             && job.rule.class.names().iter().any(|name| self.classes.contains(*name))
@@ -98,9 +99,10 @@ pub(super) fn providers_follow(query: &Query<'_>, entry: &SequenceEntry, later: 
     };
     follows("packages", Section::Packages)
         || follows("users", Section::Users)
-        || query.site_rules().runs_in_stages && !entry.is_of("copy") && follows("copy", Section::Copy)
+        || (query.site_rules().runs_in_stages && !entry.is_of("copy") && follows("copy", Section::Copy))
 }
 
+/// The turn in the first stage, which prepares the installation of packages.
 fn before_packages(job: &Job) -> Turn {
     use Section::{Copy, Directories, Disable, EditFiles, Files, Links, Tidy, Users};
     let rule = &job.rule;
@@ -114,6 +116,7 @@ fn before_packages(job: &Job) -> Turn {
     }
 }
 
+/// Whether an account exists with another ID than its rule sets.
 fn has_other_uid(query: &Query<'_>, job: &Job) -> bool {
     let differs = |wanted| owner::uid(job.object.as_bstr()).is_ok_and(|uid| wanted != uid.to_string());
     query.value(job, "uid").is_some_and(differs)
@@ -146,18 +149,20 @@ fn lacks_file(run: &Run<'_>, job: &Job) -> bool {
     }
 }
 
-/// All blocks for one file are carried out together.
+/// Whether any block of `editfiles:` for this file has `AutoCreate`. All blocks for one file are carried out together.
 fn is_auto_created(query: &Query<'_>, job: &Job) -> bool {
     query.rules(Section::EditFiles).iter().any(|rule| {
         query.edit_setting(rule, "AutoCreate").is_some() && query.iterate(rule.promiser.as_bstr()).contains(&job.object)
     })
 }
 
+/// Whether the promise names an owner or a group that does not exist.
 fn lacks_owner(query: &Query<'_>, job: &Job) -> bool {
-    let lacks = |attribute, lookup| {
+    let lacks = |attribute, lookup: fn(&BStr) -> Result<u32, String>| {
         let names = query.value(job, attribute).unwrap_or_default();
-        !owner::known(names.as_bstr(), lookup).1.is_empty()
+        let (_, unknown) = owner::known(names.as_bstr(), lookup);
+        !unknown.is_empty()
     };
     matches!(job.rule.section, Section::Copy | Section::Directories | Section::Files)
-        && (lacks("owner", owner::uid as fn(&_) -> _) || lacks("group", owner::gid))
+        && (lacks("owner", owner::uid) || lacks("group", owner::gid))
 }
