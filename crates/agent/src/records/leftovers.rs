@@ -11,15 +11,16 @@ use serde::{Deserialize, Serialize};
 
 use dsau_transfer::state::{Store, key_of};
 
-/// In the state directory. Unlike the ledger, a further rollback does not restore it.
+/// The list of what rollbacks have not undone, in the state directory. Unlike the ledger, it is not restored by a further rollback.
 const NOT_UNDONE: &str = "not-undone";
 const MAX_NOT_UNDONE: usize = 100;
 const STAYS_STOPPED: &str = "stays stopped";
 
+/// What a leftover is about.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Subject {
-    /// With its escaped path.
+    /// A file, by its escaped path.
     File(String),
     Service(String),
     Package(String),
@@ -28,7 +29,7 @@ pub enum Subject {
     Member(String, String),
     /// A unit that could not be started again.
     Stopped(String),
-    /// Such as a command. Nothing shows when it is gone.
+    /// Anything else, such as a command. The agent cannot tell when that is gone.
     Other,
 }
 
@@ -80,7 +81,7 @@ impl Leftover {
         }
     }
 
-    /// A line of another record, which also decides when it goes.
+    /// A line that comes from another record, such as that of rewritten files. That record also decides how long it is listed.
     pub fn other(text: String, is_new: bool) -> Leftover {
         Leftover {
             subject: Subject::Other,
@@ -115,10 +116,10 @@ impl Leftover {
 #[serde(transparent)]
 pub struct Remnant {
     line: String,
-    /// It concerns the first of these that exists. A stored line does not show where its path ends.
+    /// The paths that the line may be about; the first that exists counts. A stored line does not show where its path ends.
     #[serde(skip)]
     paths: Vec<PathBuf>,
-    /// What it concerns otherwise.
+    /// What the line is about if none of the paths exists.
     #[serde(skip)]
     subject: Subject,
 }
@@ -181,7 +182,7 @@ pub(crate) fn stopped_unit(unit: impl Display, needed: impl Display) -> String {
     format!("{unit} {STAYS_STOPPED}: it needs {needed}")
 }
 
-/// The oldest first.
+/// What rollbacks have not undone, the oldest first.
 pub fn not_undone(state: &Path) -> Vec<Leftover> {
     Store::peek(&state.join(NOT_UNDONE)).ok().flatten().unwrap_or_default()
 }
@@ -200,7 +201,7 @@ pub fn add_not_undone(state: &Path, remains: &[Remnant]) -> io::Result<()> {
             all.retain(|old| old.text != new.text);
             all.push(new);
         }
-        // A file counts for more than a command.
+        // Unreverted files go to the end, so that the limit drops other entries first.
         all.sort_by_key(|leftover| leftover.is_unreverted);
         all.drain(..all.len().saturating_sub(MAX_NOT_UNDONE));
     })

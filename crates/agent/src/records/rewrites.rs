@@ -1,5 +1,6 @@
 //! Copied files that a command or a service of the policy changes afterwards, as `npm install` does with its lock file. To repair such a
-//! file would start its writer again, in every run. So the host remembers which content was made from which copy.
+//! file would start its writer again, in every run. So the host remembers which content was made from which copy, and copies
+//! leave that content alone. This file has the record; `run/rewrites` fills it during a run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -15,16 +16,17 @@ use crate::records::short_digest;
 use dsau_transfer::fsx::{Digests, Place};
 use dsau_transfer::state::{Store, key_of};
 
-/// In the state directory. Unlike the ledger, a withdrawal does not restore it: it has the earlier versions too.
+/// The record, in the state directory. A withdrawal restores the ledger, but not this file, which has the earlier versions anyway.
 const FILE: &str = "rewrites";
 const MAX_FILES: usize = 20_000;
-/// Of one file. Reverts bring earlier ones back.
+/// Versions that are kept of one file, because a revert may bring an earlier one back.
 const MAX_VERSIONS: usize = 12;
-/// The files of one writer that its line names.
+/// How many of its files the line about a writer names.
 const NAMED_FILES: usize = 3;
-/// In the place of the digest of a file that its writer has removed.
+/// Stands for the digest of a file that its writer has removed.
 pub const REMOVED: &str = "removed";
 
+/// The command or service that has rewritten a file.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Writer {
@@ -33,11 +35,11 @@ pub enum Writer {
         /// The escaped command line, as its rule has it.
         written: String,
     },
-    /// With its key.
+    /// A service, by its key.
     Service(String),
 }
 
-/// Both are digests as in the ledger.
+/// The content of a file before and after it was rewritten. Both fields are digests in the form of [`short_digest`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Version {
     /// What the copy has provided.
@@ -46,6 +48,7 @@ pub struct Version {
     pub rewritten: String,
 }
 
+/// What is known about one rewritten file.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Rewrite {
     pub writer: Writer,
@@ -55,10 +58,11 @@ pub struct Rewrite {
     versions: Vec<Version>,
     /// A repair would only be rewritten again, so copies leave these versions alone.
     pub is_expected: bool,
+    /// After `cfagent --dismiss`, the file is no longer listed.
     is_dismissed: bool,
 }
 
-/// By the escaped path.
+/// The rewritten files of this host, by their escaped paths.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Rewrites(BTreeMap<String, Rewrite>);
 
@@ -83,7 +87,7 @@ fn path_of(key: &str) -> PathBuf {
     Vec::unescape_bytes(key).into_path_buf_lossy()
 }
 
-/// `None` unless the path has a regular file that can be read, or nothing.
+/// The digest of the file at a path, or [`REMOVED`] if nothing is there. `None` if the object is no regular file, or cannot be read.
 pub fn digest_now(path: &Path, digests: &Digests) -> Option<String> {
     let is_missing = |error: io::Error| error.kind() == io::ErrorKind::NotFound;
     if path.symlink_metadata().is_err_and(is_missing) {
@@ -117,6 +121,7 @@ impl Rewrite {
         self.versions.truncate(MAX_VERSIONS);
     }
 
+    /// The known version that the file has now.
     fn version_at(&self, path: &Path, digests: &Digests) -> Option<&Version> {
         let found = digest_now(path, digests)?;
         self.versions.iter().find(|version| version.rewritten == found)
@@ -147,7 +152,7 @@ impl Rewrites {
         self.0.get(&key(path))
     }
 
-    /// Records that a copy was rewritten. The second time is no accident, whoever the writer is.
+    /// Records that a copied file was rewritten. From the second time on that is expected, whoever the writer is.
     pub fn note(&mut self, path: &Path, mut rewrite: Rewrite, version: Version) {
         if let Some(earlier) = self.0.remove(&key(path)) {
             rewrite.is_expected = true;
@@ -160,7 +165,7 @@ impl Rewrites {
         self.0.insert(key(path), rewrite);
     }
 
-    /// To be called before something runs that may rewrite the files again.
+    /// The current versions of the files that pass `is_wanted`. To be called before something runs that may rewrite them again.
     pub fn origins(&self, digests: &Digests, is_wanted: impl Fn(&Path) -> bool) -> Origins {
         let mut origins = Origins::default();
         for (key, rewrite) in &self.0 {
@@ -174,7 +179,7 @@ impl Rewrites {
         origins
     }
 
-    /// To be called after that. Returns whether a file has a new version.
+    /// Records what has become of the files since [`Rewrites::origins`]. Returns whether one of them has a new version.
     pub fn follow(&mut self, origins: &Origins, digests: &Digests) -> bool {
         let mut has_changed = false;
         for (path, before) in &origins.0 {
@@ -190,7 +195,8 @@ impl Rewrites {
         has_changed
     }
 
-    /// Forgets the files that no longer have a rewritten version, and removed ones that are no longer copied. Returns whether there were any.
+    /// Forgets the files that no longer have a rewritten version, and removed ones that are no longer copied. Returns whether there
+    /// were any.
     pub fn prune(&mut self, digests: &Digests, is_copied: impl Fn(&Path) -> bool) -> bool {
         let count = self.0.len();
         self.0.retain(|key, rewrite| {
@@ -201,7 +207,8 @@ impl Rewrites {
         self.0.len() < count
     }
 
-    /// One line for each writer. It is new if one of its files is among the `new` ones.
+    /// One line for each writer, for `cfagent --leftovers` and the report. A line is new if one of its files is in `new`; these files
+    /// are named first.
     pub fn leftovers(&self, new: &BTreeSet<PathBuf>) -> Vec<Leftover> {
         let mut by_writer = BTreeMap::<&Writer, Vec<&str>>::new();
         for (key, rewrite) in self.0.iter().filter(|(_, rewrite)| !rewrite.is_dismissed) {

@@ -23,7 +23,7 @@ pub struct Conflicts {
 /// A rule that gave a file its content.
 struct ContentRule {
     pos: Pos,
-    /// It copies whenever the content differs from the source.
+    /// The rule is a copy, which writes the file whenever the content differs from the source.
     restores: bool,
 }
 
@@ -55,9 +55,11 @@ impl Conflicts {
             restores,
         };
         let removed = self.removed.remove(path);
-        let before = self.contents.insert(path.to_path_buf(), rule);
-        let before = before.filter(|before| before.restores || restores);
-        if let Some(old) = before.map(|before| before.pos).or(removed) {
+        let conflicting = match self.contents.insert(path.to_path_buf(), rule) {
+            Some(earlier) if earlier.restores || restores => Some(earlier.pos),
+            _ => removed,
+        };
+        if let Some(old) = conflicting {
             tell_conflict(report, path, &old, pos);
         }
     }
@@ -99,13 +101,15 @@ impl Conflicts {
         match self.contents.remove(path) {
             Some(written) => tell_conflict(report, path, &written.pos, &pos),
             None if self.removed.len() >= MAX_FILES => {}
-            None => _ = self.removed.insert(path.to_path_buf(), pos),
+            None => {
+                self.removed.insert(path.to_path_buf(), pos);
+            }
         }
     }
 }
 
 fn is_same(one: &Pos, other: &Pos) -> bool {
-    (&one.file, one.line) == (&other.file, other.line)
+    one.file == other.file && one.line == other.line
 }
 
 fn tell_conflict(report: &mut Report<'_>, path: &Path, old: &Pos, new: &Pos) {

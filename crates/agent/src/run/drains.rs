@@ -1,4 +1,5 @@
-//! Drains a service before the run interrupts it. After an error the caller must not make its change.
+//! Drains a service before the run interrupts it: its `drain=` command takes it out of use, for example out of a load balancer.
+//! After an error the caller must not make its change.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -27,9 +28,10 @@ impl Effects<'_> {
         self.drain_where(|drainer| drainer.is_interrupted_by(path))
     }
 
-    /// The cause of a failure is reported once.
+    /// Drains the services that pass the test. The cause of a failure is reported once.
     pub(crate) fn drain_where(&mut self, is_interrupted: impl Fn(&Drainer) -> bool) -> io::Result<()> {
-        for drainer @ Drainer { spec, paths, .. } in Rc::clone(&self.state.drainers).iter() {
+        for drainer in Rc::clone(&self.state.drainers).iter() {
+            let Drainer { spec, paths, .. } = drainer;
             if self.state.drains.has_drained(spec.key()) || !is_interrupted(drainer) {
                 continue;
             }
@@ -63,7 +65,7 @@ impl Effects<'_> {
         }
     }
 
-    /// For the restarts and stops that no change of this run has announced.
+    /// Drains a service before a restart or a stop that no changed file of this run has led to.
     pub(super) fn drain_before_steps(
         &mut self,
         spec: &Spec,
@@ -80,8 +82,9 @@ impl Effects<'_> {
         if self.state.drains.has_drained(spec.key()) || !needs_drain(spec, paths, change) {
             return Ok(());
         }
-        // A restart without new files is owed for restored ones.
-        self.drain(spec, paths, spec.running && files != Files::New)
+        // A restart without new files loads restored ones.
+        let is_way_back = spec.running && files != Files::New;
+        self.drain(spec, paths, is_way_back)
     }
 
     /// See [`Record::note_start`].
@@ -94,6 +97,7 @@ impl Effects<'_> {
         }
     }
 
+    /// `is_way_back` means that earlier files are being restored. That must go on, so a failed drain is then only a warning.
     fn drain(&mut self, spec: &Spec, paths: &Paths, is_way_back: bool) -> Result<(), Failure> {
         let name = &spec.name;
         let is_way_back = is_way_back || self.state.drains.is_way_back;

@@ -62,7 +62,9 @@ pub struct Effects<'a> {
     pub(super) shows_diffs: bool,
     pub(crate) counts: Counts,
     pub(crate) activity: Activity,
+    /// The open promises, by [`Job::id`].
     pub(crate) begun: HashMap<(usize, usize), OpenPromise>,
+    /// The directories from which stale temporary files have been removed, by device and inode.
     pub(super) swept: HashSet<(u64, u64)>,
     pub(super) in_update_phase: bool,
     /// In a dry run: the current promise depends on the result of a command.
@@ -74,13 +76,13 @@ pub struct Effects<'a> {
 /// What is done of a promise ahead of the rest; see `schedule/turn`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
-    /// Of a tree, the [`crate::rules::prerequisites`].
+    /// Only those files of a tree are copied that are [`crate::rules::prerequisites`].
     Prerequisites,
     /// A missing account is created without its supplementary groups, which packages may bring.
     UserId,
     /// A missing account and missing groups are created.
     Account,
-    /// All but owners and groups that do not exist yet.
+    /// Everything is done, except that owners and groups which do not exist yet are not set.
     KnownOwners,
 }
 
@@ -101,8 +103,9 @@ pub(crate) struct OpenPromise {
     pub since: Instant,
     /// Its objects, counted by outcome.
     pub objects: Tally,
-    /// Skipped; `why` only if somebody reads events.
+    /// The promise was skipped.
     pub left: bool,
+    /// Why it was skipped; only if somebody reads events.
     pub why: Option<String>,
     /// Messages from before [`Effects::park`].
     pub earlier: Option<Box<PromiseLog>>,

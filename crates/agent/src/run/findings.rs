@@ -17,10 +17,10 @@ use dsau_transfer::fsx::Meta;
 /// Lines that are kept of the output of a failed program.
 const OUTPUT_LINES: usize = 5;
 
-/// The lines that a preview shows of a change, and whether not everybody may read them.
+/// The lines that a preview shows of a change, and whether they are private: their file is not world-readable.
 pub type ShownDiff = (Vec<BString>, bool);
 
-/// `file, mode 644`, `link to /a`
+/// Describes an object, as in `file, mode 644` or `link to /a`.
 fn what_it_is(node: &Node) -> String {
     let kind = match node.meta {
         meta if meta.is_link() => return format!("link to {}", node.target),
@@ -54,7 +54,7 @@ impl Effects<'_> {
         object: impl Display,
         kind: ChangeKind,
         detail: impl Display,
-        (diff, private): (Vec<BString>, bool),
+        (diff, private): ShownDiff,
     ) {
         let may_follow = self.is_tentative;
         match (kind, self.report.action()) {
@@ -191,6 +191,7 @@ impl Effects<'_> {
         }
     }
 
+    /// Sends a finding without its secrets, if somebody reads findings.
     fn found(&mut self, object: impl Display, what: impl FnOnce() -> What) {
         if !self.report.listens() {
             return;
@@ -199,13 +200,16 @@ impl Effects<'_> {
         let redaction = &self.report.redaction;
         let mut what = what();
         match &mut what {
-            What::Change(change) => change
-                .diff
-                .iter_mut()
-                .for_each(|line| *line = redaction.bytes(line).as_ref().into()),
-            What::Failure { output, .. } => output
-                .iter_mut()
-                .for_each(|line| *line = redaction.text(std::mem::take(line))),
+            What::Change(change) => {
+                for line in &mut change.diff {
+                    *line = redaction.bytes(line).as_ref().into();
+                }
+            }
+            What::Failure { output, .. } => {
+                for line in output {
+                    *line = redaction.text(std::mem::take(line));
+                }
+            }
             What::Owed(_) | What::AwaitsOwner(_) => {}
         }
 

@@ -1,4 +1,5 @@
-//! Shows what a server lists to whoever writes the report of the run, so that the master can tell whether that is still current.
+//! Passes each manifest that a copy gets from a server to the writer of the run's report. From that report the master can tell whether
+//! the host has seen the current files.
 
 use std::path::Path;
 

@@ -11,14 +11,16 @@ pub const FRIEND_DAYS: i64 = 60;
 /// What the run has collected.
 #[derive(Debug)]
 pub struct RunRecord {
-    /// Promises with a recorded duration.
+    /// The promises for which earlier runs have recorded a duration.
     pub timed: HashSet<String>,
+    /// The promises of this run with their durations, in seconds.
     pub times: Vec<(String, f64)>,
     pub classes: Vec<String>,
     pub audit: Vec<AuditEntry>,
+    /// `Auditing`: the default of `audit=`.
     pub audits: bool,
     pub measures: Option<[f64; MEASURES.len()]>,
-    /// Days for which hosts are kept; `None`: they are not recorded.
+    /// Days for which contacts with other hosts are kept; `None` if they are not recorded.
     pub friends: Option<i64>,
     pub hosts_durability: Durability,
 }

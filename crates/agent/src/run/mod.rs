@@ -53,13 +53,13 @@ pub use file_changes::{FileChange, InstallBatch, InstallReport};
 pub use findings::ShownDiff;
 pub use query::Query;
 
-/// Its own methods are those that need both parts: an outcome sets classes.
+/// A phase while it runs. Its own methods are those that need both parts; recording an outcome, for example, also sets classes.
 pub struct Run<'a> {
     pub query: Query<'a>,
     pub effects: Effects<'a>,
 }
 
-/// What the phases of a run hand on.
+/// What outlasts a phase. [`Run::new`] takes it, and [`Run::into_parts`] returns it.
 pub struct RunParts<'a> {
     pub(super) options: &'a RunOptions,
     pub(super) paths: &'a Paths,
@@ -79,7 +79,7 @@ impl<'a> Run<'a> {
         self.effects.called.is_some() || !self.query.rules(dsau_policy::Section::Methods).is_empty()
     }
 
-    /// The same for a run and all its methods.
+    /// Identifies the run. The methods that it calls have the same ID.
     pub fn id(&self) -> String {
         match &self.effects.called {
             Some(called) => called.run.clone(),
@@ -109,12 +109,12 @@ impl<'a> Run<'a> {
         self.query.options.pushed || self.effects.called.as_ref().is_some_and(|called| called.is_pushed)
     }
 
-    /// For one phase.
+    /// Begins a phase, and applies the settings of its `control:`.
     pub fn new(mut parts: RunParts<'a>, phase: Phase, mut program: Program) -> Run<'a> {
         parts.report.redaction.add_values(program.context.values().secrets());
         parts.report.redaction.load_files(parts.paths);
         program.rules.extend(program.sets.iter().map(ElementSet::rule));
-        let modules = |entry: &dsau_policy::SequenceEntry| entry.text.starts_with(b"module:");
+        let is_module = |entry: &dsau_policy::SequenceEntry| entry.text.starts_with(b"module:");
         let mut query = Query {
             context: program.context,
             phase,
@@ -129,7 +129,7 @@ impl<'a> Run<'a> {
             has_files: program.sequence.iter().any(|entry| entry.is_of("files"))
                 && parts.options.just.is_empty()
                 && parts.options.avoid.is_empty(),
-            has_modules: program.sequence.iter().any(modules),
+            has_modules: program.sequence.iter().any(is_module),
             rules: program.rules.into_iter().map(Rc::new).collect(),
             sections: HashMap::new(),
             edited: OnceCell::new(),
@@ -227,14 +227,12 @@ impl<'a> Run<'a> {
                 return work(self, source);
             };
             let classes = self.query.has_class_dirs.then(|| self.query.classes());
-            work(
-                self,
-                &mut listings::Observed {
-                    source,
-                    observer,
-                    classes,
-                },
-            )
+            let mut observed = listings::Observed {
+                source,
+                observer,
+                classes,
+            };
+            work(self, &mut observed)
         });
 
         for note in sources.take_notes() {
@@ -246,7 +244,10 @@ impl<'a> Run<'a> {
 
     /// In a method: writes the arguments that are files, which services may watch. False after a failure.
     pub fn write_arguments(&mut self) -> bool {
-        let Some(called) = self.effects.called.as_ref().filter(|_| !self.effects.dry) else {
+        if self.effects.dry {
+            return true;
+        }
+        let Some(called) = &self.effects.called else {
             return true;
         };
 
@@ -273,7 +274,7 @@ impl<'a> Run<'a> {
 
 /// Classes and variables that an action sets.
 impl Run<'_> {
-    /// Ends the run if the class is in `AbortClasses`.
+    /// Defines a class. That ends the run if the class is in `AbortClasses`.
     pub fn define(&mut self, class: &BStr) {
         if self.effects.is_tentative {
             return self.may_define(class);
@@ -282,7 +283,7 @@ impl Run<'_> {
         self.check_abort(class);
     }
 
-    /// After a golden file was created, changed or removed.
+    /// Defines the `_changed` classes of a golden file that was created, changed or removed, and those of its directories.
     pub fn define_changed(&mut self, path: &Path) {
         let classes = self.query.changed_classes(path);
         for class in &classes {
@@ -293,22 +294,22 @@ impl Run<'_> {
         triggers.of_directories.extend(classes.into_iter().skip(1));
     }
 
-    /// No step may run for a download that has arrived only in part. The run that completes it defines these classes again.
+    /// Undefines the `_changed` classes of a download that has arrived only in part, so that no command runs for it. The run that
+    /// completes the download defines them again.
     pub(crate) fn undefine_incomplete(&mut self) {
         for (path, depth) in &self.effects.state.services.missing_members {
-            let within = Vec::from_iter(crate::records::triggers::changed_classes(path).take(depth + 1));
-            for class in self
-                .query
-                .changed_classes(path)
-                .iter()
-                .filter(|class| within.contains(class))
-            {
-                self.query.context.undefine(class);
+            let of_download: Vec<_> = crate::records::triggers::changed_classes(path)
+                .take(depth + 1)
+                .collect();
+            for class in self.query.changed_classes(path) {
+                if of_download.contains(&class) {
+                    self.query.context.undefine(class);
+                }
             }
         }
     }
 
-    /// Defines a class for one entry of the action sequence. It ends no run.
+    /// Defines a class for one entry of the action sequence. `AbortClasses` does not apply to it.
     pub(super) fn define_for_entry(&mut self, class: &[u8]) {
         self.query.context.define(class);
     }
@@ -330,6 +331,7 @@ impl Run<'_> {
         lines
     }
 
+    /// Stops the run if this class holds and is in `AbortClasses`.
     pub(super) fn check_abort(&mut self, class: impl AsRef<[u8]>) {
         let class = class.as_ref();
         if self.effects.stop.is_none()
@@ -358,7 +360,7 @@ impl Run<'_> {
         self.record_match(job, outcome);
     }
 
-    /// The same for a test that changes nothing. As in cfengine 2, a match counts as repaired.
+    /// As [`Run::record_classes`], for a test that changes nothing. As in cfengine 2, a match counts as repaired.
     pub fn record_match(&mut self, job: &Job, outcome: Outcome) {
         // The rest of the promise checks the object again.
         if outcome == Outcome::Kept && self.effects.part_of(job).is_some() {
@@ -390,13 +392,13 @@ impl Run<'_> {
     /// Whether the promiser is an absolute path. Otherwise it is reported: a relative path would depend on the directory that the
     /// agent was started in.
     pub fn is_absolute(&mut self, job: &Job) -> bool {
-        let fits = job.object.starts_with(b"/");
-        if !fits {
+        let is_absolute = job.object.starts_with(b"/");
+        if !is_absolute {
             let why = format!("{} is not an absolute path; skipped", job.object);
             self.effects.bad_attr(job, &BadAttr(why));
             self.record(job, Outcome::Failed);
         }
-        fits
+        is_absolute
     }
 
     /// As [`Run::is_absolute`], for actions that know `home`, which stands for all home directories.

@@ -41,7 +41,7 @@ pub struct Query<'a> {
     pub(super) abort_classes: Vec<BString>,
     /// The action sequence has a module.
     pub(super) has_modules: bool,
-    /// It has `files`, and no option selects actions.
+    /// The action sequence has `files`, and no option selects actions.
     pub has_files: bool,
     /// In a dry run: classes that depend on the result of a command.
     pub(super) tentative: HashSet<BString>,
@@ -58,7 +58,8 @@ impl Query<'_> {
         if self.tentative.is_empty() {
             self.context.holds(class)
         } else {
-            self.possible_and_certain(class).0
+            let (is_possible, _) = self.possible_and_certain(class);
+            is_possible
         }
     }
 
@@ -81,14 +82,13 @@ impl Query<'_> {
         &self.context
     }
 
-    /// The classes that the change of a golden file defines. A name that rules define is theirs, and not that of a directory.
+    /// The classes that the change of a golden file defines. The first is that of the file; those of its directories follow,
+    /// except for names that a rule defines itself.
     pub(crate) fn changed_classes(&self, path: &Path) -> Vec<BString> {
         let mut classes = crate::records::triggers::changed_classes(path);
-        classes
-            .next()
-            .into_iter()
-            .chain(classes.filter(|class| !self.is_class_of_rule(class)))
-            .collect()
+        let of_file = classes.next();
+        let of_directories = classes.filter(|class| !self.is_class_of_rule(class));
+        of_file.into_iter().chain(of_directories).collect()
     }
 
     /// Whether a rule defines this class when it has acted, or when it has not.
@@ -154,7 +154,8 @@ impl Query<'_> {
             if name != chosen || !(is_pattern(name.into()) || name.is_empty() || name == b".") {
                 return None;
             }
-            (written, expanded) = (above, expanded_above);
+            written = above;
+            expanded = expanded_above;
         }
     }
 
@@ -273,7 +274,8 @@ impl Query<'_> {
         &self.rules
     }
 
-    /// Why a rule must not run: its values do not fit, or a reference would stay as text in it or in what selects its files.
+    /// Why a rule must not run: its values do not fit, or an unknown variable would stay unexpanded in the rule, in one of its filters
+    /// or in `ignore:`.
     pub fn value_error(&self, rule: &Rule) -> Option<String> {
         let context = self.current_context();
         if let Some(error) = rule.origin.as_ref().and_then(|origin| origin.error.as_ref()) {
@@ -283,7 +285,11 @@ impl Query<'_> {
             return None;
         }
 
-        let names = Vec::from_iter(rule.attrs.all("filter").map(|attr| self.expand(attr.value.as_bstr())));
+        let names: Vec<_> = rule
+            .attrs
+            .all("filter")
+            .map(|attr| self.expand(attr.value.as_bstr()))
+            .collect();
         let mut selectors = self.rules(Section::Filters);
         selectors.retain(|filter| names.contains(&filter.promiser));
         if matches!(
@@ -325,8 +331,7 @@ impl Query<'_> {
 impl Query<'_> {
     /// The last value of an attribute, expanded.
     pub fn value(&self, job: &Job, name: &str) -> Option<BString> {
-        let attr = job.rule.attrs.get(name);
-        attr.map(|attr| self.expand(attr.value.as_bstr()))
+        job.rule.attrs.get(name).map(|attr| self.expand(attr.value.as_bstr()))
     }
 
     /// Every value of an attribute that may be repeated, expanded.

@@ -14,7 +14,7 @@ use dsau_base::sys::{Paths, at};
 /// Bytes of the largest file that is read.
 const MAX_BYTES: u64 = 64 * 1024;
 
-/// The names, and for some the reason why they have no effect here.
+/// The names that the file may set. One that has no effect here comes with the reason.
 static NAMES: &[(&str, Option<&str>)] = &[
     ("mountcomm", None),
     ("unmountcomm", None),
@@ -55,10 +55,10 @@ impl Resources {
 
             let place = format!("{}:{}", path.display(), number + 1);
             let parts = line.split_once_str(":").and_then(|(left, value)| {
-                let (of, name) = left.trim().split_once_str(".")?;
-                Some((of.trim(), name.trim(), value.trim()))
+                let (line_class, name) = left.trim().split_once_str(".")?;
+                Some((line_class.trim(), name.trim(), value.trim()))
             });
-            let Some((of, name, value)) = parts else {
+            let Some((line_class, name, value)) = parts else {
                 report.error(format_args!("{place}: expected class.name: value"));
                 continue;
             };
@@ -75,7 +75,7 @@ impl Resources {
                         known.join(" ")
                     ));
                 }
-                Some(_) if of != class.as_bytes() => {}
+                Some(_) if line_class != class.as_bytes() => {}
                 Some((name, Some(why))) => {
                     report.verbose(format_args!("{place}: {name} has no effect here: {why}"));
                 }

@@ -1,4 +1,7 @@
 //! Notices when a command or a service changes a file that a copy has provided; see [`crate::records::rewrites`].
+//!
+//! A *step* is one run of a command, or one activation of a service. The action takes a [`BeforeStep`] before it, and passes that back
+//! afterwards. The difference shows which files the step has rewritten.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -22,20 +25,22 @@ use dsau_transfer::state::key_of;
 #[derive(Debug, Default)]
 pub(crate) struct RewriteState {
     pub known: Rewrites,
+    /// This phase may change the record: it is no dry run, and has a state directory.
     is_active: bool,
-    /// Those that this run has found.
+    /// The rewritten files that this run has found.
     pub new: BTreeSet<PathBuf>,
-    /// The providers of this run that repair every difference in content. Other copies may only seed a file with data.
+    /// The copy rules of this run (their names in the ledger) that repair every difference in content.
+    /// Other copies may only seed a file with data.
     pub exact_providers: BTreeSet<String>,
-    /// Those that the current copy has left alone.
+    /// The rewritten files that the current copy has left alone.
     pub spared: Vec<PathBuf>,
-    /// Those that copies restore all the same, because their command is about to run again.
+    /// The rewritten files that copies restore all the same, because their command is about to run again.
     pub due: BTreeSet<PathBuf>,
 }
 
 /// The moment before a command or a service runs.
 pub(crate) struct BeforeStep {
-    /// By the clock of the file systems.
+    /// Nanoseconds since the epoch, by the clock from which files get their time stamps.
     time: i128,
     origins: Origins,
     saved: SavedCopies,
@@ -53,6 +58,7 @@ fn sources_of(triggers: &[BString]) -> Option<impl Fn(&Path) -> bool> {
         return None;
     }
     Some(move |path: &Path| {
+        // The class of a file is made from its path without the leading slash.
         let name = canonify(&path.as_os_str().as_encoded_bytes()[1..]);
         stems.iter().any(|stem| name.starts_with(stem))
     })
@@ -68,7 +74,7 @@ fn has_changed_since(path: &Path, time: i128) -> bool {
 }
 
 impl Run<'_> {
-    /// At the beginning of the main phase.
+    /// Reads the record at the beginning of the main phase.
     pub(crate) fn read_rewrites(&mut self) {
         if self.query.options.applies_revision() {
             let state = &mut self.effects.state;
@@ -77,7 +83,7 @@ impl Run<'_> {
         }
     }
 
-    /// At its end.
+    /// At the end of a phase, drops the files from the record that are no longer rewritten.
     pub(crate) fn prune_rewrites(&mut self) {
         let state = &mut self.effects.state;
         if state.rewrites.is_active && !state.rewrites.known.is_empty() {
@@ -101,7 +107,7 @@ impl Run<'_> {
         }
     }
 
-    /// `is_reached` says which of the known files the step may rewrite again.
+    /// Notes the state before any step. `is_reached` says which of the known files the step may rewrite again.
     pub(crate) fn before_step(&mut self, is_reached: impl Fn(&Path) -> bool) -> BeforeStep {
         let state = &mut self.effects.state;
         let mut origins = Origins::default();
@@ -135,7 +141,7 @@ impl Run<'_> {
         self.effects.state.rewrites.is_active && self.effects.state.trial.revision().is_some()
     }
 
-    /// Before a command that these classes have triggered, or none.
+    /// Notes the state before a command. `triggers` are the classes that have triggered it, if any.
     pub(crate) fn before_command(&mut self, triggers: &[BString]) -> BeforeStep {
         let before = self.before_step(|_| true);
         match sources_of(triggers) {
@@ -150,6 +156,7 @@ impl Run<'_> {
         self.with_copies(before, |path| is_watched(spec, path))
     }
 
+    /// Adds the content and the names of the copied files that are related to the step.
     fn with_copies(&self, mut before: BeforeStep, is_related: impl Fn(&Path) -> bool) -> BeforeStep {
         if self.tracks_rewrites() {
             before.saved = self.save_copies(&is_related);
@@ -163,7 +170,7 @@ impl Run<'_> {
         before
     }
 
-    /// After a command that these classes have triggered, or none.
+    /// Records the files that a command has rewritten. `triggers` are the classes that have triggered it, if any.
     pub(crate) fn note_command_rewrites(&mut self, before: &BeforeStep, job: &Job, triggers: &[BString]) {
         self.follow_rewrites(before);
         let is_source = sources_of(triggers);
@@ -175,6 +182,7 @@ impl Run<'_> {
         };
         let has_test = job.rule.attrs.get("unless").is_some();
         for (path, version) in &found {
+            // The repair of such a file would trigger the command again, unless a test prevents that.
             let is_trigger = self
                 .query
                 .changed_classes(path)
@@ -187,7 +195,7 @@ impl Run<'_> {
         self.report_rewritten(&writer, found);
     }
 
-    /// After a service has loaded the files in a scope.
+    /// Records the files that a service has rewritten while it loaded those in `scope`.
     pub(crate) fn note_service_rewrites(&mut self, before: &BeforeStep, spec: &Spec, scope: &Scope) {
         let found = self.find_rewritten(before, Some(&|path| is_watched(spec, path)));
 
@@ -199,7 +207,7 @@ impl Run<'_> {
         self.report_rewritten(&writer, found);
     }
 
-    /// The copies that a step has changed, among those that this run has installed, and those that are `related` to the step.
+    /// Finds the copied files that a step has changed. It examines those that this run has installed, and those that pass `related`.
     fn find_rewritten(
         &mut self,
         before: &BeforeStep,

@@ -1,5 +1,6 @@
 //! A command or a service may rewrite a copied file that the revision has left unchanged, as `npm install` does with its lock file. That is
-//! a part of the revision's change, so the journals get the old content. Nobody knows beforehand which files those are.
+//! a part of the revision's change, so the journals get the old content. It is not known beforehand which files a step will
+//! rewrite, so the likely ones are read into memory before it.
 
 use std::collections::HashSet;
 use std::io::{self, Read};
@@ -9,7 +10,7 @@ use super::Run;
 use crate::changes::undo::Xattrs;
 use dsau_transfer::fsx::{Meta, Place};
 
-/// Before one step. Lock files and configuration are small, and near the top of their tree.
+// The limits for one step. Lock files and configuration are small, and near the top of their tree.
 const MAX_FILES: usize = 256;
 const MAX_FILE_BYTES: u64 = 8 << 20;
 const MAX_BYTES: u64 = 32 << 20;
@@ -25,7 +26,7 @@ struct SavedCopy {
 #[derive(Default)]
 pub(super) struct SavedCopies(Vec<SavedCopy>);
 
-/// `None` unless it is a regular file of at most `limit` bytes.
+/// Returns `None` unless the path has a regular file of at most `limit` bytes.
 fn read(path: &Path, limit: u64) -> io::Result<Option<SavedCopy>> {
     let place = Place::of(path)?;
     let Some(meta) = place.look()?.filter(|meta| meta.is_file() && meta.size() <= limit) else {
@@ -58,7 +59,13 @@ impl Run<'_> {
         let ledger = &self.effects.ledger;
         let providers = &self.effects.state.rewrites.exact_providers;
         let mut left_out = HashSet::<PathBuf>::from_iter(self.effects.conflicts.copied_files().map(PathBuf::from));
-        left_out.extend(ledger.progress().leftovers.iter().filter_map(|one| one.subject.path()));
+        left_out.extend(
+            ledger
+                .progress()
+                .leftovers
+                .iter()
+                .filter_map(|leftover| leftover.subject.path()),
+        );
         left_out.extend(ledger.observed.borrow().unwanted.iter().cloned());
 
         let copies = ledger.select(|path, entry| {
@@ -79,7 +86,7 @@ impl Run<'_> {
         saved
     }
 
-    /// After the step: records those that it has changed.
+    /// After the step: records the old content of the saved files that it has changed.
     pub(super) fn journal_rewrites(&mut self, saved: &SavedCopies) {
         for copy in &saved.0 {
             // The next run repairs a file that cannot be read.

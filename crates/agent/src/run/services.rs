@@ -14,9 +14,10 @@ use dsau_base::sys::Paths;
 const BACKGROUND_ACTIONS: [&str; 3] = ["shellcommands", "packages", "methods"];
 
 impl Effects<'_> {
-    /// [`Effects::change`] asks this itself. An action asks ahead for a change of several steps, which is held as a whole.
-    /// True: the action must leave the path
-    /// alone, and must not count or report it. The promise of the service reports the rejection.
+    /// Whether a change must be held back, because a service has rejected it. If so, the action must leave the path alone, and must not
+    /// count or report it: the promise of the service reports the rejection.
+    ///
+    /// [`Effects::change`] asks this itself. An action asks ahead only for a change of several steps, which is held as a whole.
     pub fn is_held(&mut self, path: &Path, intent: Intent<'_>) -> bool {
         self.hold(path, Some(intent))
     }
@@ -38,7 +39,8 @@ impl Effects<'_> {
             .map(|(id, _)| *id)
             .collect();
         let shown = path.display();
-        if self.state.services.hold(path, intent, &ids) {
+        let is_rejected = self.state.services.hold(path, intent, &ids);
+        if is_rejected {
             self.report.verbose(format_args!(
                 "{shown} was not changed: a service has rejected this change"
             ));
@@ -53,13 +55,14 @@ impl Effects<'_> {
         }
 
         for (_, promise) in self.begun.iter_mut().filter(|(id, _)| ids.contains(id)) {
-            // Without a lock it is due again after a release, and in the next run.
-            (promise.left, promise.key) = (true, None);
+            // Without a lock the promise is due again after a release, and in the next run.
+            promise.left = true;
+            promise.key = None;
         }
         true
     }
 
-    /// In a dry run, returns what would happen.
+    /// Brings a service to the state of its rule, and has it load a change. In a dry run, returns what would happen.
     pub(crate) fn activate(
         &mut self,
         spec: &Spec,
@@ -80,8 +83,11 @@ impl Effects<'_> {
         }
 
         let claims = &mut self.state.services.claims;
-        if change.is_some() && !claims.contains_key(spec.key()) {
-            claims.extend(services::cluster::claim(manager.as_mut(), paths).map(|lock| (spec.key().into(), lock)));
+        if change.is_some()
+            && !claims.contains_key(spec.key())
+            && let Some(lock) = services::cluster::claim(manager.as_mut(), paths)
+        {
+            claims.insert(spec.key().into(), lock);
         }
 
         let spec = &Spec {
@@ -115,7 +121,8 @@ impl Effects<'_> {
         }
     }
 
-    /// Before a path is removed: stops the services that the rules stop and that need it, and those whose rules come earlier.
+    /// Before a path is removed: of the services that the policy stops, stops those that need the path to do so, and all
+    /// whose rules come earlier.
     /// Returns a service that still needs the path, because its stop has failed.
     fn stop_users_of(&mut self, path: &Path) -> Option<String> {
         let mut all = std::mem::take(&mut self.state.services.retiring);
@@ -128,9 +135,11 @@ impl Effects<'_> {
             let key = service.spec.key().to_string();
             if !self.state.services.early_stops.contains_key(&key) {
                 let mut result = Activated::default();
-                // The promise repeats a later step that has failed.
                 let failure = self.stop(service, &mut result.steps).err();
-                result.failure = failure.filter(|_| result.steps.is_empty());
+                // Only a failure of the first step counts. The promise of the service repeats a later one.
+                if result.steps.is_empty() {
+                    result.failure = failure;
+                }
                 self.state.services.early_stops.insert(key.clone(), result);
             }
             if self.state.services.early_stops[&key].failure.is_some() && needs(service, path) {
@@ -141,7 +150,8 @@ impl Effects<'_> {
         user
     }
 
-    /// Unlike an activation it reads no unit files, so the service ends with the stop command that it has had.
+    /// Stops a service, and adds the completed steps to `done`. Unlike an activation, this does not reload the unit files, so the
+    /// service ends with the stop command that it has had.
     fn stop(&mut self, Retiring { spec, paths, .. }: &Retiring, done: &mut Vec<Step>) -> Result<(), Failure> {
         let failure = |failed| Failure::Step(Step::Stop, failed);
         let mut manager = services::manager_of(spec, paths);
@@ -161,6 +171,7 @@ impl Effects<'_> {
     }
 }
 
+/// Whether a service needs a path in order to stop. Its files are determined at the first call.
 fn needs(Retiring { spec, paths, needs }: &mut Retiring, path: &Path) -> bool {
     let scope = needs.get_or_insert_with(|| {
         let mut manager = services::manager_of(spec, paths);

@@ -9,7 +9,7 @@ use dsau_policy::facts::Machine;
 use dsau_policy::{Context, Ere};
 use dsau_transfer::fsx::Sync;
 
-/// Applies them at the beginning of a phase.
+/// Applies these variables at the beginning of a phase.
 pub(super) fn apply(run: &mut Run<'_>) {
     let query = &mut run.query;
     let effects = &mut run.effects;
@@ -86,6 +86,7 @@ pub fn ignore_interfaces(context: &mut Context, machine: &mut Machine) {
     });
 }
 
+/// The value of a variable, expanded.
 pub fn setting(context: &Context, name: &str) -> Option<BString> {
     context.get(name).map(|text| context.expand(text.as_bstr()))
 }

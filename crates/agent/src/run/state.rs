@@ -19,14 +19,15 @@ use dsau_transfer::fsx::Digests;
 use dsau_transfer::state::{DamagedFile, Digests as FileDigests, Durability, Promises, Store, key_of};
 
 /// How long locks may stay unwritten. Writing them all takes longer than checking many promises.
-const UNWRITTEN: Duration = Duration::from_secs(1);
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The age of a state file at which a run syncs its latest version. One that has changed files has made enough syncs already.
+/// The age of a state file at which a run syncs its latest version. A run that has changed files waits longer, because it has
+/// made enough syncs already.
 const CHECKPOINT_AGE: Duration = Duration::from_secs(3600);
 const CHECKPOINT_AGE_AFTER_CHANGES: Duration = Duration::from_secs(24 * 3600);
 
 /// Seconds after which an unused lock is dropped: 90 days.
-const FORGET: i64 = 90 * 24 * 3600;
+const LOCK_LIFETIME: i64 = 90 * 24 * 3600;
 
 /// The state of earlier runs and of this one.
 #[derive(Debug)]
@@ -34,7 +35,9 @@ pub struct RunState {
     store: Option<Store>,
     /// This phase is a dry run, which leaves nothing for the next run.
     pub(super) is_read_only: bool,
+    /// The locks that were read or have been saved.
     known: Promises,
+    /// The locks that this run has set and not saved yet.
     fresh: Promises,
     /// The highest durability that one of the fresh locks needs.
     durability: Durability,
@@ -62,10 +65,11 @@ pub struct RunState {
     pub(crate) is_resumed: bool,
     /// This dry run has shown a revert, which a real one would have carried out first.
     pub(crate) has_planned_withdrawal: bool,
-    /// The one that this dry run shows in the place of a revert.
+    /// The shortcut that this dry run shows in the place of a revert.
     pub(crate) shortcut: Option<Shortcut>,
-    /// `None` unless the run has examined them.
+    /// What is left behind on this host; `None` unless the run has examined that.
     pub(crate) leftovers: Option<Vec<crate::records::leftovers::Leftover>>,
+    /// When the locks were last saved.
     written: Instant,
     /// Digests of copied files; read when first needed.
     digests: Option<Rc<Digests>>,
@@ -134,7 +138,7 @@ impl RunState {
         }
     }
 
-    /// Without the locks; see [`RunState::read_locks`].
+    /// The state in a directory. The locks are not read yet; see [`RunState::read_locks`].
     pub fn open(store: Store) -> RunState {
         RunState {
             store: Some(store),
@@ -196,8 +200,8 @@ impl RunState {
         if self.is_read_only { None } else { self.store() }
     }
 
-    /// The lock of a promise: phase, action and objects for a reader, and a digest of the attributes, so that two rules for
-    /// one object have two locks.
+    /// The name of the lock of a promise. It has the phase, the action and the objects in readable form, and a digest of the
+    /// attributes, so that two rules for one object have two locks.
     pub fn key(phase: Phase, operator: &str, job: &Job) -> String {
         let mut hasher = blake3::Hasher::new();
         for attr in &job.rule.attrs.0 {
@@ -218,7 +222,7 @@ impl RunState {
         )
     }
 
-    /// The promise in messages.
+    /// The name of a promise in messages.
     pub fn shown(operator: &str, job: &Job) -> String {
         format!("{operator}.{}", job.object)
     }
@@ -251,7 +255,7 @@ impl RunState {
 
     /// As [`RunState::save`], at most once a second.
     pub fn save_at_times(&mut self, report: &mut Report<'_>) {
-        if self.written.elapsed() >= UNWRITTEN {
+        if self.written.elapsed() >= SAVE_INTERVAL {
             self.save(report);
         }
     }
@@ -286,7 +290,7 @@ impl RunState {
             for key in &released {
                 promises.last.remove(key);
             }
-            promises.merge(&fresh, newest - FORGET)
+            promises.merge(&fresh, newest - LOCK_LIFETIME)
         });
         match result {
             Ok(None) => {}
@@ -296,7 +300,7 @@ impl RunState {
                 store.dir().display()
             )),
         }
-        self.known.merge(&fresh, newest - FORGET);
+        self.known.merge(&fresh, newest - LOCK_LIFETIME);
     }
 
     /// At the end of a run: limits what a power cut can take of the unsynced state. After an error the next run tries again.
@@ -311,7 +315,7 @@ impl RunState {
     }
 }
 
-/// Without positions, which change when other lines of the policy do.
+/// The body of a rule as text, for its lock. Positions are left out, because they change when other lines of the policy do.
 fn bodies(job: &Job) -> Vec<String> {
     use dsau_policy::Body;
     match &job.rule.body {

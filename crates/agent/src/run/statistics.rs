@@ -16,18 +16,18 @@ use dsau_policy::{Context, Phase, Section};
 use dsau_transfer::state::{Audit, AuditEntry, DamagedFile, Durability, History, Hosts, RunningAverage, Store, key_of};
 
 /// Shorter promises are recorded only if they were slow before.
-const WORTH: Duration = Duration::from_millis(10);
-/// Always recorded: these actions wait for other programs.
-const WAITING: &[&str] = &["shellcommands", "packages", "processes", "methods"];
+const SLOW: Duration = Duration::from_millis(10);
+/// The durations of these actions are always recorded, because they wait for other programs.
+const ALWAYS_TIMED: &[&str] = &["shellcommands", "packages", "processes", "methods"];
 
 /// Measures the machine and sets the classes and variables of cfenvd: `Users_normal`, `value_users`, `average_users`,
 /// `stddev_users`.
 pub(crate) fn look_at_machine(state: &mut RunState, context: &mut Context) {
-    let history = state
+    // A damaged file is reported when it is written.
+    let history: History = state
         .store()
-        .map(|store| Store::peek::<History>(&store.dir().join(History::FILE)));
-    // Writing the file reports the damage.
-    let history = history.and_then(|read| read.ok().flatten()).unwrap_or_default();
+        .and_then(|store| Store::peek(&store.dir().join(History::FILE)).ok().flatten())
+        .unwrap_or_default();
     let values = measure();
     for (measure, value) in MEASURES.iter().zip(values) {
         let past = history.measures.get(measure.name).copied().unwrap_or_default();
@@ -64,7 +64,7 @@ pub(crate) fn show_measure(run: &mut Run<'_>, measure: &Measure, past: RunningAv
 /// Records a finished promise.
 pub(crate) fn note_promise(run: &mut Run<'_>, job: &Job, action: &str, outcome: PromiseOutcome, took: Duration) {
     let record = &run.effects.state.history;
-    let slow = took >= WORTH || WAITING.contains(&action);
+    let slow = took >= SLOW || ALWAYS_TIMED.contains(&action);
     if outcome != PromiseOutcome::Skipped && (slow || !record.timed.is_empty()) {
         let name = key_of(&timed_name(&run.query, job, action));
         let record = &mut run.effects.state.history;
@@ -116,19 +116,21 @@ pub(crate) fn note_phase(run: &mut Run<'_>) {
         return;
     }
 
-    let days = run.query.get("LastSeenExpireAfter");
-    let days = days.and_then(|days| days.to_str().ok()?.trim().parse().ok());
-    let wanted = run.query.get("LastSeen").and_then(|value| boolean(&value)) != Some(false);
+    let days = run
+        .query
+        .get("LastSeenExpireAfter")
+        .and_then(|days| days.to_str().ok()?.trim().parse().ok());
+    let records_hosts = run.query.get("LastSeen").and_then(|value| boolean(&value)) != Some(false);
     let classes = run.query.classes();
 
-    // With an older time of a contact, the alert would be false.
+    // A power cut must not bring back an older time of a contact, which would cause a false `FriendStatus` alert.
     let alerts = run.query.rules(Section::Alerts);
     let has_friend_alert = alerts.iter().any(|rule| rule.promiser.contains_str("FriendStatus"));
     let record = &mut run.effects.state.history;
     if has_friend_alert {
         record.hosts_durability = Durability::Synced;
     }
-    record.friends = wanted.then(|| days.unwrap_or(FRIEND_DAYS));
+    record.friends = records_hosts.then(|| days.unwrap_or(FRIEND_DAYS));
     record.classes = classes.iter().map(|class| key_of(class)).collect();
 }
 
@@ -142,39 +144,39 @@ pub(crate) fn keep(parts: &mut RunParts<'_>) {
 
     let now = parts.now.timestamp().as_second();
     let mut failure = None;
-    let mut tell = |result: std::io::Result<Option<DamagedFile>>| match result {
+    let mut note_result = |result: std::io::Result<Option<DamagedFile>>| match result {
         Ok(None) => {}
         Ok(Some(damage)) => parts.report.error(damage),
         Err(error) => failure = Some(error),
     };
     if let Some(values) = record.measures {
-        tell(
-            store.update_as(History::FILE, Durability::Unsynced, |history: &mut History| {
-                history.add_classes(record.classes, now);
-                for (promise, seconds) in &record.times {
-                    history.add_time(promise, *seconds, now);
-                }
-                history.forget_times(now);
-                for (measure, value) in MEASURES.iter().zip(values) {
-                    history.measures.entry(measure.name.to_string()).or_default().add(value);
-                }
-            }),
-        );
+        let result = store.update_as(History::FILE, Durability::Unsynced, |history: &mut History| {
+            history.add_classes(record.classes, now);
+            for (promise, seconds) in &record.times {
+                history.add_time(promise, *seconds, now);
+            }
+            history.forget_times(now);
+            for (measure, value) in MEASURES.iter().zip(values) {
+                history.measures.entry(measure.name.to_string()).or_default().add(value);
+            }
+        });
+        note_result(result);
     }
 
     if let Some(days) = record.friends
         && !sightings.is_empty()
     {
-        tell(
-            store.update_as(Hosts::FILE, record.hosts_durability, |hosts: &mut Hosts| {
-                sightings.iter().for_each(|seen| hosts.add(seen));
-                hosts.forget(now.saturating_sub(days.saturating_mul(24 * 3600)));
-            }),
-        );
+        let result = store.update_as(Hosts::FILE, record.hosts_durability, |hosts: &mut Hosts| {
+            for sighting in &sightings {
+                hosts.add(sighting);
+            }
+            hosts.forget(now.saturating_sub(days.saturating_mul(24 * 3600)));
+        });
+        note_result(result);
     }
 
     if !record.audit.is_empty() {
-        tell(store.update(Audit::FILE, |audit: &mut Audit| audit.add(record.audit)));
+        note_result(store.update(Audit::FILE, |audit: &mut Audit| audit.add(record.audit)));
     }
     if let Some(error) = failure {
         parts.report.error(format_args!(

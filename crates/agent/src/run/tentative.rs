@@ -25,9 +25,10 @@ pub(crate) fn possible_and_certain(
         return (true, false);
     }
 
+    // Each bit of `values` is the value of one unknown class.
     let holds_with = |values: usize| {
         class.eval(&|name| match unknown.iter().position(|known| *known == name) {
-            Some(bit) => values >> bit & 1 == 1,
+            Some(bit) => (values >> bit) & 1 == 1,
             None => is_defined(name),
         })
     };
@@ -41,6 +42,11 @@ impl Query<'_> {
     pub(super) fn possible_and_certain(&self, class: &ClassExpr) -> (bool, bool) {
         possible_and_certain(class, &|name| self.has(name), &|name| self.tentative.contains(name))
     }
+
+    fn is_certain(&self, class: &ClassExpr) -> bool {
+        let (_, is_certain) = self.possible_and_certain(class);
+        is_certain
+    }
 }
 
 impl Run<'_> {
@@ -49,7 +55,7 @@ impl Run<'_> {
         self.effects.conflicts.enter(&job.rule.pos);
         self.effects.report.redaction.expire();
         self.query.has_class_dirs = self.query.flag(job, "classdirs", false);
-        let depends = !self.query.tentative.is_empty() && !self.query.possible_and_certain(&job.rule.class).1;
+        let depends = !self.query.tentative.is_empty() && !self.query.is_certain(&job.rule.class);
         self.effects.is_tentative = depends;
         self.effects.report.set_tentative(depends);
     }
@@ -58,6 +64,10 @@ impl Run<'_> {
     /// `define=` and `elsedefine=` may be defined.
     pub fn would_run(&mut self, job: &Job) {
         self.effects.plan_unknown_effects();
+        self.may_define_results(job);
+    }
+
+    fn may_define_results(&mut self, job: &Job) {
         for attribute in ["define", "elsedefine"] {
             for class in self.query.class_list(job, attribute) {
                 self.may_define(class.as_bstr());
@@ -77,11 +87,7 @@ impl Run<'_> {
             return false;
         }
         self.effects.mark(job, Outcome::Repaired);
-        for attribute in ["define", "elsedefine"] {
-            for class in self.query.class_list(job, attribute) {
-                self.may_define(class.as_bstr());
-            }
-        }
+        self.may_define_results(job);
         true
     }
 }

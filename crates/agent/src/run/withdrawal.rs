@@ -47,6 +47,7 @@ impl Run<'_> {
         }
     }
 
+    /// In a dry run: reports what the withdrawal would do, and adds its files to the plan.
     fn plan_withdrawal(&mut self) {
         let effects = &mut self.effects;
         let served = effects.state.trial.revision();
@@ -73,11 +74,11 @@ impl Run<'_> {
         }
         for (object, kind) in &withdrawal.changes {
             effects.changed(object, *kind, "");
-            effects.state.services.restored.extend(
-                key_of_name(object)
-                    .filter(|_| *kind == ChangeKind::Started)
-                    .map(String::from),
-            );
+            if *kind == ChangeKind::Started
+                && let Some(key) = key_of_name(object)
+            {
+                effects.state.services.restored.insert(key.into());
+            }
         }
 
         for line in &withdrawal.remains {
@@ -90,7 +91,8 @@ impl Run<'_> {
 }
 
 impl Effects<'_> {
-    /// Before a command runs. After a withdrawal it may bring back what the restored services depend on, so they load their files again.
+    /// To be called before a command runs. After a withdrawal, a command may bring back what the restored services depend on, so
+    /// they must load their files again.
     pub(crate) fn reload_after_command(&mut self) {
         for (key, change) in self.state.trial.take_reloads() {
             if let Some(watch) = self.state.services.by_key.get_mut(&key)
@@ -103,9 +105,11 @@ impl Effects<'_> {
     }
 }
 
+/// Plans and reports the return of one path to its old state.
 fn plan_revert(effects: &mut Effects<'_>, change: &NetChange) -> io::Result<()> {
     let path = change.path();
     let Some(was) = change.was().rights() else {
+        // The path was free.
         let _ = effects.foresee(&path, None, ShownDiff::default());
         return Ok(());
     };
@@ -113,7 +117,9 @@ fn plan_revert(effects: &mut Effects<'_>, change: &NetChange) -> io::Result<()> 
     let owned = |new: NewObject| new.owned_by(Some(was.uid), Some(was.gid));
     let now = effects.files.node(&path)?;
     match (change.was(), now) {
-        (kind, Some(now)) if change.is_of_permissions() || matches!(kind, ObjectState::Dir(_)) && now.meta.is_dir() => {
+        (kind, Some(now))
+            if change.is_of_permissions() || (matches!(kind, ObjectState::Dir(_)) && now.meta.is_dir()) =>
+        {
             let operation = Operation::Permissions {
                 object: None,
                 path: &path,
@@ -134,9 +140,13 @@ fn plan_revert(effects: &mut Effects<'_>, change: &NetChange) -> io::Result<()> 
                 Vec::new()
             };
             let shown = effects.show_diff(&path, lines, &modes);
+
+            // Of a large file only the beginning was read, so the plan gets no content for it.
             let mut new = owned(NewObject::file(was.mode, content));
             new.content.take_if(|content| content.len() as u64 != file.size);
-            (new.size, new.digest, new.mtime) = (file.size, Some(digest_of(old()?)?), Some(file.mtime()));
+            new.size = file.size;
+            new.digest = Some(digest_of(old()?)?);
+            new.mtime = Some(file.mtime());
             effects.foresee(&path, Some(new), shown)
         }
         (ObjectState::Link { target, .. }, _) => {

@@ -1,4 +1,5 @@
-//! What copies have put at each path of this host. Its difference from what they provide now is what no longer applies.
+//! The ledger: what copies have put at each path of this host. A path that is in the ledger, but that no copy provides any more, no longer
+//! applies. The *provider* of a path is the copy that has brought it.
 
 mod progress;
 
@@ -20,14 +21,15 @@ use dsau_transfer::fsx::{self, Dir, Meta};
 use dsau_transfer::state::{Durability, Store, Version, key_of};
 pub use progress::{Progress, Promised};
 
-/// In the state directory. A generation saves it, and its withdrawal restores it.
+/// The directory of the ledger, in the state directory. A generation saves it, and its withdrawal restores it.
 pub const DIR: &str = "classdirs";
 const ENTRIES: &str = "ledger";
-/// How the provider of the elements of a list ends. Version 0.4 has a file for each provider, with its name.
+/// The suffix of a provider that copies the elements of a list. Version 0.4 keeps a file for each provider, named after it.
 pub const OF_ELEMENTS: &str = ".elements";
 /// Versions of a file that are remembered: the newest may have failed to arrive, or have been reverted.
 const MAX_DIGESTS: usize = 4;
 
+/// The entry of one path.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Copied {
     /// The copy that has last provided it: see [`provider_of`].
@@ -38,7 +40,7 @@ pub struct Copied {
     pub from: String,
     /// The path was free when a copy first wrote it.
     pub created: bool,
-    /// Of the content of a file, or the target of a link.
+    /// The digests of the content of a file or of the target of a link, the newest first.
     digests: Vec<String>,
     /// It is a directory now. The digests stay, because a service may revert the change of type.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -76,7 +78,7 @@ impl Copied {
         self.digests.first().map(String::as_str)
     }
 
-    /// Whether this is that content.
+    /// Whether this is the digest of the content that a copy has provided last.
     pub fn is_newest(&self, digest: &[u8; 32]) -> bool {
         self.digests.first() == Some(&short_digest(digest))
     }
@@ -122,7 +124,7 @@ pub struct Observed {
     pub failed: HashSet<usize>,
     pub providers: HashSet<String>,
     pub provided: HashSet<PathBuf>,
-    /// Those of them that were free.
+    /// The provided paths that were free before.
     pub created: Vec<PathBuf>,
     /// The paths that came from the directory of a class which the host has left.
     pub unwanted: BTreeSet<PathBuf>,
@@ -138,9 +140,10 @@ impl Observed {
 #[derive(Default)]
 struct Loaded {
     entries: Entries,
-    /// That of the file as long as it differs from `entries` only in `changed`.
+    /// The version of the stored file, as long as that differs from `entries` only in `changed`.
     version: Option<Version>,
-    /// Only these are written, because a method or an agent with `-K` may change others meanwhile.
+    /// The keys that this phase has changed. Only these are written, because a method or an agent with `-K` may change others
+    /// meanwhile.
     changed: BTreeSet<String>,
     /// The files of version 0.4 that were merged.
     imported: Vec<String>,
@@ -150,7 +153,7 @@ struct Loaded {
 pub struct Ledger {
     store: Store,
     loaded: RefCell<Option<Loaded>>,
-    /// As it was read, and as it is now.
+    /// The progress as it was read, and as it is now.
     progress: RefCell<Option<(Progress, Progress)>>,
     pub observed: RefCell<Observed>,
 }
@@ -176,9 +179,11 @@ impl Ledger {
             let (entries, damage) = self.store.read(ENTRIES)?;
             let mut new = Loaded {
                 entries,
-                version: version.filter(|_| damage.is_none()),
+                version: if damage.is_none() { version } else { None },
                 ..Loaded::default()
             };
+
+            // The files of version 0.4 for lists have absolute paths, so they can be merged without their rule.
             let names = self
                 .dir()
                 .read_dir()
@@ -211,12 +216,12 @@ impl Ledger {
         Ok(self.loaded()?.entries.get(&key(path)).is_some_and(test))
     }
 
-    /// Returns whether that is a change.
+    /// Sets or removes the entry of a path. Returns whether that is a change.
     pub fn set(&self, path: &Path, entry: Option<Copied>) -> io::Result<bool> {
         Ok(self.loaded()?.set(key(path), entry))
     }
 
-    /// Files come before their directories.
+    /// The entries that pass a test. Files come before their directories.
     pub fn select(&self, mut is_wanted: impl FnMut(&Path, &Copied) -> bool) -> io::Result<Vec<(PathBuf, Copied)>> {
         let loaded = self.loaded()?;
         let all = loaded.entries.iter().rev().map(|(key, entry)| (path_of(key), entry));
@@ -244,7 +249,8 @@ impl Ledger {
                     .map(|(read, _)| read)
                     .unwrap_or_default()
             };
-            &mut progress.get_or_insert_with(|| (read(), read())).1
+            let (_, current) = progress.get_or_insert_with(|| (read(), read()));
+            current
         })
     }
 
@@ -290,7 +296,7 @@ impl Ledger {
             .any(|path| is_unsaved(path) && path.symlink_metadata().is_ok())
     }
 
-    /// At the end of a phase.
+    /// Saves the entries and the progress at the end of a phase.
     pub fn save(&self) -> io::Result<()> {
         self.save_entries()?;
         if let Some((old, new)) = self.progress.borrow().as_ref().filter(|(old, new)| old != new) {
@@ -338,7 +344,7 @@ pub fn read_leftovers(state: &Path) -> Vec<Leftover> {
     [read_remains(state), Rewrites::read(state).leftovers(&BTreeSet::new())].concat()
 }
 
-/// The same without the rewritten files.
+/// As [`read_leftovers`], without the rewritten files.
 pub(crate) fn read_remains(state: &Path) -> Vec<Leftover> {
     let former = Store::peek::<Progress>(&state.join(DIR).join(Progress::FILE));
     [
@@ -348,7 +354,7 @@ pub(crate) fn read_remains(state: &Path) -> Vec<Leftover> {
     .concat()
 }
 
-/// Empties that list, and returns it. The files in it are no longer dsau's.
+/// Empties the list of [`read_leftovers`], and returns it. dsau no longer manages the files in it.
 pub fn dismiss_leftovers(state: &Path) -> io::Result<Vec<Leftover>> {
     let all = read_leftovers(state);
     let ledger = Ledger::of(state);
@@ -358,7 +364,9 @@ pub fn dismiss_leftovers(state: &Path) -> io::Result<Vec<Leftover>> {
             .progress()
             .promised
             .retain(|promised| promised.subject != *subject);
-        subject.path().map(|path| ledger.set(&path, None)).transpose()?;
+        if let Some(path) = subject.path() {
+            ledger.set(&path, None)?;
+        }
     }
 
     ledger.save()?;

@@ -24,11 +24,11 @@ pub struct Promised {
 pub struct Progress {
     /// The ID of the revision to which the next two fields refer.
     revision: String,
-    /// The providers that have nothing left to record or remove.
+    /// The copies, by their names in the ledger, that have nothing left to record or remove.
     settled: BTreeSet<String>,
     /// The files of providers that are gone were removed or listed.
     pub is_swept: bool,
-    /// With those of the leftovers.
+    /// The services, packages and accounts that rules have named, including those that are leftovers by now.
     pub promised: BTreeSet<Promised>,
     /// The classes that have been groups or names of this host. Such a class does not come back by itself.
     pub named: BTreeSet<String>,
@@ -38,23 +38,24 @@ pub struct Progress {
 impl Progress {
     pub(super) const FILE: &str = "progress";
 
-    /// To be called before anything else, with the revision that the run is served.
+    /// Begins anew if the run is served another revision than the recorded one. To be called before anything else.
     pub fn of(&mut self, revision: &str) -> &mut Progress {
         if self.revision != revision {
-            (self.revision, self.is_swept) = (revision.into(), false);
+            self.revision = revision.into();
+            self.is_swept = false;
             self.settled.clear();
         }
         self
     }
 
-    /// Without what only saves work: a run that lacks it compares the ledger with its revision again.
+    /// A copy without the fields that only save work. A run that lacks them compares the ledger with its revision again.
     pub(super) fn without_revision(&self) -> Progress {
         let mut lasting = self.clone();
         lasting.of("");
         lasting
     }
 
-    /// Whether a run in which a provider changes nothing need not read the entries.
+    /// Whether the ledger is up to date for a provider. If that then changes nothing, the run need not read the entries.
     pub fn is_current(&self, provider: &str) -> bool {
         self.is_swept && self.settled.contains(provider)
     }
@@ -67,12 +68,15 @@ impl Progress {
         }
     }
 
-    /// Lists something, or updates its reason.
+    /// Lists something as left behind, or updates the reason.
     pub fn leave(&mut self, subject: Subject, why: &str) {
         let mut new = Leftover::behind(subject, why);
         let has_room = self.leftovers.len() < MAX_LEFTOVERS;
         match self.leftovers.iter_mut().find(|old| old.subject == new.subject) {
-            Some(old) if old.is_new => (old.text, old.detail) = (new.text, new.detail),
+            Some(old) if old.is_new => {
+                old.text = new.text;
+                old.detail = new.detail;
+            }
             Some(old) => old.text = new.text,
             None if has_room => {
                 new.is_new = true;

@@ -11,11 +11,11 @@ use bstr::{BString, ByteSlice};
 use dsau_transfer::fsx::{Dir, FileAttributes, write_staged};
 
 /// Files that are sent to the thread together: a wake-up costs as much as writing one.
-const TOGETHER: usize = 32;
-/// Bytes after which they are sent earlier.
+const GROUP_SIZE: usize = 32;
+/// A group is sent earlier when it has this many bytes.
 const MAX_BYTES: usize = 256 * 1024;
 /// Groups of files that may wait for the thread.
-const WAITING: usize = 8;
+const QUEUE_LENGTH: usize = 8;
 
 pub struct WriteJob {
     /// The caller's number for this file.
@@ -35,7 +35,8 @@ pub type Failed = Vec<(usize, io::Error)>;
 /// The thread starts with the first group of files.
 #[derive(Default)]
 pub struct BackgroundWriter {
-    heap: Vec<WriteJob>,
+    /// The files that have not been sent to the thread yet, and their size.
+    group: Vec<WriteJob>,
     bytes: usize,
     running: Option<(SyncSender<Vec<WriteJob>>, JoinHandle<Failed>)>,
     /// Files that the caller failed to write itself.
@@ -44,7 +45,7 @@ pub struct BackgroundWriter {
 
 impl std::fmt::Debug for BackgroundWriter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "BackgroundWriter({})", self.heap.len())
+        write!(f, "BackgroundWriter({})", self.group.len())
     }
 }
 
@@ -52,75 +53,76 @@ impl BackgroundWriter {
     /// Queues a file.
     pub fn order(&mut self, order: WriteJob) -> io::Result<()> {
         self.bytes += order.content.len();
-        self.heap.push(order);
-        if self.heap.len() >= TOGETHER || self.bytes >= MAX_BYTES {
+        self.group.push(order);
+        if self.group.len() >= GROUP_SIZE || self.bytes >= MAX_BYTES {
             self.hand_over()
         } else {
             Ok(())
         }
     }
 
+    /// Sends the current group to the thread, or writes it here if the queue is full.
     fn hand_over(&mut self) -> io::Result<()> {
-        let heap = std::mem::take(&mut self.heap);
+        let group = std::mem::take(&mut self.group);
         self.bytes = 0;
         if self.running.is_none() {
-            let (orders, waiting) = sync_channel(WAITING);
+            let (queue, waiting) = sync_channel(QUEUE_LENGTH);
             let thread = thread::Builder::new().name("writer".to_string());
-            self.running = Some((orders, thread.spawn(move || write(&waiting))?));
+            self.running = Some((queue, thread.spawn(move || write(&waiting))?));
         }
 
-        let Some((orders, _)) = &self.running else {
-            return Err(gone());
+        let Some((queue, _)) = &self.running else {
+            return Err(thread_exited());
         };
 
-        match orders.try_send(heap) {
+        match queue.try_send(group) {
             Ok(()) => Ok(()),
-            Err(TrySendError::Full(heap)) => {
-                heap.into_iter().for_each(|order| execute(order, &mut self.failed));
+            Err(TrySendError::Full(group)) => {
+                write_group(group, &mut self.failed);
                 Ok(())
             }
-            Err(TrySendError::Disconnected(_)) => Err(gone()),
+            Err(TrySendError::Disconnected(_)) => Err(thread_exited()),
         }
     }
 
     /// Waits for all queued files; gives those that failed.
     pub fn wait(&mut self) -> io::Result<Failed> {
-        let handed = if self.running.is_some() && !self.heap.is_empty() {
+        let handed_over = if self.running.is_some() && !self.group.is_empty() {
             self.hand_over()
         } else {
             Ok(())
         };
         let mut failed = std::mem::take(&mut self.failed);
-        // Too few for a wake-up: written here.
-        std::mem::take(&mut self.heap)
-            .into_iter()
-            .for_each(|order| execute(order, &mut failed));
+        // Files that are too few to start the thread for are written here.
+        write_group(std::mem::take(&mut self.group), &mut failed);
         self.bytes = 0;
-        if let Some((orders, thread)) = self.running.take() {
-            drop(orders);
-            failed.extend(thread.join().map_err(|_| gone())?);
+        if let Some((queue, thread)) = self.running.take() {
+            drop(queue);
+            failed.extend(thread.join().map_err(|_| thread_exited())?);
         }
-        handed.map(|()| failed)
+        handed_over.map(|()| failed)
     }
 }
 
-fn gone() -> io::Error {
+fn thread_exited() -> io::Error {
     io::Error::other("the writer thread exited")
 }
 
-fn write(orders: &Receiver<Vec<WriteJob>>) -> Failed {
+fn write(queue: &Receiver<Vec<WriteJob>>) -> Failed {
     let mut failed = Failed::new();
-    for heap in orders {
-        heap.into_iter().for_each(|order| execute(order, &mut failed));
+    for group in queue {
+        write_group(group, &mut failed);
     }
     failed
 }
 
-fn execute(order: WriteJob, failed: &mut Failed) {
-    let temp = order.temp.as_bstr();
-    let name = order.name.as_bstr();
-    if let Err(error) = write_staged(&order.dir, temp, name, &order.content, &order.wanted) {
-        failed.push((order.number, error));
+fn write_group(group: Vec<WriteJob>, failed: &mut Failed) {
+    for job in group {
+        let temp = job.temp.as_bstr();
+        let name = job.name.as_bstr();
+        if let Err(error) = write_staged(&job.dir, temp, name, &job.content, &job.wanted) {
+            failed.push((job.number, error));
+        }
     }
 }
 

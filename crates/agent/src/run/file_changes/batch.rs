@@ -1,5 +1,6 @@
-//! Installs the files of a copy together. Each is written under a temporary name first; then many are made durable at once,
-//! which costs what one costs, and renamed. Policy files come all or none: see [`crate::revisions::policy_journal`].
+//! Installs the files of a copy together. Each is written under a temporary name first; then many are synced at once,
+//! which takes about as long as syncing one, and renamed. Policy files are installed all or none: see
+//! [`crate::revisions::policy_journal`].
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -7,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use bstr::{BString, ByteSlice};
+use bstr::{BStr, BString, ByteSlice};
 
 use super::background_writer::{BackgroundWriter, WriteJob};
 use crate::changes::undo::{ExpectedFile, PendingChange, Undo};
@@ -20,19 +21,18 @@ use dsau_policy::Phase;
 use dsau_policy::role_paths::ROLES;
 use dsau_transfer::fsx::{self, Backup, Digests, Dir, FileAttributes, Meta, Place, Saved, SavedLink, Sync};
 
-/// A batch is installed when it has this many files,
+// A batch is installed when it reaches one of these limits.
 const MAX_FILES: usize = 4096;
-/// or this many bytes,
 const MAX_BYTES: u64 = 256 << 20;
-/// or files in this many directories, each of which is held open.
+/// Each directory of a batch is held open.
 const MAX_DIRS: usize = 256;
 
-/// Files that are staged and wait for the others.
+/// Files that are complete under their temporary names, and wait to be installed together.
 #[derive(Debug)]
 pub struct InstallBatch {
     /// These are policy files: the batch is never full, so that all come together.
     is_policy: bool,
-    /// None where there is no state directory.
+    /// Only for policy files, and only if there is a state directory.
     journal: Option<PolicyJournal>,
     sync: Sync,
     files: VecDeque<BatchFile>,
@@ -44,7 +44,7 @@ pub struct InstallBatch {
     digests: Rc<Digests>,
 }
 
-/// What only a replaced file needs is boxed, because the largest batches are those of new files.
+/// A file of a batch. The fields that only a replaced file needs are boxed, because the largest batches are those of new files.
 #[derive(Debug)]
 struct BatchFile {
     place: Place,
@@ -53,6 +53,7 @@ struct BatchFile {
     report: InstallReport,
     /// Its entry in the undo log.
     logged: Option<PendingChange>,
+    /// The backup that was made of the old file.
     saved: Option<Box<Saved>>,
 }
 
@@ -83,7 +84,7 @@ impl InstallBatch {
         let inputs = run.query.paths.inputs();
         let is_policy =
             run.query.phase == Phase::Update && (to.starts_with(&inputs) || to == inputs.with_file_name(ROLES));
-        let store = run.effects.state.store().filter(|_| is_policy);
+        let store = if is_policy { run.effects.state.store() } else { None };
         InstallBatch {
             is_policy,
             journal: store.cloned().map(PolicyJournal::new),
@@ -144,6 +145,7 @@ impl InstallBatch {
             return Ok(());
         }
 
+        // The highest number comes first, so that a removal does not move the other failed files.
         let mut failed = self.writer.wait()?;
         failed.sort_unstable_by_key(|(number, _)| std::cmp::Reverse(*number));
         for (number, error) in failed {
@@ -151,10 +153,12 @@ impl InstallBatch {
                 file.report_write_error(run, job, &error);
             }
         }
+
         if self.sync != Sync::Off {
             fsx::sync_staged(self.files.iter().map(|file| (&*file.place.dir, file.temp.as_bstr())))?;
         }
         self.bytes = 0;
+
         self.drain_services(run, job);
         self.record_for_undo(&run.effects.undo());
         if self.is_policy {
@@ -166,7 +170,7 @@ impl InstallBatch {
         Ok(())
     }
 
-    /// Drains the services that these files will restart. The files of one that cannot be drained are discarded.
+    /// Drains the services that these files will restart. The files of a service that cannot be drained are discarded.
     fn drain_services(&mut self, run: &mut Run<'_>, job: &Job) {
         self.files.retain(|file| {
             if run.effects.drain_before_change(&file.place.path).is_ok() {
@@ -194,11 +198,13 @@ impl InstallBatch {
         undo.flush();
     }
 
+    /// Installs files that do not depend on each other.
     fn commit_each(&mut self, run: &mut Run<'_>, job: &Job) -> io::Result<()> {
         let undo = run.effects.undo();
         let backed_up: Vec<io::Result<()>> = self.files.iter_mut().map(|file| file.back_up(&undo)).collect();
         self.sync_repositories()?;
         let installed = self.rename_all(&backed_up)?;
+
         for ((file, backed_up), installed) in self.files.drain(..).zip(backed_up).zip(installed) {
             match backed_up.and(installed) {
                 Ok(meta) => {
@@ -227,7 +233,8 @@ impl InstallBatch {
         }
     }
 
-    /// Old content must be safe from a power cut before it is replaced. That in a journal already is.
+    /// Syncs the directories of backups: old content must be safe from a power cut before it is replaced. Content that a journal has
+    /// is safe already.
     fn sync_repositories(&self) -> io::Result<()> {
         let is_safe =
             |file: &BatchFile| self.sync != Sync::Full && file.logged.as_ref().is_some_and(PendingChange::is_journaled);
@@ -249,46 +256,38 @@ impl InstallBatch {
             .files
             .iter()
             .zip(backed_up)
-            .map(|(file, backed_up)| {
-                (
-                    &*file.place.dir,
-                    file.temp.as_bstr(),
-                    file.place.name(),
-                    backed_up.is_ok(),
-                )
+            .map(|(file, backed_up)| PendingRename {
+                dir: &file.place.dir,
+                temp: file.temp.as_bstr(),
+                name: file.place.name(),
+                is_backed_up: backed_up.is_ok(),
             })
             .collect();
-        // By directory: two threads in the same one would wait for its lock.
-        let groups: Vec<_> = renames
-            .chunk_by(|(one, ..), (next, ..)| std::ptr::eq(*one, *next))
-            .collect();
-        let rename = |number: usize, _: &mut Tick<'_>| {
-            Ok(groups
-                .get(number)
-                .copied()
-                .unwrap_or_default()
-                .iter()
-                .map(|(dir, temp, name, ready)| match ready {
-                    true => fsx::rename_or_overwrite(dir, temp, name).map(|()| dir.meta(name).ok()),
-                    false => Ok(None),
-                })
-                .collect::<Vec<_>>())
+
+        // Each thread takes a whole directory: two threads in the same one would wait for its lock.
+        let groups: Vec<_> = renames.chunk_by(|one, next| std::ptr::eq(one.dir, next.dir)).collect();
+        let rename_group = |number: usize, _: &mut Tick<'_>| {
+            let group = groups.get(number).copied().unwrap_or_default();
+            Ok(group.iter().map(PendingRename::apply).collect::<Vec<_>>())
         };
-        let renamed = for_each(groups.len(), &rename, &mut || Ok(()))?;
+        let renamed = for_each(groups.len(), &rename_group, &mut || Ok(()))?;
         Ok(renamed.into_iter().flatten().collect())
     }
 
+    /// Installs all files or none. After a crash between two renames, the next run completes them from the journal.
     fn commit_policy(&mut self, run: &mut Run<'_>, job: &Job) -> io::Result<()> {
         for file in &mut self.files {
             file.back_up(&run.effects.undo())?;
         }
         self.sync_repositories()?;
-        let mut held = Vec::new();
+
+        // A link to each old file makes a rollback possible.
+        let mut old_links = Vec::new();
         for file in &self.files {
             match SavedLink::save(&file.place.dir, file.place.name()) {
-                Ok(one) => held.push(one),
+                Ok(link) => old_links.push(link),
                 Err(error) => {
-                    self.roll_back(0, held);
+                    self.roll_back(0, old_links);
                     return Err(error);
                 }
             }
@@ -299,18 +298,19 @@ impl InstallBatch {
         }
         for (done, file) in self.files.iter().enumerate() {
             if let Err(error) = file.rename() {
-                self.roll_back(done, held);
+                self.roll_back(done, old_links);
                 return Err(error);
             }
         }
 
         self.dirs.iter().try_for_each(|dir| dir.sync())?;
-        for (file, held) in self.files.iter().zip(held) {
-            held.discard(&file.place.dir);
+        for (file, link) in self.files.iter().zip(old_links) {
+            link.discard(&file.place.dir);
         }
         if let Some(journal) = &self.journal {
             journal.clear()?;
         }
+
         while let Some(file) = self.files.pop_front() {
             let meta = file.place.look().ok().flatten();
             file.report_installed(run, job, meta);
@@ -320,30 +320,53 @@ impl InstallBatch {
 
     /// Rolls back after a failed rename; the first `done` files were already renamed. The journal is cleared first, so a
     /// crash during the rollback can leave old and new files mixed until the next update.
-    fn roll_back(&self, done: usize, held: Vec<SavedLink>) {
+    fn roll_back(&self, done: usize, old_links: Vec<SavedLink>) {
         if let Some(journal) = &self.journal {
             let _ = journal.clear();
         }
-        for (at, (file, held)) in self.files.iter().zip(held).enumerate() {
-            if at < done {
-                let _ = held.restore(&file.place.dir, file.place.name());
+        for (index, (file, link)) in self.files.iter().zip(old_links).enumerate() {
+            if index < done {
+                let _ = link.restore(&file.place.dir, file.place.name());
             } else {
-                held.discard(&file.place.dir);
+                link.discard(&file.place.dir);
             }
         }
     }
 }
 
+/// The parts of a [`BatchFile`] that another thread needs to rename it.
+struct PendingRename<'a> {
+    dir: &'a Dir,
+    temp: &'a BStr,
+    name: &'a BStr,
+    is_backed_up: bool,
+}
+
+impl PendingRename<'_> {
+    /// Returns the metadata of the installed file.
+    fn apply(&self) -> io::Result<Option<Meta>> {
+        if !self.is_backed_up {
+            return Ok(None);
+        }
+        fsx::rename_or_overwrite(self.dir, self.temp, self.name)?;
+        Ok(self.dir.meta(self.name).ok())
+    }
+}
+
 impl BatchFile {
-    /// Whether an object has its name. The one that the plan saw may be gone by now.
+    /// Whether the file replaces an object, or may do so. The object that the copy saw in its comparison may be gone by now.
     fn is_replacement(&self) -> bool {
-        let seen = self.logged.as_ref().and_then(PendingChange::seen);
-        !matches!(seen.map_or_else(|| self.place.look(), Ok), Ok(None))
+        match self.logged.as_ref().and_then(PendingChange::seen) {
+            Some(seen) => seen.is_some(),
+            None => !matches!(self.place.look(), Ok(None)),
+        }
     }
 
-    /// Keeps the file that is replaced, where the rule says so. After an error it must not be replaced.
+    /// Makes a backup of the old file, if the rule asks for one. After an error that file must not be replaced.
     fn back_up(&mut self, undo: &Undo) -> io::Result<()> {
-        self.logged.iter().try_for_each(|entry| undo.admit(entry))?;
+        if let Some(entry) = &self.logged {
+            undo.admit(entry)?;
+        }
         if let Some(backup) = &self.backup
             && self.is_replacement()
         {
@@ -376,10 +399,9 @@ impl BatchFile {
         }
 
         if run.effects.report.itemizes(&self.place.path) {
-            self.report
-                .messages
-                .iter()
-                .for_each(|text| run.effects.report.inform(text));
+            for text in &self.report.messages {
+                run.effects.report.inform(text);
+            }
         }
         if let Some(path) = &self.report.golden_path {
             run.define_changed(path);

@@ -1,6 +1,10 @@
 //! [`Effects::change`], the function that changes a file. It describes the result by comparing the object before and after, on the
 //! disk or in the plan, so a preview has the words of the run.
 //!
+//! A change takes these steps. It is *held* back if a service has rejected the same change before. The services that it will interrupt are
+//! drained. The old state goes to the undo log and to the journals. Then the change is applied, or in a dry run added to the plan, and
+//! reported.
+//!
 //! | file | owns |
 //! |---|---|
 //! | `request` | what an action asks for: [`FileChange`] |
@@ -53,10 +57,9 @@ impl Effects<'_> {
         if is_watched {
             self.drain_before_operation(operation)?;
         }
-        change
-            .before
-            .into_iter()
-            .for_each(|notice| self.say_about(path, notice));
+        for notice in change.before {
+            self.say_about(path, notice);
+        }
 
         let old = operation.written().and_then(|at| self.object_at(at));
         match operation {
@@ -64,7 +67,21 @@ impl Effects<'_> {
             _ if !is_watched => self.apply_unwatched(operation)?,
             _ => self.apply_or_plan(operation, change.reports_backup)?,
         }
-        change.after.into_iter().for_each(|notice| self.say_about(path, notice));
+
+        for notice in change.after {
+            self.say_about(path, notice);
+        }
+        self.describe_operation(operation, old.as_ref(), change.diff);
+
+        if let Some(dir) = change.synced {
+            self.sync_directory(dir)?;
+        }
+        Ok(true)
+    }
+
+    /// Reports a finished operation as a finding. `old` is the object that it has replaced.
+    fn describe_operation(&mut self, operation: Operation<'_>, old: Option<&Node>, diff: ShownDiff) {
+        let path = operation.path();
         match operation {
             Operation::Remove { .. } | Operation::Discard { .. } => {
                 self.changed(path.display(), ChangeKind::Removed, "")
@@ -75,19 +92,14 @@ impl Effects<'_> {
             Operation::Touch { .. } => self.changed(path.display(), ChangeKind::Changed, "times updated"),
             _ => {
                 let new = operation.written().and_then(|at| self.object_at(at));
-                let diff = if self.dry { change.diff } else { ShownDiff::default() };
-                self.describe(path, old.as_ref(), new.as_ref(), diff);
+                let diff = if self.dry { diff } else { ShownDiff::default() };
+                self.describe(path, old, new.as_ref(), diff);
             }
         }
-
-        if let Some(dir) = change.synced {
-            self.sync_directory(dir)?;
-        }
-        Ok(true)
     }
 
-    /// Whether only mode or owner change, of something that a command or the application has put into a download. That is no new
-    /// release, and may happen in any scheduled run.
+    /// Whether an operation only changes the mode or owner of a file that a command or an application has put into the directory of a
+    /// download. Any scheduled run may do that. It is no new release, so the services that watch the directory must not react.
     fn is_housekeeping(&self, operation: Operation<'_>) -> bool {
         let Operation::Permissions { path, .. } = operation else {
             return false;
@@ -97,13 +109,17 @@ impl Effects<'_> {
             && matches!(self.ledger.get(path), Ok(None))
     }
 
-    /// Keeps a change from the journals of services.
+    /// Applies a change without recording it in the journals of services.
     fn apply_unwatched(&mut self, operation: Operation<'_>) -> io::Result<()> {
         let undo = self.undo();
         let journals = undo.service_journals();
-        journals.iter().for_each(|journal| undo.detach(journal));
+        for journal in &journals {
+            undo.detach(journal);
+        }
         let result = self.apply_or_plan(operation, false);
-        journals.iter().for_each(|journal| undo.attach(journal));
+        for journal in &journals {
+            undo.attach(journal);
+        }
         result
     }
 
@@ -112,6 +128,7 @@ impl Effects<'_> {
         if self.dry { Ok(()) } else { dir.sync() }
     }
 
+    /// Whether a service holds this operation back; see [`Effects::is_held`].
     fn holds_back(&mut self, operation: Operation<'_>) -> bool {
         let intent = match operation {
             Operation::Write { content, .. } => Intent::Edit(blake3(content)),
@@ -124,8 +141,9 @@ impl Effects<'_> {
             Operation::Permissions { new, .. } => Intent::Perms(new),
             Operation::Rename { at, to, old, .. } => {
                 // A service may watch either name, so both are asked.
-                let is_held = self.is_held(at.path, Intent::Remove);
-                return self.is_held(&to.path, Intent::Create(old.mode())) || is_held;
+                let is_source_held = self.is_held(at.path, Intent::Remove);
+                let is_target_held = self.is_held(&to.path, Intent::Create(old.mode()));
+                return is_source_held || is_target_held;
             }
             Operation::Duplicate { .. }
             | Operation::BackUp { .. }
@@ -135,7 +153,8 @@ impl Effects<'_> {
         self.is_held(operation.path(), intent)
     }
 
-    /// A change that cannot be recorded is refused under a trial, or if a service watches its path. Otherwise it is applied and listed.
+    /// Records the old state and applies an operation; a dry run plans it. A change that cannot be recorded is refused under a trial, or
+    /// if a service watches its path. Elsewhere it is applied, and listed as unrecorded.
     fn apply_or_plan(&mut self, operation: Operation<'_>, reports_backup: bool) -> io::Result<()> {
         let undo = self.undo();
         let path = operation.path();
@@ -182,7 +201,8 @@ impl Effects<'_> {
         Ok(())
     }
 
-    /// The run fails, but not the promise: what depends on the change must still follow.
+    /// Reports a change that was made although the logs lack its old state. The run fails, but not the promise: what
+    /// depends on the change must still follow.
     pub(crate) fn list_if_unrecorded(&mut self, path: &Path, entries: &[PendingChange]) {
         let undo = self.undo();
         let mut is_recorded = true;
@@ -195,8 +215,11 @@ impl Effects<'_> {
 
         let count = undo.count_unrecorded();
         let shown = path.display();
-        let error = entries.iter().find_map(PendingChange::error);
-        let reason = error.map(|error| format!(": {error}")).unwrap_or_default();
+        let reason = entries
+            .iter()
+            .find_map(PendingChange::error)
+            .map(|error| format!(": {error}"))
+            .unwrap_or_default();
         let text = format_args!("The change of {shown} was not recorded{reason}");
         if count <= MAX_LISTED {
             self.report.say(Level::Silent, text);
@@ -215,7 +238,8 @@ impl Effects<'_> {
         }
     }
 
-    /// At the end of a phase. A new file that the ledger lacks is an unrecorded change: it will not be removed with its source.
+    /// Saves the ledger of copied files at the end of a phase. A new file that the ledger lacks is an unrecorded change: it
+    /// will not be removed with its source.
     pub(crate) fn save_ledger(&mut self) {
         if self.state.writable_store().is_none() {
             return;
@@ -235,6 +259,7 @@ impl Effects<'_> {
         }
     }
 
+    /// Removes an object and everything in it. `depth` is 0 for the top.
     fn remove_tree(&mut self, at: At<'_>, is_dir: bool, depth: usize) -> io::Result<()> {
         let shown = at.path.display();
         if is_dir {
@@ -243,6 +268,7 @@ impl Effects<'_> {
             }
 
             let dir = &match at.dir.dir_of_same_mount(at.name) {
+                // An earlier step of this dry run has planned the directory.
                 _ if self.files.changed(at.path).is_some() => self.files.open(at.path)?,
                 Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
                     return Err(io::Error::other(format!("another file system is mounted on {shown}")));
@@ -250,7 +276,8 @@ impl Effects<'_> {
                 opened => opened?,
             };
             for name in self.files.names(dir, at.path)? {
-                let (name, path) = (name.as_bstr(), &at.path.join(name.as_path()));
+                let path = &at.path.join(name.as_path());
+                let name = name.as_bstr();
                 if let Some(meta) = self.files.look(dir, name, path)? {
                     self.remove_tree(At { dir, name, path }, meta.is_dir(), depth + 1)?;
                 }
@@ -269,17 +296,24 @@ impl Effects<'_> {
 
     /// Opens the directory of a path. Each missing directory on the way is a change.
     pub fn place_with_parents(&mut self, path: &Path) -> io::Result<Place> {
-        let (parent, name) = match (self.files.place(path), path.parent().zip(path.file_name())) {
-            (Err(error), Some(parts)) if error.kind() == io::ErrorKind::NotFound => parts,
-            (place, _) => return place,
+        let place = self.files.place(path);
+        let is_missing = place
+            .as_ref()
+            .is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+        if !is_missing {
+            return place;
+        }
+        let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
+            return place;
         };
+
         let above = self.place_with_parents(parent)?;
         if self.files.look_at(&above)?.is_some_and(|meta| !meta.is_dir()) {
             // A link that leads nowhere.
             return Err(nix::Error::ENOTDIR.into());
         }
 
-        // Another process may have made it.
+        // Another process may have made the directory meanwhile.
         if let Err(error) = self.change(FileChange::step(Operation::directory(At::of(&above), 0o755)))
             && error.kind() != io::ErrorKind::AlreadyExists
         {
@@ -315,7 +349,7 @@ impl Effects<'_> {
         Ok(())
     }
 
-    /// The object that has a name now, if somebody reads findings.
+    /// The object that is at a place now. It is only needed for findings, so the result is `None` if nobody reads them.
     pub fn object_at(&self, at: At<'_>) -> Option<Node> {
         if self.report.listens() {
             self.files.object_at(at)
@@ -324,7 +358,7 @@ impl Effects<'_> {
         }
     }
 
-    /// The undo log. Its failure is reported once.
+    /// Returns the undo log, and reports it once if that has failed.
     pub fn undo(&mut self) -> Undo {
         let undo = self.state.undo();
         if let Some(why) = undo.take_failure() {

@@ -11,12 +11,14 @@ use dsau_transfer::fsx::Dir;
 #[must_use = "pass it to `Effects::change`"]
 pub struct FileChange<'a> {
     pub(super) operation: Operation<'a>,
+    /// A service that has rejected this change may hold it back.
     pub(super) may_be_held: bool,
     pub(super) is_recursive: bool,
     pub(super) reports_backup: bool,
     pub(super) before: Vec<Notice>,
     pub(super) after: Vec<Notice>,
     pub(super) diff: ShownDiff,
+    /// The directory to sync after the change.
     pub(super) synced: Option<&'a Dir>,
 }
 
@@ -64,7 +66,8 @@ impl<'a> FileChange<'a> {
         self
     }
 
-    /// The usual pair of notices: `Deleting F`, and `delete F` for `Need to delete F`.
+    /// Adds the usual pair of notices. A real run prints `done`, such as `Deleting F`. A dry run prints `Need to` and then `needed`,
+    /// such as `delete F`.
     pub fn saying(self, done: String, needed: impl Display) -> Self {
         self.before(Notice::Done(done))
             .before(Notice::Needed(format!("Need to {needed}")))
