@@ -41,7 +41,7 @@ pub struct RunOptions {
     pub withdraw: Vec<u64>,
     /// `--withdraw-to`: the generation that takes their place.
     pub withdraw_to: Option<u64>,
-    /// `--keep-newer`: although cfrun started this run, it is no push.
+    /// `--keep-newer`: cfrun started this run, but not as a push, so a revision that is newer than the master's stays.
     pub keeps_newer: bool,
     /// `-H`: no hard classes.
     pub no_hard_classes: bool,
@@ -103,7 +103,7 @@ impl RunOptions {
 
     /// Whether the run applies the revision of this host. A method, or a policy that somebody runs by hand, does not.
     pub fn applies_revision(&self) -> bool {
-        self.pushed && self.method.is_none() || !self.is_named()
+        (self.pushed && self.method.is_none()) || !self.is_named()
     }
 
     /// Whether the locks of promises count in this run.

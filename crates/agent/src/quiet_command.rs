@@ -50,7 +50,7 @@ impl fmt::Display for Failed {
     }
 }
 
-/// `: line; line`, or nothing.
+/// The last lines of some output for the end of a message, as in `: line; line`. Empty if there are none.
 pub fn quote(output: &[String]) -> String {
     match &output[output.len().saturating_sub(QUOTED_LINES)..] {
         [] => String::new(),
@@ -91,7 +91,7 @@ fn limited(argv: Argv, timeout: Duration) -> Result<Vec<String>, Failed> {
     })
 }
 
-/// The error alone does not tell a missing directory from a missing program.
+/// Explains why a command did not start. The error alone does not tell a missing directory from a missing program.
 pub fn why_not_started(command: &Command, error: &impl fmt::Display) -> String {
     let error = plain(&error.to_string());
     match command.chroot.as_ref().or(command.chdir.as_ref()) {
@@ -100,7 +100,7 @@ pub fn why_not_started(command: &Command, error: &impl fmt::Display) -> String {
     }
 }
 
-/// Returns the end of the output.
+/// Runs a command, and returns the last lines of its output.
 pub fn run(command: &Command) -> Result<Vec<String>, Failed> {
     let mut output = Vec::new();
     let exit = match process::run(command, &mut |line| push_line(&mut output, line)) {

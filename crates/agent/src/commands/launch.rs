@@ -8,10 +8,10 @@ use crate::run::{Query, Run};
 use dsau_base::sys::environment;
 use dsau_base::sys::process::{Command, VALUE_LIMIT};
 
-/// 15 characters of the command, from the tenth before the end of its first word on. cfengine 2 labels the output like this.
+/// The label for the output of a command, as in cfengine 2: 15 characters, which begin 10 before the end of its first word.
 pub fn label(command: &[u8]) -> &BStr {
-    let word = command.find_byteset(b" \t").unwrap_or(command.len());
-    let start = word.saturating_sub(10);
+    let word_end = command.find_byteset(b" \t").unwrap_or(command.len());
+    let start = word_end.saturating_sub(10);
     dsau_base::text::whole_chars(command, start, start + 15).as_bstr()
 }
 
@@ -19,9 +19,10 @@ pub fn label(command: &[u8]) -> &BStr {
 pub(crate) fn surround(run: &mut Run<'_>, job: &Job, command: &mut Command) -> Result<(), String> {
     command.umask = Some(number(&run.query, job, "umask", 8)?.unwrap_or_else(|| run.query.umask()));
     let path = |name: &str| run.query.value(job, name).map(|path| path.as_path().to_path_buf());
-    let mut login = Vec::new();
     command.chdir = path("chdir");
     command.chroot = path("chroot");
+
+    let mut login = Vec::new();
     if let Some(owner) = run.query.value(job, "owner") {
         let uid = owner::uid(owner.as_bstr())?;
         command.uid = Some(uid);

@@ -32,7 +32,7 @@ pub fn run(run: &mut Run<'_>, entry: &BStr) {
         Some(Ok(output)) => {
             let program = run.query.machine.modules().join(format!("module:{name}"));
             run.effects.state.trial.note_module(name, program, output.status);
-            odd_classes(run, output.text.as_bstr());
+            report_invalid_classes(run, output.text.as_bstr());
             for line in run.apply_module_output(output.text.as_bstr()) {
                 let mut text = format!("module:{name}: ").into_bytes();
                 text.extend_from_slice(&run.effects.report.redaction.output(&line));
@@ -53,7 +53,7 @@ pub fn run(run: &mut Run<'_>, entry: &BStr) {
 }
 
 /// Reports invalid class names. Separators of a list count as invalid, too, as in cfengine 2.
-fn odd_classes(run: &mut Run<'_>, text: &BStr) {
+fn report_invalid_classes(run: &mut Run<'_>, text: &BStr) {
     for line in text.lines() {
         let Some(names) = line.strip_prefix(b"+") else { continue };
         if let Some(odd) = names

@@ -1,4 +1,7 @@
 //! Keeps the record of triggered commands ([`crate::records::triggers`]) during a run.
+//!
+//! A command is *triggered* if its rule holds only because of a class that a changed file has defined in this run. The next run lacks that
+//! class, so the command is *owed* from then until it succeeds.
 
 use std::collections::HashSet;
 
@@ -57,7 +60,7 @@ pub fn is_triggered(run: &Run<'_>, rule: &Rule) -> bool {
     !classes.is_empty() && !rule.class.eval(&|name| run.query.has(name) && !classes.contains(name))
 }
 
-/// Whether a rule holds only because of changes, and those with these classes are among them.
+/// Whether a rule holds only because of changes, and uses one of `classes`, which count as defined by changes.
 pub fn is_triggered_by(run: &Run<'_>, rule: &Rule, classes: &HashSet<BString>) -> bool {
     let others = &run.effects.state.triggers.classes;
     rule.class.names().iter().any(|name| classes.contains(*name))
@@ -67,13 +70,14 @@ pub fn is_triggered_by(run: &Run<'_>, rule: &Rule, classes: &HashSet<BString>) -
             .eval(&|name| run.query.has(name) && !classes.contains(name) && !others.contains(name))
 }
 
-/// Whether a rule would hold after changes of golden files, and the rules that follow these.
+/// Whether a rule would hold if all `_changed` classes of golden files, and all classes that rules define, were defined.
 pub fn could_be_triggered(run: &Run<'_>, rule: &Rule) -> bool {
     let is_trigger = |name: &BStr| name.ends_with(b"_changed") || run.query.is_class_of_rule(&name.into());
     rule.class.eval(&|name| run.query.has(name) || is_trigger(name))
 }
 
-/// Whether the class of a directory has triggered a command. No lock holds it up, or a release would start without its step.
+/// Whether the `_changed` class of a directory has triggered a command. No lock may skip such a command: a new release of an
+/// application would start without it.
 pub fn is_release_step(run: &Run<'_>, rule: &Rule) -> bool {
     rule.section == Section::ShellCommands && is_triggered_by(run, rule, &run.effects.state.triggers.of_directories)
 }
@@ -83,12 +87,12 @@ pub fn triggers_of(run: &Run<'_>, rule: &Rule) -> Vec<BString> {
     if !is_triggered(run, rule) {
         return Vec::new();
     }
-    let names = rule
-        .class
+    rule.class
         .names()
         .into_iter()
-        .filter(|name| run.effects.state.triggers.classes.contains(*name));
-    names.map(BString::from).collect()
+        .filter(|name| run.effects.state.triggers.classes.contains(*name))
+        .map(BString::from)
+        .collect()
 }
 
 /// Whether a change of this run may have defined one of these classes. Otherwise they come from a withdrawal before it.
@@ -103,7 +107,7 @@ pub fn needs_policy(rule: &Rule) -> bool {
     rule.attrs.get("unless").is_some() || rule.origin.as_ref().is_some_and(|origin| !origin.secrets.is_empty())
 }
 
-/// A command with `elsedefine=` is a test, whose failure the policy handles.
+/// Whether a command is owed until it succeeds. One with `elsedefine=` and without `unless=` is a test, whose failure the policy handles.
 fn is_owed(run: &Run<'_>, job: &Job) -> bool {
     let attrs = &job.rule.attrs;
     is_triggered(run, &job.rule) && (attrs.get("elsedefine").is_none() || attrs.get("unless").is_some())
@@ -111,7 +115,7 @@ fn is_owed(run: &Run<'_>, job: &Job) -> bool {
 
 /// After an action has changed files: the classes that it has defined trigger commands.
 pub fn note_classes(run: &mut Run<'_>, before: &[BString]) {
-    let unchanged: Vec<BString> = run
+    let without_change: Vec<BString> = run
         .query
         .all_rules()
         .iter()
@@ -123,7 +127,7 @@ pub fn note_classes(run: &mut Run<'_>, before: &[BString]) {
     let mut classes = run.query.classes();
     // Each file of a large tree has a class.
     let before: HashSet<&BString> = before.iter().collect();
-    classes.retain(|class| !before.contains(class) && !unchanged.contains(class));
+    classes.retain(|class| !before.contains(class) && !without_change.contains(class));
     if run.query.phase == Phase::Main {
         run.effects.state.trial.note_classes(classes.iter());
     }
@@ -161,7 +165,7 @@ pub fn has_started(run: &Run<'_>, job: &Job) -> bool {
     run.effects.state.triggers.started.contains(&id_of(&run.query, job))
 }
 
-/// After a command has ended.
+/// Records the end of a command: a failure stays or becomes owed, and a success clears the record.
 pub fn conclude(run: &mut Run<'_>, job: &Job, failed: Option<Failed>) {
     let id = id_of(&run.query, job);
     let was_owed = triggers::read(&run.query.paths.state()).is_ok_and(|known| known.contains_key(&id));
@@ -176,11 +180,13 @@ pub fn conclude(run: &mut Run<'_>, job: &Job, failed: Option<Failed>) {
             all.insert(id, Owed { is_repeated, ..entry });
         });
     } else if was_owed {
-        update(run, |all| drop(all.remove(&id)));
+        update(run, |all| {
+            all.remove(&id);
+        });
     }
 }
 
-/// After a command has failed with the files that a service has restored.
+/// Records that a command has failed with the files that a service has restored, so that each run repeats it.
 pub fn keep_repeating(run: &mut Run<'_>, job: &Job, failed: Failed) {
     let id = id_of(&run.query, job);
     let entry = Owed {
@@ -188,7 +194,9 @@ pub fn keep_repeating(run: &mut Run<'_>, job: &Job, failed: Failed) {
         ..owed(run, job, Some(failed))
     };
     run.effects.state.triggers.started.insert(id.clone());
-    update(run, |all| drop(all.insert(id, entry)));
+    update(run, |all| {
+        all.insert(id, entry);
+    });
 }
 
 /// The commands that [`keep_repeating`] has recorded.
@@ -218,7 +226,7 @@ pub fn report(run: &mut Run<'_>) {
             run.effects
                 .report
                 .error(format_args!("Cannot read the list of unfinished commands: {error}"));
-            // Sets a damaged file aside.
+            // An update without a change sets a damaged file aside.
             return update(run, |_| ());
         }
     };

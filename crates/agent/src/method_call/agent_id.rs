@@ -37,12 +37,12 @@ impl AgentId {
         AgentId(format!("{self}{CALL_MARK}{name}{ARGUMENTS_MARK}{args}"))
     }
 
-    /// Whether it calls `other`, directly or through other methods.
+    /// Whether this agent calls `other`, directly or through other methods.
     pub fn leads_to(&self, other: &AgentId) -> bool {
         self.call_towards(other).is_some()
     }
 
-    /// Its call that is `other`, or leads to it.
+    /// The method that this agent calls directly, and that is `other` or leads to it.
     pub fn call_towards(&self, other: &AgentId) -> Option<AgentId> {
         let rest = other.0.strip_prefix(&self.0)?.strip_prefix(CALL_MARK)?;
         Some(AgentId(format!("{self}{CALL_MARK}{}", rest.split(CALL_MARK).next()?)))
@@ -50,13 +50,20 @@ impl AgentId {
 
     /// Whether they are different calls of one policy, of which neither leads to the other.
     pub fn is_beside(&self, other: &AgentId) -> bool {
-        let [own, others] = [self, other].map(|id| id.0.split(CALL_MARK).next());
-        own == others && self != other && !self.leads_to(other) && !other.leads_to(self)
+        self.policy() == other.policy() && self != other && !self.leads_to(other) && !other.leads_to(self)
     }
 
     pub fn is_same_method(&self, other: &AgentId) -> bool {
-        let [own, others] = [self, other].map(|id| id.0.rsplit(CALL_MARK).next()?.split(ARGUMENTS_MARK).next());
-        own == others
+        self.last_method() == other.last_method()
+    }
+
+    fn policy(&self) -> Option<&str> {
+        self.0.split(CALL_MARK).next()
+    }
+
+    /// The digest of the name in the last call, without its arguments.
+    fn last_method(&self) -> Option<&str> {
+        self.0.rsplit(CALL_MARK).next()?.split(ARGUMENTS_MARK).next()
     }
 }
 

@@ -10,6 +10,9 @@ pub const MAX_VALUES: usize = 64;
 /// The longest chain of methods that call each other.
 pub const MAX_DEPTH: usize = 8;
 
+/// Room for the lists of values and for the single fields.
+const MAX_LINES: usize = 4 * MAX_VALUES + 32;
+
 const MAGIC: &[u8] = b"dsau-method 1";
 const END: &[u8] = b"END";
 
@@ -100,7 +103,7 @@ pub fn is_nothing(word: &[u8]) -> bool {
         .any(|nothing| word.eq_ignore_ascii_case(nothing))
 }
 
-/// A single word for nothing means an empty list.
+/// The list that these words stand for: a single `null`, `void` or `none` means an empty one.
 pub fn meant(words: &[BString]) -> &[BString] {
     match words {
         [only] if is_nothing(only) => &[],
@@ -170,14 +173,14 @@ impl Call {
 
         lines.end()?;
         if !is_name(&call.name) {
-            return wrong("it has an invalid method name");
+            return malformed("it has an invalid method name");
         }
         if !call.classes.iter().all(|class| is_name(class)) {
-            return wrong("it has an invalid class name");
+            return malformed("it has an invalid class name");
         }
         for host in [&call.client, &call.server, &call.reply_to] {
             if !host.is_empty() && !is_host(host) {
-                return wrong("it has an invalid host name");
+                return malformed("it has an invalid host name");
             }
         }
         Ok(call)
@@ -218,10 +221,10 @@ impl Reply {
 
         lines.end()?;
         if !is_name(&reply.name) || !is_digest(reply.call.as_bytes()) {
-            return wrong("it does not identify the call that it answers");
+            return malformed("it does not identify the call that it answers");
         }
         if !reply.classes.iter().all(|class| is_name(class)) {
-            return wrong("it has an invalid class name");
+            return malformed("it has an invalid class name");
         }
         Ok(reply)
     }
@@ -244,7 +247,7 @@ pub fn split(joined: &BStr) -> Vec<BString> {
     values
 }
 
-fn wrong<T>(what: &str) -> Result<T, Malformed> {
+fn malformed<T>(what: &str) -> Result<T, Malformed> {
     Err(Malformed(what.into()))
 }
 
@@ -282,7 +285,7 @@ impl Writer {
     }
 }
 
-/// Each line is removed when it is read; none may be left.
+/// The key and the value of each header line. A line is removed when it is read, and none may be left at the end.
 struct Reader<'a> {
     lines: Vec<(&'a [u8], &'a [u8])>,
 }
@@ -290,7 +293,7 @@ struct Reader<'a> {
 impl<'a> Reader<'a> {
     fn new(bytes: &'a [u8], is_reply: &[u8]) -> Result<Self, Malformed> {
         if bytes.len() > LIMIT {
-            return wrong("it is too large");
+            return malformed("it is too large");
         }
 
         let body = bytes
@@ -298,7 +301,7 @@ impl<'a> Reader<'a> {
             .and_then(|rest| rest.strip_prefix(b"\n"))
             .and_then(|rest| rest.strip_suffix(b"END\n"));
         let Some(body) = body else {
-            return wrong("its first or last line is invalid");
+            return malformed("its first or last line is invalid");
         };
 
         let mut lines = Vec::new();
@@ -308,17 +311,17 @@ impl<'a> Reader<'a> {
                 .and_then(|line| line.split_once_str(": "))
                 .filter(|(key, _)| !key.is_empty())
             else {
-                return wrong("it has a malformed header line");
+                return malformed("it has a malformed header line");
             };
-            if lines.len() > 4 * MAX_VALUES + 32 {
-                return wrong("it has too many lines");
+            if lines.len() > MAX_LINES {
+                return malformed("it has too many lines");
             }
             lines.push(pair);
         }
 
         let mut reader = Reader { lines };
         if reader.one("ISREPLY")? != is_reply {
-            return wrong("it is a call instead of an answer, or vice versa");
+            return malformed("it is a call instead of an answer, or vice versa");
         }
         Ok(reader)
     }

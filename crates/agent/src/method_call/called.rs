@@ -19,7 +19,7 @@ use dsau_policy::{Body, Context, Rule, Section};
 use dsau_transfer::fsx::{Meta, Place};
 
 /// Bytes of the largest policy file of a method.
-const LARGEST: u64 = 32 << 20;
+const MAX_POLICY_SIZE: u64 = 32 << 20;
 
 /// The call that this run carries out.
 pub struct Called {
@@ -184,6 +184,7 @@ impl Called {
         Ok(())
     }
 
+    /// Writes the answer.
     pub fn finish(mut self, counts: Counts) -> io::Result<()> {
         self.answer.figures = [counts.kept, counts.repaired, counts.failed];
         let bytes = self.answer.encode();
@@ -194,7 +195,8 @@ impl Called {
     }
 }
 
-/// The method may have given the file another mode or owner. In a directory such as /tmp, anybody may have made it.
+/// Whether a file has this content already. Its mode and owner may differ, because the method may have changed them. In a shared
+/// directory such as /tmp, where anybody may have made the file, it must be protected.
 fn has_content(place: &Place, content: &[u8]) -> bool {
     let Ok(file) = place.dir.read(place.name()) else {
         return false;
@@ -213,11 +215,14 @@ fn is_protected(meta: &Meta) -> bool {
 /// Reads the policy file. It and its directory must belong to root or the effective user, and nobody else may write to them.
 fn read(path: &Path) -> Result<(PathBuf, Vec<u8>), String> {
     let shown = path.display();
-    let told = |error: io::Error| format!("{shown}: {error}");
-    let place = Place::of(path).map_err(told)?;
-    let file = place.dir.read(place.name()).map_err(told)?;
-    let meta = dsau_base::sys::at::file_meta(&file).map_err(told)?;
-    for (what, meta) in [("it", meta), ("its directory", place.dir.self_meta().map_err(told)?)] {
+    let with_path = |error: io::Error| format!("{shown}: {error}");
+    let place = Place::of(path).map_err(with_path)?;
+    let file = place.dir.read(place.name()).map_err(with_path)?;
+    let meta = dsau_base::sys::at::file_meta(&file).map_err(with_path)?;
+    for (what, meta) in [
+        ("it", meta),
+        ("its directory", place.dir.self_meta().map_err(with_path)?),
+    ] {
         if !is_protected(&meta) {
             return Err(format!(
                 "{shown} was not run: {what} is owned by another user or writable by others"
@@ -226,14 +231,16 @@ fn read(path: &Path) -> Result<(PathBuf, Vec<u8>), String> {
     }
 
     let mut text = Vec::new();
-    file.take(LARGEST + 1).read_to_end(&mut text).map_err(told)?;
-    if text.len() as u64 > LARGEST {
+    file.take(MAX_POLICY_SIZE + 1)
+        .read_to_end(&mut text)
+        .map_err(with_path)?;
+    if text.len() as u64 > MAX_POLICY_SIZE {
         return Err(format!("{shown} is too large"));
     }
     Ok((path.to_path_buf(), text))
 }
 
-/// `ReturnVariables(…)` and `ReturnClasses(…)` are never locked.
+/// Whether a rule is `ReturnVariables(…)` or `ReturnClasses(…)`, which are never locked.
 pub fn is_return(rule: &Rule) -> bool {
     rule.section == Section::Alerts
         && matches!(rule.body, Body::Call(_))

@@ -20,27 +20,27 @@ pub struct SpoolDir {
 }
 
 impl SpoolDir {
-    /// Opens a directory and refuses it if others can write to it. `make`: makes it if it is missing. `report`: warns if
-    /// others can read it.
+    /// Opens a directory and refuses it if others can write to it. With `make`, a missing directory is created. With a
+    /// `report`, a directory that others can read causes a warning.
     pub(crate) fn open(
         path: &std::path::Path,
         make: bool,
         report: Option<&mut Report<'_>>,
     ) -> Result<SpoolDir, String> {
         let shown = path.display();
-        let told = |error: std::io::Error| format!("{shown}: {error}");
+        let with_name = |error: std::io::Error| format!("{shown}: {error}");
         let place = if make {
             Place::with_parents(path, 0o755).map(|(place, _)| place)
         } else {
             Place::of(path)
         };
-        let place = place.map_err(told)?;
-        if make && place.look().map_err(told)?.is_none() {
-            place.dir.mkdir(place.name(), 0o700).map_err(told)?;
+        let place = place.map_err(with_name)?;
+        if make && place.look().map_err(with_name)?.is_none() {
+            place.dir.mkdir(place.name(), 0o700).map_err(with_name)?;
         }
 
-        let dir = place.dir.dir(place.name()).map_err(told)?;
-        let meta = dir.self_meta().map_err(told)?;
+        let dir = place.dir.dir(place.name()).map_err(with_name)?;
+        let meta = dir.self_meta().map_err(with_name)?;
         if meta.uid() != nix::unistd::geteuid().as_raw() || meta.mode() & 0o022 != 0 {
             let mode = meta.mode();
             return Err(format!(
@@ -49,7 +49,9 @@ impl SpoolDir {
             ));
         }
 
-        if let (true, Some(report)) = (meta.mode() & 0o077 != 0, report) {
+        if meta.mode() & 0o077 != 0
+            && let Some(report) = report
+        {
             let mode = meta.mode();
             report.error(format_args!(
                 "UNTRUSTED: directory {shown} (mode {mode:o}) was not private!"
@@ -60,11 +62,11 @@ impl SpoolDir {
 
     /// The subdirectory of a host; made if it is missing.
     pub(crate) fn of_host(&self, host: &BStr) -> Result<SpoolDir, String> {
-        let told = |error: std::io::Error| format!("{host}: {error}");
-        if self.dir.look(host).map_err(told)?.is_none() {
-            self.dir.mkdir(host, 0o700).map_err(told)?;
+        let with_name = |error: std::io::Error| format!("{host}: {error}");
+        if self.dir.look(host).map_err(with_name)?.is_none() {
+            self.dir.mkdir(host, 0o700).map_err(with_name)?;
         }
-        let dir = self.dir.dir(host).map_err(told)?;
+        let dir = self.dir.dir(host).map_err(with_name)?;
         Ok(SpoolDir { dir })
     }
 
@@ -72,7 +74,7 @@ impl SpoolDir {
         self.dir.names().is_ok_and(|names| names.len() >= MAX_FILES)
     }
 
-    /// Atomic, and readable by nobody else.
+    /// Writes a file atomically. Nobody else can read it.
     pub(crate) fn put(&self, name: &BStr, bytes: &[u8]) -> Result<(), String> {
         let wanted = FileAttributes {
             carry: false,
@@ -83,7 +85,7 @@ impl SpoolDir {
             .map_err(|error| format!("{name}: {error}"))
     }
 
-    /// An empty file for an answer.
+    /// Creates an empty file for an answer.
     pub fn blank(&self, name: &BStr) -> std::io::Result<std::fs::File> {
         self.remove(name);
         self.dir.create_new(name, 0o600)
@@ -124,7 +126,7 @@ impl SpoolDir {
                     }
                 }
                 Ok(Some(meta)) if meta.is_file() => {
-                    let until = match self.read(name).as_deref().map(until) {
+                    let until = match self.read(name).as_deref().map(expiry) {
                         Ok(Some(until)) => until,
                         _ => i64::try_from(meta.mtime() / 1_000_000_000).unwrap_or(0) + EXPIRE_UNREADABLE,
                     };
@@ -140,13 +142,15 @@ impl SpoolDir {
     }
 }
 
-fn until(bytes: &[u8]) -> Option<i64> {
+/// When a call or an answer expires, in seconds since the epoch.
+fn expiry(bytes: &[u8]) -> Option<i64> {
     Call::decode(bytes)
         .map(|call| call.until)
         .or_else(|_| Reply::decode(bytes).map(|reply| reply.until))
         .ok()
 }
 
+/// The name of the file of a call: `CLIENT_SERVER_METHOD_DIGEST`. The first three are cut after 60 bytes.
 pub fn file_name(client: &[u8], server: &[u8], method: &[u8], digest: &str) -> BString {
     let part = |text: &[u8]| BString::from(text.get(..60).unwrap_or(text));
     let mut name = bstr::join("_", [part(client), part(server), part(method)]);

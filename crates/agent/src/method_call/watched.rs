@@ -10,21 +10,24 @@ use serde::{Deserialize, Serialize};
 use super::spool::SpoolDir;
 use crate::changes::undo::{EarlyLoad, Journal, Pattern, Scope, Undo};
 
-/// Paths as `OsString`, which need not be UTF-8.
+/// One journal in the file. Paths are stored as `OsString`, because they need not be UTF-8.
 #[derive(Serialize, Deserialize)]
 struct Loan {
     dir: OsString,
-    /// The trees of the scope.
+    /// The trees that the service watches.
     scope: Vec<OsString>,
-    /// Its links; a future one has the rest of its path. A caller of version 0.4.0, which may just have been upgraded, sends none.
+    /// The links that the service watches: the path, and for a [`Pattern::FutureLink`] also its `rest`. A caller of version 0.4.0, which
+    /// may just have been upgraded, sends none.
     #[serde(default)]
     links: Vec<(OsString, Option<OsString>)>,
+    /// The caller holds back changes that the service has rejected.
     is_contested: bool,
     early_load: Option<EarlyLoad>,
-    /// `None` until the method returns it.
+    /// The paths that the method has changed; `None` until it returns the journal.
     touched: Option<Vec<OsString>>,
 }
 
+/// The journals of one call, on either side.
 pub struct Watched {
     name: BString,
     journals: Vec<Journal>,
@@ -43,9 +46,12 @@ impl Watched {
     pub(crate) fn lend(spool: &SpoolDir, digest: &str, undo: &Undo, is_dry: bool) -> Result<Watched, String> {
         let name = file_name(digest);
         let journals = undo.service_journals();
-        for journal in journals.iter().filter(|_| !is_dry) {
-            let locked = journal.lock();
-            locked.map_err(|error| format!("{}: {error}", journal.dir().display()))?;
+        if !is_dry {
+            for journal in &journals {
+                journal
+                    .lock()
+                    .map_err(|error| format!("{}: {error}", journal.dir().display()))?;
+            }
         }
         undo.flush();
         let watched = Watched { name, journals };
@@ -53,7 +59,7 @@ impl Watched {
         Ok(watched)
     }
 
-    /// For the caller, after the method has ended. One that was killed has still left its changes in the journals.
+    /// For the caller, after the method has ended. A method that was killed has still left its changes in the journals.
     pub(crate) fn take_back(self, spool: &SpoolDir, undo: &Undo) {
         let mut loans = read(spool, &self.name).unwrap_or_default().into_iter();
         for journal in &self.journals {
@@ -74,28 +80,10 @@ impl Watched {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
             loans => loans.map_err(|error| format!("{name}: {error}"))?,
         };
-        let journal = |loan: Loan| {
-            let links = loan.links.into_iter().map(|(path, rest)| match rest {
-                Some(rest) => Pattern::FutureLink {
-                    path: path.into(),
-                    rest: rest.into(),
-                },
-                None => Pattern::Link(path.into()),
-            });
-            let scope = Scope::Below(
-                loan.scope
-                    .into_iter()
-                    .map(|path| Pattern::Tree(path.into()))
-                    .chain(links)
-                    .collect(),
-            );
-            let journal = Journal::borrowed(loan.dir.into(), scope);
-            journal.set_contested(loan.is_contested);
-            journal.set_early_load(loan.early_load);
-            journal
-        };
-        let journals: Vec<Journal> = loans.into_iter().map(journal).collect();
-        journals.iter().for_each(|journal| undo.attach(journal));
+        let journals: Vec<_> = loans.into_iter().map(Loan::into_journal).collect();
+        for journal in &journals {
+            undo.attach(journal);
+        }
         Ok(Watched { name, journals })
     }
 
@@ -111,29 +99,53 @@ impl Watched {
             return Ok(());
         }
 
-        let loan = |journal: &Journal| {
-            let mut scope = Vec::new();
-            let mut links = Vec::new();
-            if let Scope::Below(patterns) = &*journal.scope() {
-                for pattern in patterns {
-                    match pattern {
-                        Pattern::Tree(path) => scope.push(path.into()),
-                        Pattern::Link(path) => links.push((path.into(), None)),
-                        Pattern::FutureLink { path, rest } => links.push((path.into(), Some(rest.into()))),
-                    }
+        let loans: Vec<_> = self
+            .journals
+            .iter()
+            .map(|journal| Loan::of(journal, &touched))
+            .collect();
+        let text = serde_json::to_vec(&loans).map_err(|error| error.to_string())?;
+        spool.put(self.name.as_bstr(), &text)
+    }
+}
+
+impl Loan {
+    fn of(journal: &Journal, touched: impl Fn(&Journal) -> Option<Vec<OsString>>) -> Loan {
+        let mut scope = Vec::new();
+        let mut links = Vec::new();
+        if let Scope::Below(patterns) = &*journal.scope() {
+            for pattern in patterns {
+                match pattern {
+                    Pattern::Tree(path) => scope.push(path.into()),
+                    Pattern::Link(path) => links.push((path.into(), None)),
+                    Pattern::FutureLink { path, rest } => links.push((path.into(), Some(rest.into()))),
                 }
             }
+        }
 
-            Loan {
-                dir: journal.dir().into(),
-                scope,
-                links,
-                is_contested: journal.is_contested(),
-                early_load: journal.early_load(),
-                touched: touched(journal),
-            }
-        };
-        let text = serde_json::to_vec(&Vec::from_iter(self.journals.iter().map(loan)));
-        spool.put(self.name.as_bstr(), &text.map_err(|error| error.to_string())?)
+        Loan {
+            dir: journal.dir().into(),
+            scope,
+            links,
+            is_contested: journal.is_contested(),
+            early_load: journal.early_load(),
+            touched: touched(journal),
+        }
+    }
+
+    fn into_journal(self) -> Journal {
+        let trees = self.scope.into_iter().map(|path| Pattern::Tree(path.into()));
+        let links = self.links.into_iter().map(|(path, rest)| match rest {
+            Some(rest) => Pattern::FutureLink {
+                path: path.into(),
+                rest: rest.into(),
+            },
+            None => Pattern::Link(path.into()),
+        });
+
+        let journal = Journal::borrowed(self.dir.into(), Scope::Below(trees.chain(links).collect()));
+        journal.set_contested(self.is_contested);
+        journal.set_early_load(self.early_load);
+        journal
     }
 }

@@ -17,7 +17,7 @@ pub(super) struct ChangeLog {
 }
 
 impl ChangeLog {
-    /// Returns whether a message is due.
+    /// Adds a finding to the pending message. Returns whether that is to be sent now.
     pub fn add(&mut self, finding: &ActionFinding) -> bool {
         let what = match &finding.what {
             What::Change(change) => change.to_string(),
@@ -44,7 +44,10 @@ impl ChangeLog {
         } else {
             "LOG_NOTICE"
         };
-        (!self.pending.is_empty()).then(|| (priority, std::mem::take(&mut self.pending)))
+        if self.pending.is_empty() {
+            return None;
+        }
+        Some((priority, std::mem::take(&mut self.pending)))
     }
 }
 

@@ -29,7 +29,7 @@ pub fn old_and_new(what: &str, change: Option<(String, String)>) -> Vec<String> 
     })
 }
 
-/// A unified diff of two contents; nothing if they are equal. Of binary content only that it differs.
+/// A unified diff of two contents; nothing if they are equal. For binary content, one line says that it differs.
 pub fn unified(path: &Path, old: &[u8], new: &[u8]) -> Vec<BString> {
     if old != new && (old.contains(&0) || new.contains(&0)) {
         return vec![format!("Binary content of {} differs", path.display()).into()];

@@ -1,5 +1,7 @@
 //! Reports the changed files of a download as one change of its directory.
 //!
+//! A download is an archive that the master has unpacked. Its *top* is the directory that it fills, and its files are its *members*.
+//!
 //! A host remembers where it has downloads, because a revert and a removal have no manifest that would say so.
 
 use std::collections::{BTreeMap, HashSet};
@@ -12,7 +14,7 @@ const FILE: &str = "downloads";
 /// Files of the host that are named when a download replaces them. Private ones are named in any case.
 const MAX_NAMED: usize = 20;
 
-/// True for the top of a download, false for a file of the site below one. Paths are as findings show them.
+/// Maps the top of each download to true, and each file that the site itself puts below a top to false. Paths are as findings show them.
 type Places = BTreeMap<String, bool>;
 
 #[derive(Default)]
@@ -23,7 +25,7 @@ pub struct Downloads {
     pub are_planned: bool,
     /// The members whose changes this run reports one by one.
     named: HashSet<String>,
-    /// By the top of their download.
+    /// The summaries that have not been reported yet, by the top of their download.
     pending: BTreeMap<String, Summary>,
 }
 
@@ -32,7 +34,7 @@ struct Summary {
     is_shown: bool,
     kind: ChangeKind,
     counts: BTreeMap<&'static str, usize>,
-    /// A file may get content and mode in a row.
+    /// The path of the last change. A file may get content and mode in a row, and is counted once.
     last_object: String,
 }
 
@@ -69,7 +71,7 @@ impl Downloads {
         self.has_changed |= self.places.insert(path.into(), true) != Some(true);
     }
 
-    /// Takes a file or link that a copy provides.
+    /// Notes a file or link that a copy provides.
     pub fn note_file(&mut self, path: &str, is_member: bool) {
         if is_member {
             self.has_changed |= self.places.remove(path).is_some();
@@ -79,20 +81,21 @@ impl Downloads {
         }
     }
 
-    /// Takes a member that replaces a file which no release has brought.
+    /// Notes a member that replaces a file which no release has brought.
     pub fn note_local_file(&mut self, path: &str, is_private: bool) {
         if is_private || self.named.len() < MAX_NAMED {
             self.named.insert(path.into());
         }
     }
 
-    /// If this fails, a later run only reports more lines.
+    /// Saves the places of downloads. If this fails, a later run only reports more lines.
     pub fn save(&mut self, store: &Store) {
         if std::mem::take(&mut self.has_changed) {
             let _ = store.put(FILE, &self.places);
         }
     }
 
+    /// The top of the download that a path belongs to. The nearest known place at or above the path decides.
     pub fn top_of<'p>(&self, path: &'p str) -> Option<&'p str> {
         let (top, is_download) = [path]
             .into_iter()
@@ -101,15 +104,20 @@ impl Downloads {
         is_download.then_some(top)
     }
 
-    /// The download as whose change an action changes a path. Only copies and reverts do: an edit or a link is a change of its own.
+    /// The top of the download whose summary includes this change of a path. Only copies and reverts are summarized; an edit or a link
+    /// is a change of its own. A revert happens outside of any action, or in `services`.
     pub(super) fn covering<'p>(&self, action: &str, path: &'p str) -> Option<&'p str> {
-        self.top_of(path)
-            .filter(|_| ["", "copy", "services"].contains(&action) && !self.named.contains(path))
+        let top = self.top_of(path)?;
+        let is_summarized = matches!(action, "" | "copy" | "services") && !self.named.contains(path);
+        is_summarized.then_some(top)
     }
 
     /// Returns whether the finding has become part of a summary.
     pub(super) fn absorb(&mut self, finding: &ActionFinding, is_shown: bool) -> bool {
-        let Some((top, (kind, word))) = self.covering(finding.action, &finding.object).zip(file_change(finding)) else {
+        let Some(top) = self.covering(finding.action, &finding.object) else {
+            return false;
+        };
+        let Some((kind, word)) = file_change(finding) else {
             return false;
         };
 
@@ -121,7 +129,7 @@ impl Downloads {
             last_object: String::new(),
         });
         if kind == ChangeKind::Reverted
-            || finding.object == top && matches!(kind, ChangeKind::Created | ChangeKind::Removed)
+            || (finding.object == top && matches!(kind, ChangeKind::Created | ChangeKind::Removed))
         {
             summary.kind = kind;
         }
@@ -132,35 +140,34 @@ impl Downloads {
         true
     }
 
-    /// Each with whether it is shown. A single changed file is named, so that drift can be traced.
+    /// Takes one finding for each changed download, together with whether `--diff` shows it.
     pub(super) fn take_summaries(&mut self) -> Vec<(ActionFinding, bool)> {
-        let finding = |(top, mut summary): (String, Summary)| {
-            if let What::Change(change) = &mut summary.first.what
-                && let Some(name) = summary.last_object.get(top.len() + 1..)
-            {
-                let is_single = summary.counts.values().sum::<usize>() == 1;
-                let part = |(word, count)| {
-                    if is_single {
-                        format!("{name} {word}")
-                    } else {
-                        format!("{count} {word}")
-                    }
-                };
-                change.detail = format!(
-                    "(download: {})",
-                    Vec::from_iter(summary.counts.iter().map(part)).join(", ")
-                );
-                change.kind = summary.kind;
-            }
+        std::mem::take(&mut self.pending)
+            .into_iter()
+            .map(|(top, summary)| summary.into_finding(top))
+            .collect()
+    }
+}
 
-            (
-                ActionFinding {
-                    object: top,
-                    ..summary.first
-                },
-                summary.is_shown,
-            )
-        };
-        std::mem::take(&mut self.pending).into_iter().map(finding).collect()
+impl Summary {
+    /// A single changed file is named, so that drift can be traced. Several are counted.
+    fn into_finding(mut self, top: String) -> (ActionFinding, bool) {
+        if let What::Change(change) = &mut self.first.what
+            && let Some(name) = self.last_object.get(top.len() + 1..)
+        {
+            let is_single = self.counts.values().sum::<usize>() == 1;
+            let part = |(word, count)| {
+                if is_single {
+                    format!("{name} {word}")
+                } else {
+                    format!("{count} {word}")
+                }
+            };
+            let parts: Vec<_> = self.counts.iter().map(part).collect();
+            change.detail = format!("(download: {})", parts.join(", "));
+            change.kind = self.kind;
+        }
+        self.first.object = top;
+        (self.first, self.is_shown)
     }
 }

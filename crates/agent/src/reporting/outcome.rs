@@ -43,11 +43,11 @@ pub struct Tally {
 
 impl Tally {
     pub(crate) fn add(&mut self, outcome: Outcome) {
-        *match outcome {
-            Outcome::Kept => &mut self.kept,
-            Outcome::Repaired => &mut self.repaired,
-            Outcome::Failed => &mut self.failed,
-        } += 1;
+        match outcome {
+            Outcome::Kept => self.kept += 1,
+            Outcome::Repaired => self.repaired += 1,
+            Outcome::Failed => self.failed += 1,
+        }
     }
 }
 
@@ -73,7 +73,7 @@ impl Activity {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     pub kept: u64,
-    /// Or would have been repaired in a dry run.
+    /// In a dry run: those that would have been repaired.
     pub repaired: u64,
     pub failed: u64,
     pub skipped: u64,

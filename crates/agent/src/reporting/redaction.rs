@@ -13,11 +13,12 @@ use dsau_base::sys::{Paths, at};
 use dsau_base::text::read_to_limit;
 use dsau_transfer::state::{Store, key_of};
 
-/// In the state directory: the escaped paths. None is ever dropped, because a revert may bring its secret back.
+/// The list of files that have had a secret, in the state directory, with escaped paths. No path is ever dropped,
+/// because a revert may bring its secret back.
 const FILES: &str = "secret-files";
 /// Shorter lines of a secret would be found everywhere.
 const MIN_LENGTH: usize = 4;
-/// The same for the lines of a file and their parts, most of which are no secret.
+/// The minimum for the lines of a file and their parts, most of which are no secret.
 const MIN_LENGTH_IN_FILE: usize = 8;
 /// Output is cut at some length, so the start of a secret that is longer than a line of PEM is also searched for in pieces.
 const LONG: usize = 80;
@@ -33,14 +34,14 @@ static FIRST_TEXTS: OnceLock<Vec<String>> = OnceLock::new();
 
 #[derive(Default)]
 pub struct Redaction {
-    /// The longest first.
+    /// The texts to mask, the longest first.
     lines: Vec<BString>,
     files: BTreeSet<String>,
     /// For [`Redaction::output`].
     of_files: OnceCell<Box<Redaction>>,
 }
 
-/// A path as it is written, and without links.
+/// The two keys of a path: as it is written, and with its links resolved.
 fn keys_of(path: &Path) -> [String; 2] {
     let resolve = |above: &Path| Some(above.canonicalize().ok()?.join(path.strip_prefix(above).ok()?));
     let real = path.ancestors().find_map(resolve).unwrap_or_else(|| path.into());
@@ -71,7 +72,7 @@ fn texts_of(files: &BTreeSet<String>) -> Vec<String> {
         .collect()
 }
 
-/// For the output of a failed check, whose lines were cut at `max_length` bytes.
+/// Masks the content of secret files in the output of a failed check, whose lines were cut at `max_length` bytes.
 pub fn remove_secret_files(output: &mut [String], max_length: usize) {
     let redaction = Redaction::of_files(&Paths::from_env());
     for line in output {
@@ -86,8 +87,8 @@ pub fn remove_secret_files(output: &mut [String], max_length: usize) {
 }
 
 impl Redaction {
-    /// For a program that may quote any file: the lines of those with a secret, what follows the name of a setting in them, and their
-    /// words that are not plain ones. Also the secret values.
+    /// The redaction for a program that may quote any file. It masks the secret values, and from each file with a secret: every line,
+    /// what follows the first word of a line, and each further word that is not just lower-case letters and `_-/.`.
     fn of_files(paths: &Paths) -> Redaction {
         let texts = texts_of(&recorded_files(paths));
         let lines = texts
@@ -134,14 +135,21 @@ impl Redaction {
     }
 
     fn add<'s>(&mut self, secrets: impl IntoIterator<Item = &'s str>) {
-        let lines = secrets.into_iter().flat_map(str::lines).map(str::trim);
-        for line in lines.filter(|line| line.len() >= MIN_LENGTH) {
+        for line in secrets.into_iter().flat_map(str::lines).map(str::trim) {
+            if line.len() < MIN_LENGTH {
+                continue;
+            }
+
+            // A program may also print the line escaped as in JSON.
             let json = serde_json::Value::from(line).to_string();
-            self.lines.extend([line, &json[1..json.len() - 1]].map(BString::from));
-            let pieces = line.as_bytes().chunks_exact(MIN_LENGTH_IN_FILE).take(MAX_PIECES);
-            self.lines
-                .extend(pieces.filter(|_| line.len() > LONG).map(BString::from));
+            let escaped = &json[1..json.len() - 1];
+            self.lines.extend([line, escaped].map(BString::from));
+            if line.len() > LONG {
+                let pieces = line.as_bytes().chunks_exact(MIN_LENGTH_IN_FILE).take(MAX_PIECES);
+                self.lines.extend(pieces.map(BString::from));
+            }
         }
+
         self.lines
             .sort_by(|one, other| (other.len(), other).cmp(&(one.len(), one)));
         self.lines.dedup();
@@ -157,7 +165,7 @@ impl Redaction {
         FIRST_TEXTS.get_or_init(|| texts_of(&self.files));
     }
 
-    /// Before a file gets a secret. Without a store, only this run knows of it.
+    /// Records a file before it gets a secret. Without a store, only this run knows of it.
     pub fn add_file(&mut self, path: &Path, store: Option<&Store>) -> io::Result<()> {
         let keys = keys_of(path);
         if let Some(store) = store
@@ -173,7 +181,7 @@ impl Redaction {
         !self.files.is_empty() && keys_of(path).iter().any(|key| self.files.contains(key))
     }
 
-    /// For a line that a program has printed, or that is quoted from a file. It also loses the parts of secret files.
+    /// Masks the secret values and the parts of secret files in a line that a program has printed, or that is quoted from a file.
     pub fn output<'t>(&self, line: &'t [u8]) -> Cow<'t, [u8]> {
         let of_files = self
             .of_files
@@ -181,7 +189,7 @@ impl Redaction {
         of_files.bytes(line)
     }
 
-    /// Secret files may have changed since the last [`Redaction::output`].
+    /// Makes the next [`Redaction::output`] read the secret files again, because they may have changed.
     pub fn expire(&mut self) {
         self.of_files.take();
     }

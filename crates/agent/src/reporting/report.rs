@@ -54,8 +54,8 @@ pub trait Sink {
     fn before_locks(&mut self) -> std::io::Result<()> {
         Ok(())
     }
-    /// A promise that did not run for lack of a class of another one, which was locked or else checked. Called only if somebody
-    /// reads events.
+    /// A promise did not run, because another promise has not defined a class. `is_locked` says whether the other one was skipped by
+    /// its lock, or was checked. Called only if somebody reads events.
     fn dependent(&mut self, _promise: &PromiseEvent, _is_locked: bool) {}
     /// A change, a failure or owed work. Called only if somebody reads events.
     fn finding(&mut self, _finding: &ActionFinding) {}
@@ -64,7 +64,7 @@ pub trait Sink {
     /// The files that the policy of a phase was read from; one without content is missing. An update phase that has fetched new
     /// files is named again with those. Called only if somebody reads events.
     fn policy_files(&mut self, _phase: Phase, _files: &[PolicyFile]) {}
-    /// Gets what servers list, while a copy has the run borrowed.
+    /// A receiver for the manifests of servers. It is a separate object, because a copy has the run borrowed when they arrive.
     fn listing_observer(&self) -> Option<ListingObserver> {
         None
     }
@@ -77,7 +77,7 @@ const MAX_RECENT_ERRORS: usize = 1000;
 pub struct Listing<'a> {
     pub root: &'a Path,
     pub select: &'a Select,
-    /// None if the root does not exist.
+    /// Empty if the root does not exist.
     pub entries: &'a Manifest,
     /// For the top of `classdirs=true`: the classes that select its directories.
     pub classes: Option<&'a [BString]>,
@@ -302,7 +302,9 @@ impl<'a> Report<'a> {
     /// The output of `--diff`; it does not count as a message.
     pub fn diff(&mut self, lines: &[BString]) {
         if self.shows(Level::Silent) {
-            lines.iter().for_each(|line| self.sink.out(&self.redaction.bytes(line)));
+            for line in lines {
+                self.sink.out(&self.redaction.bytes(line));
+            }
         }
     }
 
@@ -342,6 +344,7 @@ impl<'a> Report<'a> {
         }
     }
 
+    /// The messages and changes of the current promise; `None` if nobody reads events.
     pub(crate) fn heard(&self) -> Option<PromiseLog> {
         self.heard.clone()
     }
@@ -365,18 +368,20 @@ impl<'a> Report<'a> {
         }
     }
 
+    /// Passes on a finding, or adds it to the summary of its download. With `is_shown`, it is also shown as for `--diff`.
     pub(crate) fn finding(&mut self, finding: &ActionFinding, is_shown: bool) {
-        if self.downloads.absorb(finding, is_shown) {
+        let is_summarized = self.downloads.absorb(finding, is_shown);
+        if is_summarized {
             return;
         }
-        // A restart comes after the files.
+        // The summary of the files must come before the restart that they cause.
         if file_change(finding).is_none() {
             self.summarize_downloads();
         }
         self.send(finding, is_shown);
     }
 
-    /// Whether a change of this path would be part of that of a download, which has no diff.
+    /// Whether a change of this path would be part of the summary of a download, which has no diff.
     pub(crate) fn is_in_download(&self, path: &Path) -> bool {
         self.listens()
             && self
@@ -430,7 +435,9 @@ impl<'a> Report<'a> {
     /// Reports an error in the policy, or a warning about it, as an event.
     pub(crate) fn fault(&mut self, error: &PolicyError, event: fn(PolicyFault) -> Event) {
         let event = event(error.into());
-        self.errors += u64::from(matches!(event, Event::Error(_)));
+        if matches!(event, Event::Error(_)) {
+            self.errors += 1;
+        }
         self.event(|| event);
     }
 

@@ -13,11 +13,13 @@ use dsau_transfer::fsx::{any_matches, matches};
 pub struct FileRule {
     pattern: PathBuf,
     recurse: usize,
+    /// Whether the `action=` of the rule repairs plain files, and whether it repairs directories.
     has_files: bool,
     has_directories: bool,
     include: Vec<BString>,
     exclude: Vec<BString>,
     mode: Option<ModeChange>,
+    /// `rxdirs=`
     has_search_bits: bool,
     /// As the rule has them; empty if it has none.
     pub owner: BString,
@@ -49,24 +51,24 @@ impl FileRules {
                 b"inf" | b"*" => usize::MAX,
                 levels => levels.to_str_lossy().trim().parse().unwrap_or(0),
             };
-            let paths = context.iterate(rule.promiser.as_bstr()).into_iter();
-            all.extend(paths.filter(|_| rule.attrs.get("filter").is_none()).map(|path| {
-                FileRule {
+            if rule.attrs.get("filter").is_some() {
+                continue;
+            }
+
+            for path in context.iterate(rule.promiser.as_bstr()) {
+                all.push(FileRule {
                     pattern: path.as_path().components().collect(),
                     recurse,
                     has_files,
                     has_directories,
                     include: values("include"),
                     exclude: values("exclude"),
-                    mode: rule
-                        .attrs
-                        .get("mode")
-                        .and_then(|_| ModeChange::parse(&value("mode")).ok()),
+                    mode: values("mode").pop().and_then(|text| ModeChange::of(&text)),
                     has_search_bits: crate::boolean(&value("rxdirs")) != Some(false),
                     owner: value("owner"),
                     group: value("group"),
-                }
-            }));
+                });
+            }
         }
         FileRules(all)
     }
@@ -75,7 +77,7 @@ impl FileRules {
         self.0.is_empty()
     }
 
-    /// In the order in which they run.
+    /// The rules that apply to a path, in the order in which they run.
     pub fn naming(&self, path: &Path, is_dir: bool) -> impl Iterator<Item = &FileRule> {
         self.0.iter().filter(move |rule| rule.names(path, is_dir))
     }
@@ -96,27 +98,42 @@ impl FileRules {
 
 impl FileRule {
     fn names(&self, path: &Path, is_dir: bool) -> bool {
-        let mut names = path.components();
-        let is_below = self.pattern.iter().all(|wanted| {
-            let wanted = wanted.as_encoded_bytes();
-            let name = names.next().map(|name| name.as_os_str().as_encoded_bytes());
-            name.is_some_and(|name| {
-                name == wanted || matches(wanted, name) && (wanted.starts_with(b".") || !name.starts_with(b"."))
-            })
-        });
+        let repairs_kind = if is_dir { self.has_directories } else { self.has_files };
+        repairs_kind
+            && self
+                .below_pattern(path)
+                .is_some_and(|rest| rest.iter().count() <= self.recurse && self.selects(rest, is_dir))
+    }
 
-        let rest = names.as_path();
-        let below = BStr::new(rest.as_os_str().as_encoded_bytes());
-        let is_selected = || {
-            let mut above = below.find_iter("/").map(|end| &below[..end]).chain([below]);
-            !above.any(|path| any_matches(&self.exclude, path))
-                && (self.include.is_empty() || !is_dir && any_matches(&self.include, below))
-        };
-        let is_kind = if is_dir { self.has_directories } else { self.has_files };
-        let has_selection = !self.include.is_empty() || !self.exclude.is_empty();
-        is_below
-            && is_kind
-            && rest.iter().count() <= self.recurse
-            && (!has_selection || !below.is_empty() && is_selected())
+    /// The rest of a path whose beginning matches the pattern. As in a shell, a wildcard does not match a leading dot.
+    fn below_pattern<'p>(&self, path: &'p Path) -> Option<&'p Path> {
+        let mut names = path.components();
+        for pattern in &self.pattern {
+            let pattern = pattern.as_encoded_bytes();
+            let name = names.next()?.as_os_str().as_encoded_bytes();
+            let is_hidden = name.starts_with(b".") && !pattern.starts_with(b".");
+            if name != pattern && (is_hidden || !matches(pattern, name)) {
+                return None;
+            }
+        }
+        Some(names.as_path())
+    }
+
+    /// Whether `include=` and `exclude=` select a path, which is relative to the pattern. With either, the top itself is not selected.
+    fn selects(&self, rest: &Path, is_dir: bool) -> bool {
+        if self.include.is_empty() && self.exclude.is_empty() {
+            return true;
+        }
+        let rest = BStr::new(rest.as_os_str().as_encoded_bytes());
+        if rest.is_empty() {
+            return false;
+        }
+
+        let is_excluded = rest
+            .find_iter("/")
+            .map(|end| &rest[..end])
+            .chain([rest])
+            .any(|path| any_matches(&self.exclude, path));
+        !is_excluded && (self.include.is_empty() || (!is_dir && any_matches(&self.include, rest)))
     }
 }

@@ -27,7 +27,7 @@ impl ModeChange {
     /// For directories: with `rxdirs`, whoever may read may also search.
     pub fn apply_to_dir(self, mode: u32, rxdirs: bool) -> u32 {
         let wanted = self.apply(mode);
-        // Only for the bits of the string itself: other directories keep their mode.
+        // Only the read bits that the mode string sets add search bits, not those that the directory has already.
         if rxdirs {
             wanted | ((self.set & 0o444) >> 2)
         } else {
@@ -47,13 +47,14 @@ impl ModeChange {
         Ok(change)
     }
 
+    /// Adds one part of a mode string: classes of users, an operator, and then a number or permission letters.
     fn part(&mut self, part: &[u8]) -> Result<(), ()> {
-        let who = part
+        let letter_count = part
             .iter()
             .take_while(|byte| matches!(byte, b'u' | b'g' | b'o' | b'a'))
             .count();
-        let (letters, mut rest) = part.split_at(who);
-        let whom = letters.iter().fold(0, |mask, letter| {
+        let (letters, mut rest) = part.split_at(letter_count);
+        let scope = letters.iter().fold(0, |mask, letter| {
             mask | match letter {
                 b'u' => 0o4700,
                 b'g' => 0o2070,
@@ -79,17 +80,7 @@ impl ModeChange {
                 return Err(());
             }
 
-            let mut value: u32 = 0;
-            for digit in rest {
-                if !(b'0'..=b'7').contains(digit) || value > 0o7777 {
-                    return Err(());
-                }
-                value = value * 8 + u32::from(digit - b'0');
-            }
-            if value > 0o7777 {
-                return Err(());
-            }
-            self.change(operator, value, 0o7777);
+            self.change(operator, octal_mode(rest)?, 0o7777);
             return Ok(());
         }
 
@@ -112,19 +103,30 @@ impl ModeChange {
             }
             return Ok(());
         }
-        self.change(operator, bits & whom, whom);
+        self.change(operator, bits & scope, scope);
         Ok(())
     }
 
-    fn change(&mut self, operator: u8, bits: u32, whom: u32) {
+    fn change(&mut self, operator: u8, bits: u32, scope: u32) {
         let (set, clear) = match operator {
             b'+' => (bits, 0),
             b'-' => (0, bits),
-            _ => (bits, whom & !bits),
+            _ => (bits, scope & !bits),
         };
         self.set = (self.set & !clear) | set;
         self.clear = (self.clear & !set) | clear;
     }
+}
+
+fn octal_mode(digits: &[u8]) -> Result<u32, ()> {
+    let mut value: u32 = 0;
+    for digit in digits {
+        if !(b'0'..=b'7').contains(digit) || value > 0o7777 {
+            return Err(());
+        }
+        value = value * 8 + u32::from(digit - b'0');
+    }
+    if value > 0o7777 { Err(()) } else { Ok(value) }
 }
 
 #[cfg(test)]

@@ -9,12 +9,12 @@ use nix::unistd::{Gid, Group, Uid, User};
 thread_local! {
     /// A cache. A look-up costs five system calls or a request to a directory server, and a thousand rules may say
     /// `owner=root`.
-    static FOUND: RefCell<HashMap<(&'static str, String), u32>> = RefCell::new(HashMap::new());
+    static CACHE: RefCell<HashMap<(&'static str, String), u32>> = RefCell::new(HashMap::new());
 }
 
 /// Empties the cache. To be called after each action, which may have added a user.
 pub(crate) fn forget() {
-    FOUND.with_borrow_mut(HashMap::clear);
+    CACHE.with_borrow_mut(HashMap::clear);
 }
 
 /// The ID of a user, given by name or number; cached until [`forget`].
@@ -24,14 +24,15 @@ pub(crate) fn uid(name: &BStr) -> Result<u32, String> {
     })
 }
 
-fn number(name: &BStr, what: &'static str, ask: fn(&str) -> Option<u32>) -> Result<u32, String> {
+/// The ID of a name, or the name itself if it is a number. `what` is `user` or `group`.
+fn number(name: &BStr, what: &'static str, lookup: fn(&str) -> Option<u32>) -> Result<u32, String> {
     let text = text(name, what)?;
     let key = (what, text.to_string());
-    if let Some(known) = FOUND.with_borrow(|found| found.get(&key).copied()) {
+    if let Some(known) = CACHE.with_borrow(|found| found.get(&key).copied()) {
         return Ok(known);
     }
-    if let Some(number) = ask(text) {
-        FOUND.with_borrow_mut(|found| found.insert(key, number));
+    if let Some(number) = lookup(text) {
+        CACHE.with_borrow_mut(|found| found.insert(key, number));
         return Ok(number);
     }
     text.parse().map_err(|_| format!("Unknown {what} {name}"))
@@ -49,20 +50,20 @@ fn text<'a>(name: &'a BStr, what: &str) -> Result<&'a str, String> {
 }
 
 /// The IDs of a comma-separated list. If the current owner is none of them, the first one is set.
-pub(crate) fn list(names: &BStr, one: fn(&BStr) -> Result<u32, String>) -> Result<Vec<u32>, String> {
+pub(crate) fn list(names: &BStr, lookup: fn(&BStr) -> Result<u32, String>) -> Result<Vec<u32>, String> {
     names
         .split(|byte| *byte == b',')
         .filter(|name| !name.is_empty())
-        .map(|name| one(name.into()))
+        .map(|name| lookup(name.into()))
         .collect()
 }
 
-/// As [`list`], without the names that this machine does not know; these come second.
-pub(crate) fn known(names: &BStr, one: fn(&BStr) -> Result<u32, String>) -> (Vec<u32>, Vec<String>) {
+/// As [`list`], but an unknown name is no error. Returns the IDs of the known names, and a message for each unknown one.
+pub(crate) fn known(names: &BStr, lookup: fn(&BStr) -> Result<u32, String>) -> (Vec<u32>, Vec<String>) {
     let mut ids = Vec::new();
     let mut unknown = Vec::new();
     for name in names.split(|byte| *byte == b',').filter(|name| !name.is_empty()) {
-        match one(name.into()) {
+        match lookup(name.into()) {
             Ok(id) => ids.push(id),
             Err(why) => unknown.push(why),
         }

@@ -60,8 +60,9 @@ pub fn boolean(value: &[u8]) -> Option<bool> {
     }
 }
 
-/// Bytes. A unit is known by its first letter, `b`, `k`, `m` or `g`; a number without one is multiplied by `usual`.
-pub fn size(text: &[u8], usual: u64) -> Option<u64> {
+/// Parses a size into bytes. A unit is known by its first letter, `b`, `k`, `m` or `g`; a number without one is multiplied by
+/// `default_unit`.
+pub fn size(text: &[u8], default_unit: u64) -> Option<u64> {
     let text = text.trim();
     let end = text
         .iter()
@@ -69,7 +70,7 @@ pub fn size(text: &[u8], usual: u64) -> Option<u64> {
         .unwrap_or(text.len());
     let (digits, unit) = text.split_at(end);
     let factor = match unit.first().map(u8::to_ascii_lowercase) {
-        None => usual,
+        None => default_unit,
         Some(b'b') => 1,
         Some(b'k') => 1 << 10,
         Some(b'm') => 1 << 20,

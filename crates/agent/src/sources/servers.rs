@@ -24,12 +24,13 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Servers {
     paths: Paths,
     port: u16,
+    /// The addresses of this machine.
     own: Vec<IpAddr>,
     force_net: bool,
     open: BTreeMap<String, Remote>,
     /// Servers that did not answer, and the error: many copies from a dead server wait for it only once.
-    away: BTreeMap<String, String>,
-    seen: Vec<Sighting>,
+    unreachable: BTreeMap<String, String>,
+    sightings: Vec<Sighting>,
     /// The policy that was reported to the servers.
     policy: Option<CurrentPolicy>,
     /// `--candidate`
@@ -55,8 +56,8 @@ impl Servers {
             own,
             force_net,
             open: BTreeMap::new(),
-            away: BTreeMap::new(),
-            seen: Vec::new(),
+            unreachable: BTreeMap::new(),
+            sightings: Vec::new(),
             policy: None,
             candidate: None,
             open_own: None,
@@ -78,6 +79,7 @@ impl Servers {
         }
     }
 
+    /// The source for a server that is this machine: its revision, or without staging its files.
     fn this_machine(&mut self, options: &OpenOptions) -> Result<Box<dyn Source + '_>, SourceError> {
         if let Some(open) = &self.open_own {
             self.own_revision = open()?;
@@ -90,10 +92,11 @@ impl Servers {
     }
 
     /// Sends the report of the run to the servers that it was connected to, or otherwise to those of `known` that answer at
-    /// once. Returns the names to know: those that accepted it, and that of this machine as the master.
+    /// once. Returns the servers to remember for the next report: those that accepted this one,
+    /// and this machine if it is the master.
     pub fn report(&mut self, report: &[u8], known: &[String]) -> Vec<String> {
         if self.open.is_empty() && self.own_master.is_none() {
-            for name in known.iter().filter(|name| !self.away.contains_key(*name)) {
+            for name in known.iter().filter(|name| !self.unreachable.contains_key(*name)) {
                 let options = sync::Options {
                     paths: self.paths.clone(),
                     port: self.port,
@@ -110,19 +113,68 @@ impl Servers {
             }
         }
 
-        let took = |(name, remote): (&String, &mut Remote)| remote.send_report(report).then(|| name.clone());
-        self.open
-            .iter_mut()
-            .filter_map(took)
-            .chain(self.own_master.clone())
-            .collect()
+        let mut masters = Vec::new();
+        for (name, remote) in &mut self.open {
+            let is_accepted = remote.send_report(report);
+            if is_accepted {
+                masters.push(name.clone());
+            }
+        }
+        masters.extend(self.own_master.clone());
+        masters
     }
 
+    /// Whether a server with these addresses is this machine, and is read without a connection.
     fn is_here(&self, addresses: &[SocketAddr]) -> bool {
         !self.force_net
             && addresses
                 .iter()
                 .all(|a| a.ip().is_loopback() || self.own.contains(&a.ip()))
+    }
+
+    /// Opens the connection to a server, and notes the contact or its failure.
+    fn connect(&mut self, name: &str, options: &OpenOptions) -> Result<(), SourceError> {
+        let defaults = sync::Options::default();
+        if self.policy.is_none() {
+            self.policy = Store::peek(&self.paths.state().join(CurrentPolicy::FILE))
+                .ok()
+                .flatten();
+        }
+        let connection = sync::Options {
+            paths: self.paths.clone(),
+            port: self.port,
+            trustkey: options.trust,
+            bind: options.bind,
+            compress: options.compress,
+            ipv4_only: options.ipv4_only,
+            patience: PATIENCE,
+            candidate: self.candidate.clone(),
+            policy: self.policy.as_ref().map(running_policy),
+            timeout: options.timeout.unwrap_or(defaults.timeout),
+            connect: options.timeout.unwrap_or(defaults.connect),
+            ..defaults
+        };
+
+        let remote = sync::connect(name, &connection).inspect_err(|error| {
+            if let SourceError::Unreachable(why) = error {
+                self.unreachable.insert(name.to_string(), why.clone());
+            }
+        })?;
+
+        if options.is_master {
+            // After an error the next run tries again.
+            let _ = sync::MasterAddress::record(&self.paths, name, remote.address().ip());
+        }
+        self.sightings.push(Sighting {
+            direction: Direction::Out,
+            address: remote.address().ip(),
+            name: name.to_string(),
+            at: jiff::Timestamp::now().as_second(),
+            policy: None,
+            refused: None,
+        });
+        self.open.insert(name.to_string(), remote);
+        Ok(())
     }
 
     /// For servers on another port than `cfengine` of /etc/services.
@@ -141,7 +193,7 @@ impl Sources for Servers {
             .to_str()
             .map_err(|_| SourceError::Unreachable(format!("invalid host name {server}")))?;
         // Each name is resolved once a run.
-        if let Some(why) = self.away.get(name) {
+        if let Some(why) = self.unreachable.get(name) {
             return Err(SourceError::Unreachable(why.clone()));
         }
         if !self.open.contains_key(name) {
@@ -157,46 +209,7 @@ impl Sources for Servers {
                 return self.this_machine(options);
             }
 
-            let mut how = sync::Options {
-                paths: self.paths.clone(),
-                port: self.port,
-                ..sync::Options::default()
-            };
-            how.trustkey = options.trust;
-            how.bind = options.bind;
-            how.compress = options.compress;
-            how.ipv4_only = options.ipv4_only;
-            how.patience = PATIENCE;
-            how.candidate.clone_from(&self.candidate);
-
-            let file = self.paths.state().join(CurrentPolicy::FILE);
-            let policy = || Store::peek(&file).ok().flatten();
-            self.policy = self.policy.take().or_else(policy);
-            how.policy = self.policy.as_ref().map(running_policy);
-            how.timeout = options.timeout.unwrap_or(how.timeout);
-            how.connect = options.timeout.unwrap_or(how.connect);
-            match sync::connect(name, &how) {
-                Ok(remote) => {
-                    if options.is_master {
-                        // The next run tries again.
-                        let _ = sync::MasterAddress::record(&self.paths, name, remote.address().ip());
-                    }
-                    self.seen.push(Sighting {
-                        direction: Direction::Out,
-                        address: remote.address().ip(),
-                        name: name.to_string(),
-                        at: jiff::Timestamp::now().as_second(),
-                        policy: None,
-                        refused: None,
-                    });
-                    self.open.insert(name.to_string(), remote)
-                }
-                Err(SourceError::Unreachable(why)) => {
-                    self.away.insert(name.to_string(), why.clone());
-                    return Err(SourceError::Unreachable(why));
-                }
-                Err(error) => return Err(error),
-            };
+            self.connect(name, options)?;
         }
 
         match self.open.get_mut(name) {
@@ -223,7 +236,7 @@ impl Sources for Servers {
     }
 
     fn take_sightings(&mut self) -> Vec<Sighting> {
-        std::mem::take(&mut self.seen)
+        std::mem::take(&mut self.sightings)
     }
 
     fn take_notes(&mut self) -> Vec<String> {

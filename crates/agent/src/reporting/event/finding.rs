@@ -50,7 +50,7 @@ pub struct Change {
 pub enum ChangeKind {
     Created,
     Updated,
-    /// By an object of another type, or a link by another link.
+    /// An object was replaced by one of another type, or a link by another link.
     Replaced,
     Removed,
     Renamed,
@@ -75,7 +75,7 @@ pub enum ChangeKind {
 }
 
 impl ChangeKind {
-    /// For programs.
+    /// The word in events and reports.
     pub fn name(self) -> &'static str {
         match self {
             ChangeKind::Created => "created",

@@ -51,7 +51,7 @@ pub struct PromiseEvent {
     /// Its errors, up to a limit.
     #[serde(skip)]
     pub errors: Vec<String>,
-    /// Tells it from every promise that has another lock.
+    /// The name of its lock, which tells it from other promises.
     #[serde(skip)]
     pub key: String,
     /// The promiser before its variables are expanded.
@@ -88,7 +88,7 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-/// A field for bytes, and its `_hex` field.
+/// Defines a type that serializes a name as two fields: as text, and in hexadecimal if it is not UTF-8.
 macro_rules! name {
     ($(#[$doc:meta])* $type:ident, $text:ident, $hex:ident) => {
         $(#[$doc])*
@@ -192,7 +192,7 @@ pub struct SummaryEvent {
     pub repaired: u64,
     pub failed: u64,
     pub skipped: u64,
-    /// In the policy.
+    /// The number of errors in the policy.
     pub errors: u64,
     pub seconds: f64,
     pub dry: bool,
@@ -265,6 +265,7 @@ impl PromiseLog {
         }
     }
 
+    /// Appends the log of a later part of the same promise.
     pub(crate) fn join(&mut self, later: PromiseLog) {
         self.lines.extend(later.lines);
         self.changes.extend(later.changes);
@@ -273,20 +274,21 @@ impl PromiseLog {
         self.last = later.last.or(self.last.take());
     }
 
-    pub(crate) fn fill(self, told: &mut PromiseEvent) {
-        if matches!(told.outcome, PromiseOutcome::Failed | PromiseOutcome::Skipped) && told.why.is_none() {
+    /// Moves the messages and changes into the event of their promise.
+    pub(crate) fn fill(self, event: &mut PromiseEvent) {
+        if matches!(event.outcome, PromiseOutcome::Failed | PromiseOutcome::Skipped) && event.why.is_none() {
             let last = self.last.as_ref().or(self.lines.last());
-            told.why = self.errors.first().cloned().or(last.map(BString::to_string));
+            event.why = self.errors.first().cloned().or(last.map(BString::to_string));
         }
-        told.errors = self.errors;
-        told.messages = self.lines.iter().map(|line| line.to_str_lossy().into_owned()).collect();
-        told.left_out = self.left_out;
+        event.errors = self.errors;
+        event.messages = self.lines.iter().map(|line| line.to_str_lossy().into_owned()).collect();
+        event.left_out = self.left_out;
         match self.changes.as_slice() {
             [one] => {
-                told.before = one.before.map(|digest| digest.to_string());
-                told.after = one.after.map(|digest| digest.to_string());
+                event.before = one.before.map(|digest| digest.to_string());
+                event.after = one.after.map(|digest| digest.to_string());
             }
-            _ => told.changes = self.changes,
+            _ => event.changes = self.changes,
         }
     }
 }
@@ -301,12 +303,12 @@ mod tests {
 
     #[test]
     fn bytes_beyond_utf8_have_a_hex_field() {
-        let told = PromiseEvent {
+        let event = PromiseEvent {
             promiser: Promiser::of(b"/t/caf\xe9"),
             other: Other::of(b"/plain"),
             ..PromiseEvent::default()
         };
-        let value = json(&Event::Promise(Box::new(told)));
+        let value = json(&Event::Promise(Box::new(event)));
         assert_eq!(value["event"], "promise");
         assert_eq!(value["promiser"], "/t/caf\u{fffd}");
         assert_eq!(value["promiser_hex"], "2f742f636166e9");
@@ -315,22 +317,22 @@ mod tests {
 
     #[test]
     fn one_change_is_inline_several_are_a_list() {
-        let told = |count: u8| {
+        let event = |count: u8| {
             let mut heard = PromiseLog::default();
             for number in 0..count {
                 heard.change(&[b'a' + number], None, Some(Digest::of(b"")));
             }
-            let mut told = PromiseEvent::default();
-            heard.fill(&mut told);
-            json(&Event::Promise(Box::new(told)))
+            let mut event = PromiseEvent::default();
+            heard.fill(&mut event);
+            json(&Event::Promise(Box::new(event)))
         };
 
         let empty = format!("blake3:{}", blake3::hash(b"").to_hex());
         assert_eq!(
-            (&told(1)["after"], told(1).get("changes")),
+            (&event(1)["after"], event(1).get("changes")),
             (&empty.clone().into(), None)
         );
-        let two = told(2);
+        let two = event(2);
         assert_eq!((two.get("after"), &two["changes"][1]["path"]), (None, &"b".into()));
         assert_eq!(two["changes"][1]["after"], empty);
     }
@@ -342,12 +344,12 @@ mod tests {
             for (level, text) in said {
                 heard.message(*level, text.as_bytes(), false);
             }
-            let mut told = PromiseEvent {
+            let mut event = PromiseEvent {
                 outcome: PromiseOutcome::Failed,
                 ..PromiseEvent::default()
             };
-            heard.fill(&mut told);
-            told.why.unwrap_or_default()
+            heard.fill(&mut event);
+            event.why.unwrap_or_default()
         };
         assert_eq!(
             why(&[(Level::Inform, "a"), (Level::Error, "b"), (Level::Error, "c")]),
@@ -363,9 +365,9 @@ mod tests {
         for _ in 0..PromiseLog::MAX_ENTRIES + 7 {
             heard.message(Level::Error, &[b'x'; 5000], true);
         }
-        let mut told = PromiseEvent::default();
-        heard.fill(&mut told);
-        assert_eq!((told.messages.len(), told.left_out), (PromiseLog::MAX_ENTRIES, 7));
-        assert_eq!(told.messages[0].len(), PromiseLog::MAX_LENGTH);
+        let mut event = PromiseEvent::default();
+        heard.fill(&mut event);
+        assert_eq!((event.messages.len(), event.left_out), (PromiseLog::MAX_ENTRIES, 7));
+        assert_eq!(event.messages[0].len(), PromiseLog::MAX_LENGTH);
     }
 }
