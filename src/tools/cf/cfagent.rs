@@ -25,7 +25,7 @@ use self::terminal::{Terminal, watch_signals};
 use super::policy_report::PolicyQuery;
 use super::undo_history::UndoOptions;
 use crate::tools::{InstallDir, Tool};
-use dsau_agent::{self as agent, Levels, RunOptions, Servers, Setup};
+use dsau_agent::{self as agent, Levels, RunOptions, Servers, Setup, exit_status};
 use dsau_base::diag::{Exit, Fail};
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::PUSHED;
@@ -224,53 +224,57 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
 
 fn execute(args: &[OsString]) -> Result<Exit, Fail> {
     dsau_base::sys::environment::complete();
-    let given: Options = match crate::tools::options(&TOOL, &interpreter_args(args)) {
-        Ok(given) => given,
+    let cli: Options = match crate::tools::options(&TOOL, &interpreter_args(args)) {
+        Ok(cli) => cli,
         // cfengine 2 ends with this status on wrong usage.
         Err(fail) if fail.exit() == Exit::Usage => {
             fail.report(TOOL.name);
-            return Err(Fail::silent(Exit::Code(1)));
+            return Err(Fail::silent(Exit::Failed));
         }
         Err(fail) => return Err(fail),
     };
-    if given.traverse_links {
+    if cli.traverse_links {
         let fail = Fail::new(
-            Exit::Code(1),
+            Exit::Failed,
             "-l is not supported: it made every recursive rule follow links",
         );
         return Err(fail.hint("add links=traverse to the rules that need it"));
     }
 
-    if let Some(answered) = super::undo_history::answer(&given.past, given.json, given.dry_run) {
-        return answered;
+    if let Some(result) = super::undo_history::answer(&cli.past, cli.json, cli.dry_run) {
+        return result;
     }
-    if let Some(answered) = pending::answer(&given.pending) {
-        return answered;
+    if let Some(result) = pending::answer(&cli.pending) {
+        return result;
     }
-    if let Some(answered) = pause::answer(&given.pause) {
-        return answered;
+    if let Some(result) = pause::answer(&cli.pause) {
+        return result;
     }
-    if let Some(answered) = drain::answer(&given.drain) {
-        return answered;
+    if let Some(result) = drain::answer(&cli.drain) {
+        return result;
     }
-    if given.facts {
+    if cli.facts {
         return condition::facts(&Paths::from_env());
     }
+    run_agent(&cli)
+}
 
-    let debug = given.debug.is_some_and(|level| level > 0);
+/// Runs the policy, or reads it to answer a question about it.
+fn run_agent(cli: &Options) -> Result<Exit, Fail> {
+    let debug = cli.debug.is_some_and(|level| level > 0);
     let levels = Levels {
-        silent: given.silent,
-        inform: given.inform,
-        verbose: given.verbose || debug,
-        no_warnings: given.no_warn || given.health,
+        silent: cli.silent,
+        inform: cli.inform,
+        verbose: cli.verbose || debug,
+        no_warnings: cli.no_warn || cli.health,
         syslog: false,
         syslog_changes: false,
         excerpts: std::io::stderr().is_terminal(),
     };
 
-    let ask = PolicyQuery::new(given.lint, given.explain.as_deref(), given.json);
-    let mut options = run_options(&given);
-    if ask.is_some() {
+    let policy_query = PolicyQuery::new(cli.lint, cli.explain.as_deref(), cli.json);
+    let mut options = run_options(cli);
+    if policy_query.is_some() {
         options.parse_only = true;
         options.keep_text = true;
     }
@@ -297,10 +301,10 @@ fn execute(args: &[OsString]) -> Result<Exit, Fail> {
         machine = machine.with_inputs(paths.edited_inputs());
     }
 
-    let mut servers = servers(&paths, &host, &options, given.candidate.clone());
+    let mut servers = servers(&paths, &host, &options, cli.candidate.clone());
     let reports = !(options.looks_only() || options.method.is_some());
     let recorder = reports.then(|| Arc::new(Mutex::new(Recorder::new(&paths, &host))));
-    let terminal = Terminal::new(given.json, recorder.clone());
+    let terminal = Terminal::new(cli.json, recorder.clone());
     let prefix = format!("cfengine:{}", host.short);
     watch_signals(terminal.clone(), prefix)?;
 
@@ -315,10 +319,10 @@ fn execute(args: &[OsString]) -> Result<Exit, Fail> {
         now: dsau_policy::facts::now(),
         env: environment(),
     };
-    if let Some(ask) = ask {
+    if let Some(policy_query) = policy_query {
         let (ending, programs) = agent::look(setup);
         return match ending.status {
-            0 => ask.answer(&programs),
+            exit_status::COMPLETE => policy_query.answer(&programs),
             status => Ok(Exit::Code(status)),
         };
     }
@@ -350,8 +354,7 @@ fn servers(paths: &Paths, host: &HostFacts, options: &RunOptions, candidate: Opt
 }
 
 fn environment() -> HashMap<BString, BString> {
-    let variables = std::env::vars_os();
-    variables
+    std::env::vars_os()
         .map(|(name, value)| (name.into_vec().into(), value.into_vec().into()))
         .collect()
 }
@@ -362,7 +365,7 @@ fn can_read_policy(paths: &Paths) -> Result<(), Fail> {
     let Err(error) = std::fs::File::open(&file) else {
         return Ok(());
     };
-    let fail = Fail::new(Exit::Code(1), format!("cannot read {}", file.display())).because(error);
+    let fail = Fail::new(Exit::Failed, format!("cannot read {}", file.display())).because(error);
     Err(if nix::unistd::geteuid().is_root() {
         fail.hint("specify another policy with -f")
     } else {
@@ -373,9 +376,9 @@ fn can_read_policy(paths: &Paths) -> Result<(), Fail> {
 /// Splits `-v -f` at blanks: the kernel passes the options of `#!/opt/dsau/sbin/cfagent -v -f` as one argument.
 fn interpreter_args(args: &[OsString]) -> Vec<OsString> {
     let mut out = Vec::with_capacity(args.len() + 1);
-    for (at, arg) in args.iter().enumerate() {
+    for (index, arg) in args.iter().enumerate() {
         let bytes = arg.as_bytes();
-        if at == 1 && bytes.starts_with(b"-") && bytes.contains(&b' ') && !bytes.contains(&b'=') {
+        if index == 1 && bytes.starts_with(b"-") && bytes.contains(&b' ') && !bytes.contains(&b'=') {
             out.extend(bytes.fields().map(|word| OsStr::from_bytes(word).to_os_string()));
         } else {
             out.push(arg.clone());
@@ -385,28 +388,28 @@ fn interpreter_args(args: &[OsString]) -> Vec<OsString> {
 }
 
 /// The actions that are left out.
-fn disabled_actions(given: &Options) -> Vec<&'static str> {
+fn disabled_actions(cli: &Options) -> Vec<&'static str> {
     let actions: [(bool, &[&str]); 10] = [
-        (given.no_check_files, &["files"]),
-        (given.no_check_mounts, &["mountinfo", "required", "disks"]),
-        (given.no_edits, &["editfiles"]),
-        (given.no_ifconfig, &["netconfig", "interfaces"]),
-        (given.no_copy, &["copy"]),
-        (given.no_mount, &["mountall", "addmounts", "unmount"]),
-        (given.no_processes, &["processes"]),
-        (given.no_commands, &["shellcommands"]),
-        (given.no_tidy, &["tidy"]),
-        (given.no_links, &["links"]),
+        (cli.no_check_files, &["files"]),
+        (cli.no_check_mounts, &["mountinfo", "required", "disks"]),
+        (cli.no_edits, &["editfiles"]),
+        (cli.no_ifconfig, &["netconfig", "interfaces"]),
+        (cli.no_copy, &["copy"]),
+        (cli.no_mount, &["mountall", "addmounts", "unmount"]),
+        (cli.no_processes, &["processes"]),
+        (cli.no_commands, &["shellcommands"]),
+        (cli.no_tidy, &["tidy"]),
+        (cli.no_links, &["links"]),
     ];
     actions
         .into_iter()
-        .filter(|(given, _)| *given)
+        .filter(|(is_disabled, _)| *is_disabled)
         .flat_map(|(_, actions)| actions)
         .copied()
         .collect()
 }
 
-fn run_options(given: &Options) -> RunOptions {
+fn run_options(cli: &Options) -> RunOptions {
     let values =
         |values: &[OsString]| -> Vec<BString> { values.iter().map(|value| BString::from(value.as_bytes())).collect() };
     let words = |values: &[OsString]| -> Vec<BString> {
@@ -420,49 +423,49 @@ fn run_options(given: &Options) -> RunOptions {
 
     let pushed = std::env::var_os(PUSHED).is_some();
     RunOptions {
-        file: values(&given.file).pop(),
-        dry_run: given.dry_run,
-        checks_health: given.health,
-        diff: given.diff,
+        file: values(&cli.file).pop(),
+        dry_run: cli.dry_run,
+        checks_health: cli.health,
+        diff: cli.diff,
         hide_private: pushed,
-        exit_status: given.exit_status,
-        no_locks: given.no_lock || given.auto,
+        exit_status: cli.exit_status,
+        no_locks: cli.no_lock || cli.auto,
         pushed,
-        no_splay: given.no_splay,
-        update_only: given.update_only,
-        parse_only: given.parse_only,
+        no_splay: cli.no_splay,
+        update_only: cli.update_only,
+        parse_only: cli.parse_only,
         keep_text: false,
-        define: values(&given.define),
-        negate: values(&given.negate),
-        if_class: words(&given.if_class),
-        withdraw: given.withdraw.clone(),
-        withdraw_to: given.withdraw_to,
-        keeps_newer: given.keep_newer,
-        no_hard_classes: given.no_hard_classes,
-        underscore_classes: given.underscore_classes,
-        no_preconf: given.no_preconf || given.health,
-        just: words(&given.just),
-        avoid: words(&given.avoid),
-        query: (!given.query.is_empty()).then(|| words(&given.query)),
-        print_sysadm: given.sysadm,
-        print_schedule: given.schedule,
-        force_net_copy: given.force_net_copy,
-        delete_stale_links: given.delete_stale_links,
-        enforce_links: given.enforce_links,
-        no_modules: given.no_modules,
-        use_env: given.use_env,
-        secure_input: given.secure_input,
-        method: values(&given.method).pop(),
+        define: values(&cli.define),
+        negate: values(&cli.negate),
+        if_class: words(&cli.if_class),
+        withdraw: cli.withdraw.clone(),
+        withdraw_to: cli.withdraw_to,
+        keeps_newer: cli.keep_newer,
+        no_hard_classes: cli.no_hard_classes,
+        underscore_classes: cli.underscore_classes,
+        no_preconf: cli.no_preconf || cli.health,
+        just: words(&cli.just),
+        avoid: words(&cli.avoid),
+        query: (!cli.query.is_empty()).then(|| words(&cli.query)),
+        print_sysadm: cli.sysadm,
+        print_schedule: cli.schedule,
+        force_net_copy: cli.force_net_copy,
+        delete_stale_links: cli.delete_stale_links,
+        enforce_links: cli.enforce_links,
+        no_modules: cli.no_modules,
+        use_env: cli.use_env,
+        secure_input: cli.secure_input,
+        method: values(&cli.method).pop(),
         program: program(),
-        off: disabled_actions(given),
+        off: disabled_actions(cli),
     }
 }
 
 /// The command line that starts this program again, for methods.
 fn program() -> Vec<BString> {
     let mut argv = vec![BString::from("/proc/self/exe")];
-    let name = std::env::current_exe().ok();
-    let name = name.as_deref().and_then(|path| path.file_name());
+    let executable = std::env::current_exe().ok();
+    let name = executable.as_deref().and_then(|path| path.file_name());
     // The multi-call program takes the tool as its first argument.
     if name.is_some_and(|name| name.as_bytes().starts_with(b"dsau")) {
         argv.push(TOOL.name.into());

@@ -1,7 +1,7 @@
 //! `cfagent --facts` and `--health`: the condition of this host.
 
-use dsau_agent::Ending;
 use dsau_agent::drain::{self, DrainState};
+use dsau_agent::{Ending, exit_status};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::sys::{Paths, clock};
 use dsau_base::text::duration_text;
@@ -15,15 +15,17 @@ pub fn facts(paths: &Paths) -> Result<Exit, Fail> {
         stderr_line(&format!("cfagent: warning: cannot ask the package manager: {error}"));
     }
     let facts = Facts::read(paths);
-    let lines = [
+    let mut lines = vec![
         format!("system: {}", facts.system),
         format!("kernel: {}", facts.kernel),
         format!("uptime: {}", duration_text(facts.uptime)),
         format!("reboot needed: {}", facts.reboot_word()),
         format!("pending updates: {}", facts.updates_text()),
     ];
-    let reason = (!facts.reboot_reason.is_empty()).then(|| format!("reason for the reboot: {}", facts.reboot_reason));
-    print(lines.into_iter().chain(reason))
+    if !facts.reboot_reason.is_empty() {
+        lines.push(format!("reason for the reboot: {}", facts.reboot_reason));
+    }
+    print(lines.into_iter())
 }
 
 /// Prints the result of a run with [`dsau_agent::RunOptions::checks_health`]. cexec(1) and cfrun(8) read these lines.
@@ -38,5 +40,7 @@ pub fn health(paths: &Paths, ending: &Ending) -> Result<Exit, Fail> {
             DrainState::Held => format!("drained until --undrain: {service}"),
         });
     print(pause.into_iter().chain(drains).chain(ending.unhealthy.iter().cloned()))?;
-    Ok(Exit::Code(u8::from(ending.status != 0 || !ending.unhealthy.is_empty())))
+
+    let is_healthy = ending.status == exit_status::COMPLETE && ending.unhealthy.is_empty();
+    Ok(if is_healthy { Exit::Done } else { Exit::Failed })
 }

@@ -10,7 +10,7 @@ use dsau_base::sys::process::PUSHED;
 use dsau_base::sys::{Paths, clock, wait};
 use dsau_transfer::state::{AgentLock, Store};
 
-/// How long both wait for a run that has begun.
+/// How long these options wait for a run that has begun.
 const RUN_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(clap::Args)]
@@ -67,6 +67,7 @@ fn execute(paths: &Paths, drains: bool) -> Result<Exit, Fail> {
 
 fn lock(paths: &Paths) -> Result<AgentLock, Fail> {
     let take = || AgentLock::take(Store::open(&paths.state())?.dir(), clock::seconds());
+    // The inner error means that another agent holds the lock.
     let taken = wait::poll(RUN_TIMEOUT, Duration::from_millis(100), take, |taken| {
         !matches!(taken, Ok(Err(_)))
     });

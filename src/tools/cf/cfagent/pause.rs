@@ -40,11 +40,11 @@ fn reason(text: &str) -> Result<String, String> {
 
 /// A bare number is refused, because its unit would be a guess.
 fn seconds(text: &str) -> Result<i64, &'static str> {
-    let duration = parse_duration(text).filter(|_| text.ends_with(char::is_alphabetic));
-    let seconds = duration.map(|duration| duration.as_secs());
-    seconds
-        .filter(|seconds| (1..=i64::from(i32::MAX)).contains(seconds))
-        .ok_or("expected a number with a unit, such as 90min, 2h or 1d")
+    let has_unit = text.ends_with(char::is_alphabetic);
+    match parse_duration(text).map(|duration| duration.as_secs()) {
+        Some(seconds) if has_unit && (1..=i64::from(i32::MAX)).contains(&seconds) => Ok(seconds),
+        _ => Err("expected a number with a unit, such as 90min, 2h or 1d"),
+    }
 }
 
 /// Handles these options; `None` if none of them is given.
@@ -101,8 +101,11 @@ fn pause(paths: &Paths, reason: &str, seconds: Option<i64>) -> Result<Exit, Fail
         ));
     }
 
-    earlier.inspect(|earlier| say(format_args!("replacing the earlier pause: it was {earlier}")));
+    if let Some(earlier) = earlier {
+        say(format_args!("replacing the earlier pause: it was {earlier}"));
+    }
     dsau_base::log::notice(c"cfagent", &format!("this host is {pause}"));
+
     let holder = || AgentLock::holder(&state).ok().flatten();
     if let Some(running) = holder() {
         say(format_args!(
@@ -141,6 +144,8 @@ fn resume(paths: &Paths) -> Result<Exit, Fail> {
     let is_ended = |pause: &Pause| !has_own || pause.user == user;
     let (ended, kept): (Vec<_>, Vec<_>) = record.all().into_iter().partition(is_ended);
     let ended = Pause::of_all(ended).unwrap_or_default();
+
+    // When the last pause ends, a record of that stays, so that the next run ignores the locks of promises.
     let over = Pause {
         is_over: true,
         others: Vec::new(),
@@ -153,7 +158,7 @@ fn resume(paths: &Paths) -> Result<Exit, Fail> {
         }
     };
     let written = match Pause::update(&state, now, end) {
-        // Without room for the record, the next run only keeps its locks.
+        // If that record cannot be written, removing the file resumes the host too. The next run then respects its locks.
         Err(_) if kept.iter().all(|pause| pause.is_over) => Pause::remove_if(&state, now, |_| true).map(|()| None),
         written => written,
     };

@@ -50,22 +50,23 @@ pub fn answer(options: &PendingOptions) -> Option<Result<Exit, Fail>> {
 }
 
 fn failure(error: impl ToString) -> Fail {
-    Fail::new(Exit::Code(1), error.to_string())
+    Fail::new(Exit::Failed, error.to_string())
 }
 
-/// Usually runs without a terminal, so the result also goes to the system log.
+/// Waits for the end of a trial, and reports a revert. This usually runs without a terminal,
+/// so the result also goes to the system log.
 fn await_confirmation(paths: &Paths) -> Result<Exit, Fail> {
     let lines = match trial::await_confirmation(paths) {
         Ok(None) => return Ok(Exit::Done),
         Ok(Some(withdrawal)) => {
-            let run = [super::program(), vec!["--no-splay".into()]].concat();
-            let started = withdrawal
-                .needs_run
-                .then(|| process::run(&Command::new(Argv::Direct(run)), &mut |_| ()));
-            let failure = started
-                .and_then(Result::err)
-                .map(|error| format!("cannot run the earlier policy: {error}"));
-            describe(&withdrawal).into_iter().chain(failure).collect()
+            let mut lines = describe(&withdrawal);
+            let argv = [super::program(), vec!["--no-splay".into()]].concat();
+            if withdrawal.needs_run
+                && let Err(error) = process::run(&Command::new(Argv::Direct(argv)), &mut |_| ())
+            {
+                lines.push(format!("cannot run the earlier policy: {error}"));
+            }
+            lines
         }
         Err(error) => vec![error.to_string()],
     };
@@ -73,7 +74,7 @@ fn await_confirmation(paths: &Paths) -> Result<Exit, Fail> {
         stderr_line(&format!("cfagent: {line}"));
         let _ = syslog(Priority::new(Severity::LOG_ERR, Facility::LOG_DAEMON), line.as_str());
     }
-    Ok(Exit::Code(1))
+    Ok(Exit::Failed)
 }
 
 fn describe(withdrawal: &Withdrawal) -> Vec<String> {
@@ -164,16 +165,17 @@ fn dismiss(paths: &Paths) -> Result<Exit, Fail> {
     let cannot = |error| failure(format_args!("cannot update {}", state.display())).because(error);
     let commands = dsau_agent::dismiss_commands(&state).map_err(cannot)?;
     let services = dsau_agent::dismiss_rejections(&state).map_err(cannot)?;
+    let leftovers = dsau_agent::dismiss_leftovers(&state).map_err(cannot)?;
+    let drained = dsau_agent::drain::dismiss(&state).map_err(cannot)?;
+
     let commands = commands.iter().map(|command| format!("Dismissed command {command}"));
     let services = services
         .iter()
         .map(|name| format!("The next run will retry the reverted change to service {name}"));
-    let leftovers = dsau_agent::dismiss_leftovers(&state).map_err(cannot)?;
-    let leftovers = leftovers.iter().map(|leftover| format!("Dismissed: {}", leftover.text));
-    let drained = dsau_agent::drain::dismiss(&state).map_err(cannot)?;
     let drained = drained
         .iter()
         .map(|name| format!("Dismissed the undrain of service {name}"));
+    let leftovers = leftovers.iter().map(|leftover| format!("Dismissed: {}", leftover.text));
     print(commands.chain(services).chain(drained).chain(leftovers))
 }
 

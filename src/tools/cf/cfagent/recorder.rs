@@ -12,7 +12,7 @@ use dsau_agent::drain::{self, DrainState};
 use dsau_agent::event::{ActionFinding, PromiseEvent};
 use dsau_agent::report::Listing;
 use dsau_agent::report::PolicyFile;
-use dsau_agent::{Ending, Event, RunOptions, Servers};
+use dsau_agent::{Ending, Event, RunOptions, Servers, exit_status};
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::PUSHED;
 use dsau_master::Master;
@@ -43,7 +43,6 @@ pub(super) struct Recorder {
 
 impl Recorder {
     pub fn new(paths: &Paths, host: &HostFacts) -> Self {
-        let address = host.interfaces.iter().map(|interface| interface.address);
         let mut notes = Notes::new(paths.inputs());
         notes.report = RunReport {
             host: host.full.clone(),
@@ -56,7 +55,11 @@ impl Recorder {
         Recorder {
             paths: paths.clone(),
             notes,
-            address: address.map(|address| address.to_string()).next().unwrap_or_default(),
+            address: host
+                .interfaces
+                .first()
+                .map(|interface| interface.address.to_string())
+                .unwrap_or_default(),
             started: Instant::now(),
             last_line: String::new(),
             stored: None,
@@ -78,7 +81,7 @@ impl Recorder {
         }
     }
 
-    /// A lock must not outlast a killed run without the result of its promise.
+    /// Stores new results before the locks of their promises, so that a killed run leaves no lock without its result.
     pub fn before_locks(&mut self) -> io::Result<()> {
         if self.notes.has_news {
             self.store_results(false)?;
@@ -105,10 +108,51 @@ impl Recorder {
 
     /// Completes the report and passes it on. Nothing here can make the run fail. Returns whether a master has got it.
     pub fn finish(mut self, options: &RunOptions, ending: &Ending, servers: &mut Servers) -> bool {
-        let counts = ending.counts;
         self.read_results();
         self.notes.keep_actions(&options.off);
         self.notes.finish();
+        self.describe_run(options, ending);
+
+        let counts = ending.counts;
+        let did_nothing = counts.kept + counts.repaired + counts.failed + counts.skipped == 0;
+        let is_paused = ending.pause.is_some() && !options.dry_run;
+        let report = &mut self.notes.report;
+        if is_paused {
+            // A master of version 0.4.0 knows no pause, and must not take the host to be in sync.
+            report.unapplied = true;
+            report.sources = None;
+            report.policy_copies = None;
+        } else if report.status != exit_status::COMPLETE && report.failures.is_empty() && did_nothing {
+            // Another agent is running, or the policy ended the run: the next run reports the state of the machine.
+            report.partial = true;
+            let why = match self.last_line.split_once(": ") {
+                Some((prefix, text)) if prefix.starts_with("cfengine:") => text,
+                _ => &self.last_line,
+            };
+            report.add_failure(PromiseNote::new("", "", why));
+        }
+
+        let store = Store::reading(&self.paths.state());
+        if let Ok(Some(policy)) = Store::peek::<CurrentPolicy>(&store.dir().join(CurrentPolicy::FILE)) {
+            report.policy = policy.id;
+        }
+
+        let encoded = report.encode();
+        print_for_cfservd(&encoded);
+        if options.dry_run {
+            return false;
+        }
+
+        let is_whole = !report.partial;
+        if !is_paused && (is_whole || !did_nothing) {
+            // An error does no harm: the results that locks depend on were stored before those locks.
+            let _ = self.store_results(is_whole && !ending.is_aborted);
+        }
+        is_whole && self.send(&encoded, servers)
+    }
+
+    /// Adds the result of the run and the state of the host to the report.
+    fn describe_run(&mut self, options: &RunOptions, ending: &Ending) {
         let report = &mut self.notes.report;
         report.millis = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
         report.status = ending.status;
@@ -116,14 +160,16 @@ impl Recorder {
         report.unapplied &= !report.dry;
         report.is_standby = dsau_agent::cluster::is_standby(&self.paths);
 
-        let states = drain::states(&self.paths.state()).into_iter();
-        let (retired, drains): (Vec<_>, Vec<_>) = states.partition(|(_, state)| *state == DrainState::Retired);
+        let (retired, drains): (Vec<_>, Vec<_>) = drain::states(&self.paths.state())
+            .into_iter()
+            .partition(|(_, state)| *state == DrainState::Retired);
         report.set_retired_drains(retired.into_iter().map(|(service, _)| service));
         report.set_drains(
             drains
                 .into_iter()
                 .map(|(service, state)| (service, state != DrainState::InService)),
         );
+
         report.not_concerned = ending.not_concerned;
         report.generations = Some(super::pending::report_of(ending));
         report.set_leftovers(ending.leftovers.iter().map(|leftover| Leftover {
@@ -136,42 +182,12 @@ impl Recorder {
             || ending.not_concerned
             || !options.just.is_empty()
             || !options.avoid.is_empty();
-        (report.kept, report.repaired, report.failed) = (counts.kept, counts.repaired, counts.failed);
-        report.repaired = report.repaired.saturating_sub(self.notes.policy_updates);
 
-        let did_nothing = counts.kept + counts.repaired + counts.failed + counts.skipped == 0;
-        let is_paused = ending.pause.is_some() && !report.dry;
+        report.kept = ending.counts.kept;
+        report.repaired = ending.counts.repaired.saturating_sub(self.notes.policy_updates);
+        report.failed = ending.counts.failed;
         report.pause.clone_from(&ending.pause);
         report.facts = Some(Facts::read(&self.paths));
-        if is_paused {
-            // A master of version 0.4.0 knows no pause, and must not take the host to be in sync.
-            (report.unapplied, report.sources, report.policy_copies) = (true, None, None);
-        } else if report.status != 0 && report.failures.is_empty() && did_nothing {
-            // Another agent is running, or the policy ended the run: the next run reports the state of the machine.
-            report.partial = true;
-            let prefix = self.last_line.split_once(": ").map_or("", |(prefix, _)| prefix);
-            let why = if prefix.starts_with("cfengine:") {
-                self.last_line[prefix.len() + 2..].to_string()
-            } else {
-                self.last_line.clone()
-            };
-            report.add_failure(PromiseNote::new("", "", why));
-        }
-
-        let store = Store::reading(&self.paths.state());
-        if let Ok(Some(policy)) = Store::peek::<CurrentPolicy>(&store.dir().join(CurrentPolicy::FILE)) {
-            self.notes.report.policy = policy.id;
-        }
-
-        let encoded = self.notes.report.encode();
-        print_for_cfservd(&encoded);
-        let is_dry = self.notes.report.dry;
-        let is_whole = !self.notes.report.partial;
-        if !is_dry && !is_paused && (is_whole || !did_nothing) {
-            // What a lock depends on was stored before the lock.
-            let _ = self.store_results(is_whole && !ending.is_aborted);
-        }
-        !is_dry && is_whole && self.send(&encoded, servers)
     }
 
     fn load_results(&self) -> Results {
@@ -186,7 +202,7 @@ impl Recorder {
         }
     }
 
-    /// An agent with `-K` may be running at the same time.
+    /// Merges the results of this run into the stored ones, under a lock: an agent with `-K` may be running at the same time.
     fn store_results(&mut self, is_whole_run: bool) -> io::Result<()> {
         let store = Store::open(&self.paths.state())?;
         let _lock = store.lock(Promises::RESULTS)?;
@@ -202,7 +218,7 @@ impl Recorder {
         Ok(())
     }
 
-    /// Sends the report to the master. A master files its own.
+    /// Sends the report to the master; a master puts its own into its archive. Returns whether a master has got it.
     fn send(&self, encoded: &[u8], servers: &mut Servers) -> bool {
         let Ok(store) = Store::open(&self.paths.state()) else {
             return false;
@@ -212,7 +228,7 @@ impl Recorder {
         if is_master && let Ok(key) = KeyStore::at(self.paths.ppkeys()).load_local() {
             let now = jiff::Timestamp::now().as_second();
             let archive = Archive::of_node(&self.paths);
-            // The report of this run is lost with it; the next one follows.
+            // After an error the report of this run is lost, but the next run sends a new one.
             let _ = archive.file(
                 &key.public().spki(),
                 &self.address,
@@ -224,11 +240,11 @@ impl Recorder {
 
         let known = store.cached(MASTERS).map(|(names, _)| names).unwrap_or_default();
         let names: Vec<String> = known.lines().map(|name| name.to_str_lossy().into_owned()).collect();
-        let took = servers.report(encoded, &names);
-        if !took.is_empty() && took != names {
-            let _ = store.cache(MASTERS, took.join("\n").as_bytes());
+        let receivers = servers.report(encoded, &names);
+        if !receivers.is_empty() && receivers != names {
+            let _ = store.cache(MASTERS, receivers.join("\n").as_bytes());
         }
-        is_master || !took.is_empty()
+        is_master || !receivers.is_empty()
     }
 }
 
@@ -237,6 +253,7 @@ fn print_for_cfservd(encoded: &[u8]) {
     let Some(mark) = std::env::var_os(PUSHED).and_then(|mark| mark.into_string().ok()) else {
         return;
     };
+    // This value only says that the run is pushed, and names no word.
     if mark == "1" {
         return;
     }

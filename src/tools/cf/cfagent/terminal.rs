@@ -39,9 +39,10 @@ static FACILITIES: &[(&str, Facility)] = &[
 pub(super) struct Terminal {
     /// Events go to standard output, messages to standard error.
     json: bool,
+    /// The current promise, for the message when a signal ends the run.
     doing: Arc<Mutex<String>>,
     /// Held while an event is written, so that a signal cannot cut it.
-    whole: Arc<Mutex<()>>,
+    event_lock: Arc<Mutex<()>>,
     facility: Facility,
     /// The last of SIGUSR1 (start debugging) and SIGUSR2 (stop); 0 at first.
     debugging: Arc<AtomicI32>,
@@ -55,7 +56,7 @@ impl Terminal {
         Terminal {
             json,
             doing: Arc::new(Mutex::new(String::from("cfagent"))),
-            whole: Arc::new(Mutex::new(())),
+            event_lock: Arc::new(Mutex::new(())),
             facility: Facility::LOG_USER,
             debugging: Arc::default(),
             recorder,
@@ -83,9 +84,9 @@ impl Terminal {
     /// An event as one line of JSON.
     fn json(&self, event: &impl Serialize) {
         let Ok(line) = serde_json::to_vec(event) else { return };
-        let whole = self.whole.lock();
+        let guard = self.event_lock.lock();
         Terminal::line(&mut std::io::stdout(), &line);
-        drop(whole);
+        drop(guard);
     }
 }
 
@@ -98,10 +99,12 @@ impl Sink for Terminal {
             Terminal::line(&mut std::io::stdout(), line)
         }
     }
+
     fn err(&mut self, line: &[u8]) {
         self.record(|recorder| recorder.line(line));
         Terminal::line(&mut std::io::stderr(), line);
     }
+
     fn syslog(&mut self, priority: &str, line: &str) {
         use nix::syslog::{Priority, Severity};
         let severity = match priority {
@@ -115,12 +118,14 @@ impl Sink for Terminal {
         };
         let _ = nix::syslog::syslog(Priority::new(severity, self.facility), line);
     }
+
     fn debugging(&self) -> Option<bool> {
         match self.debugging.load(Ordering::Relaxed) {
             0 => None,
             signal => Some(signal == signal_hook::consts::SIGUSR1),
         }
     }
+
     fn facility(&mut self, name: &str) -> bool {
         let known = FACILITIES.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
         if let Some((_, facility)) = known {
@@ -128,36 +133,47 @@ impl Sink for Terminal {
         }
         known.is_some()
     }
+
     fn doing(&mut self, what: &str) {
         if let Ok(mut doing) = self.doing.lock() {
             what.clone_into(&mut doing);
         }
     }
+
     fn listens(&self) -> bool {
         self.json || self.recorder.is_some()
     }
+
     fn wants_digests(&self) -> bool {
         self.json
     }
+
     fn event(&mut self, event: &Event) {
         self.record(|recorder| recorder.event(event));
         if self.json {
             self.json(event);
         }
     }
+
     fn before_locks(&mut self) -> std::io::Result<()> {
         let mut result = Ok(());
         self.record(|recorder| result = recorder.before_locks());
         result
     }
+
     fn dependent(&mut self, promise: &PromiseEvent, is_locked: bool) {
         self.record(|recorder| recorder.dependent(promise, is_locked));
     }
+
     fn finding(&mut self, finding: &ActionFinding) {
         self.record(|recorder| recorder.finding(finding));
     }
+
     fn shown_change(&mut self, finding: &ActionFinding) {
-        let (true, What::Change(change)) = (self.json, &finding.what) else {
+        if !self.json {
+            return;
+        }
+        let What::Change(change) = &finding.what else {
             return;
         };
 
@@ -177,6 +193,7 @@ impl Sink for Terminal {
         let text = bstr::join("\n", &change.diff);
         let mut rest = &*text.to_str_lossy();
         while !rest.is_empty() {
+            // The longest piece that ends between two characters.
             let end = (0..=DIFF_PIECE.min(rest.len())).rfind(|at| rest.is_char_boundary(*at));
             let (piece, later) = rest.split_at(end.unwrap_or(rest.len()));
             let text = piece.into();
@@ -184,9 +201,11 @@ impl Sink for Terminal {
             rest = later;
         }
     }
+
     fn policy_files(&mut self, phase: Phase, files: &[PolicyFile]) {
         self.record(|recorder| recorder.policy_files(phase, files));
     }
+
     fn listing_observer(&self) -> Option<ListingObserver> {
         let terminal = self.recorder.is_some().then(|| self.clone())?;
         Some(Box::new(move |listing| {
@@ -228,8 +247,8 @@ pub(super) fn watch_signals(mut terminal: Terminal, prefix: String) -> Result<()
             if terminal.json {
                 terminal.json(&serde_json::json!({ "event": "signal", "signal": name, "doing": what }));
             }
-            let _whole = terminal.whole.lock();
-            std::process::exit(0);
+            let _guard = terminal.event_lock.lock();
+            std::process::exit(Exit::Done.code().into());
         }
     });
     Ok(())

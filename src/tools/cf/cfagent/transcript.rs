@@ -9,7 +9,7 @@ use dsau_transfer::state::Transcript;
 
 static TRANSCRIPT: OnceLock<Mutex<Transcript>> = OnceLock::new();
 
-/// The run goes on without a transcript, which matters only if cfservd ends before it.
+/// Creates the transcript. If that fails, the run goes on: a transcript matters only if cfservd ends before the run.
 pub(super) fn begin(paths: &Paths) {
     let mark = std::env::var(PUSHED).unwrap_or_default();
     if let Ok(Some(transcript)) = Transcript::create(&paths.state(), &mark) {

@@ -14,11 +14,12 @@ use dsau_policy::Phase;
 #[derive(Clone, Default)]
 pub(super) struct Notes {
     pub report: RunReport,
+    /// The results that earlier runs have stored.
     pub earlier: Results,
     results: Results,
     /// The promises that were checked, or skipped by their locks, outside of a dry run.
     met: HashSet<String>,
-    /// Those of them that only repeat their earlier results.
+    /// The met promises that only repeat their earlier results.
     repeated: HashSet<String>,
     /// A result differs from the earlier one.
     pub has_news: bool,
@@ -38,23 +39,20 @@ pub(super) struct Notes {
 
 /// For a copy, the destination says more than the source.
 fn object_of(promise: &PromiseEvent) -> &str {
-    promise
-        .other
-        .other
-        .as_deref()
-        .filter(|_| promise.action == "copy")
-        .or(promise.promiser.promiser.as_deref())
-        .unwrap_or_default()
+    match &promise.other.other {
+        Some(destination) if promise.action == "copy" => destination,
+        _ => promise.promiser.promiser.as_deref().unwrap_or_default(),
+    }
 }
 
 /// Under this name version 0.3 stored a result. Rules that differ in their attributes shared it.
 fn former_name(promise: &PromiseEvent) -> String {
-    let names = [&promise.promiser.promiser, &promise.other.other];
-    let [promiser, other] = names.map(|name| name.as_deref().unwrap_or_default());
+    let promiser = promise.promiser.promiser.as_deref().unwrap_or_default();
+    let other = promise.other.other.as_deref().unwrap_or_default();
     format!("{} {} {promiser} {other}", promise.phase, promise.action)
 }
 
-/// Two promises have one name if they have one lock.
+/// The name under which a result is stored. Two promises have the same name if they have the same lock.
 fn promise_name(promise: &PromiseEvent) -> String {
     format!(
         "{}{LOCK_MARK}{}",
@@ -63,7 +61,7 @@ fn promise_name(promise: &PromiseEvent) -> String {
     )
 }
 
-/// The same for all promises of a rule, whatever its place and the values of its variables.
+/// A name that is the same for all promises of a rule, whatever its place and the values of its variables.
 fn rule_name(promise: &PromiseEvent) -> String {
     let parts = [promise.phase, promise.action, &promise.class, &promise.written];
     file_digest(parts.join("\0").as_bytes())
@@ -80,13 +78,12 @@ impl Notes {
     pub fn finding(&mut self, finding: &ActionFinding) {
         let inputs = &self.inputs;
         let note = |text: &str, output: &[String]| {
-            let rule = finding
-                .rule
-                .as_ref()
-                .filter(|_| !finding.action.is_empty())
-                .map(|(file, line)| place(inputs, file, *line));
+            let rule = match &finding.rule {
+                Some((file, line)) if !finding.action.is_empty() => place(inputs, file, *line),
+                _ => String::new(),
+            };
             let promise = format!("{} {}", finding.action, finding.object);
-            let note = PromiseNote::new(rule.unwrap_or_default(), promise.trim_start(), text);
+            let note = PromiseNote::new(rule, promise.trim_start(), text);
             note.about(&finding.object, text, output.to_vec())
         };
 
@@ -156,13 +153,16 @@ impl Notes {
         let dest = Path::new(object_of(promise));
         let (source, dest) = match (dest.strip_prefix(&self.inputs), self.inputs.strip_prefix(dest)) {
             (Ok(below), _) => (source.into(), below),
+            // The rule copies a tree that contains the inputs directory.
             (_, Ok(rest)) if promise.phase == "update" && !source.is_empty() => {
                 (Path::new(source).join(rest), Path::new(""))
             }
             _ => return,
         };
-        let [source, dest] = [&source, dest].map(|path| path.to_string_lossy().into_owned());
-        let copy = PolicyCopy { source, dest };
+        let copy = PolicyCopy {
+            source: source.to_string_lossy().into_owned(),
+            dest: dest.to_string_lossy().into_owned(),
+        };
         if !self.policy_copies.contains(&copy) {
             self.policy_copies.push(copy);
         }
@@ -183,6 +183,7 @@ impl Notes {
         }
     }
 
+    /// Takes the sources, changes and failures of a promise that no lock has skipped.
     fn checked(&mut self, promise: &PromiseEvent, name: &str) {
         if !self.open_sources.is_empty() {
             let known = self.results.sources.entry(name.into()).or_default();
@@ -197,7 +198,9 @@ impl Notes {
             promise.outcome == PromiseOutcome::Repaired || promise.objects.is_some_and(|objects| objects.repaired > 0);
         self.report.unapplied |= promise.dry && has_changed;
         if promise.phase == "update" {
-            self.policy_updates += u64::from(promise.dry && promise.outcome == PromiseOutcome::Repaired);
+            if promise.dry && promise.outcome == PromiseOutcome::Repaired {
+                self.policy_updates += 1;
+            }
         } else if has_changed && !self.described.contains(promise.action) {
             let object = match promise.action {
                 "shellcommands" => program_of(object_of(promise)),
@@ -213,6 +216,7 @@ impl Notes {
         }
     }
 
+    /// Makes the note of a failed promise from its event and from the failures that its action has reported.
     fn failure(&mut self, promise: &PromiseEvent, name: &str) {
         let why = promise.why.as_deref().unwrap_or("no reason was given");
         let rule = place(&self.inputs, &promise.file, promise.line);
@@ -222,15 +226,15 @@ impl Notes {
         let own_notes: Vec<_> = open.iter().filter(|found| found.rule == note.rule).collect();
         let more = promise.objects.map_or(0, |objects| objects.failed.saturating_sub(1));
         // A recursive edit counts as one object.
-        if more > 0 || own_notes.is_empty() && promise.errors.len() > 1 {
+        if more > 0 || (own_notes.is_empty() && promise.errors.len() > 1) {
             // An error that has a note of its own may quote a program's output.
-            let has_note = |error: &str| own_notes.iter().any(|found| names(error, &found.object));
+            let has_note = |error: &str| own_notes.iter().any(|found| mentions(error, &found.object));
             note = note.with_errors(promise.errors.iter().filter(|error| !has_note(error)), more);
         }
 
-        let own = open.iter().position(|found| found.object == object);
-        if let Some(at) = own.or_else(|| open.iter().position(|found| found.rule == note.rule)) {
-            let found = open.remove(at);
+        let of_object = open.iter().position(|found| found.object == object);
+        if let Some(index) = of_object.or_else(|| open.iter().position(|found| found.rule == note.rule)) {
+            let found = open.remove(index);
             note = note.about(found.object, found.cause, found.output);
         }
         for found in open.iter().filter(|found| found.rule == note.rule) {
@@ -241,6 +245,7 @@ impl Notes {
         self.report.add_failure(note);
     }
 
+    /// Repeats the stored results of a promise that was not checked. `former` is its name in version 0.3.
     fn keep_earlier(&mut self, name: &str, former: &str) {
         let stored = if self.earlier.has(name) { name } else { former };
         if let Some(note) = self.earlier.failures.get(stored) {
@@ -336,19 +341,20 @@ impl Notes {
 }
 
 /// Whether a message has this object as a whole word, or as several.
-fn names(message: &str, object: &str) -> bool {
+fn mentions(message: &str, object: &str) -> bool {
     let message = format!(" {message} ");
     message.contains(&format!(" {object} ")) || message.contains(&format!(" {object}: "))
 }
 
 /// `cf.main:12` for a file of the inputs directory.
 fn place(inputs: &Path, file: &str, line: u32) -> String {
-    let is_of_role = Path::new(file).starts_with(inputs.with_file_name(dsau_policy::role_paths::ROLES));
-    let name = Path::new(file).strip_prefix(if is_of_role {
+    let path = Path::new(file);
+    let is_of_role = path.starts_with(inputs.with_file_name(dsau_policy::role_paths::ROLES));
+    let base = if is_of_role {
         inputs.with_file_name("")
     } else {
         inputs.into()
-    });
-    let name = name.map_or(file.into(), |name| name.to_string_lossy());
+    };
+    let name = path.strip_prefix(base).map_or(file.into(), Path::to_string_lossy);
     format!("{name}:{line}")
 }

@@ -1,6 +1,7 @@
 //! The last results of promises. A promise that its lock skips keeps them: it has neither recovered nor got newer files.
 //!
-//! So a result must last as long as the lock: only a run that checks the promise replaces it.
+//! So a result must last as long as the lock: only a run that checks the promise replaces it. A run *meets* a promise if it checks it,
+//! or skips it because of its lock.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -15,7 +16,7 @@ const MAX_UNMET: usize = 500;
 /// In the name of a promise, what precedes the digest of its lock.
 pub(super) const LOCK_MARK: &str = " lock=";
 
-/// By the names of the promises.
+/// The keys of all maps are the names of promises.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Results {
@@ -43,7 +44,8 @@ struct Stored {
 }
 
 impl Results {
-    /// Without the unmet ones, which would stand for the rules that have replaced them.
+    /// The results under the names of version 0.3. Those of unmet promises are left out: under the shorter name they would be taken for
+    /// the results of the rules that have replaced them.
     fn without_locks<T: Clone>(&self, results: &BTreeMap<String, T>) -> BTreeMap<String, T> {
         let former = |name: &str| {
             name.rsplit_once(LOCK_MARK)
@@ -74,15 +76,14 @@ impl Results {
         serde_json::to_vec(&Stored { former, by_lock })
     }
 
-    /// What these results need when they replace others. No lock depends on a revision, because none skips a copy from it.
+    /// Whether these results must be synced when they replace `earlier`. That is not needed if only the revisions differ: no lock
+    /// depends on a revision, because none skips a copy from it.
     pub fn durability_after(&self, earlier: &Results) -> Durability {
-        let revisions = earlier.revisions.clone();
-        if *earlier
-            == (Results {
-                revisions,
-                ..self.clone()
-            })
-        {
+        let with_earlier_revisions = Results {
+            revisions: earlier.revisions.clone(),
+            ..self.clone()
+        };
+        if *earlier == with_earlier_revisions {
             Durability::Unsynced
         } else {
             Durability::Synced
@@ -96,7 +97,7 @@ impl Results {
     /// The failures that are still needed: that of this promise, and the last ones of its rule, whose variables may have changed.
     pub fn failures_of(&self, name: &str, rule: &str) -> Vec<String> {
         let has_rule = |other: &String| self.rules.get(other).is_some_and(|own| own == rule);
-        let is_own = |other: &&String| *other == name || has_rule(other) && !self.unmet.contains(other);
+        let is_own = |other: &&String| *other == name || (has_rule(other) && !self.unmet.contains(other));
         self.failures
             .keys()
             .filter(is_own)
@@ -123,18 +124,27 @@ impl Results {
             && self.sources.get(name) == other.sources.get(name)
     }
 
-    /// Returns whether it was added. Several promises may have one name, and each of them brings the same notes.
+    /// Adds a failure unless it is known or the list is full, and returns whether it did.
+    /// Several promises may have one name, and each of them brings the same notes.
     pub fn add_further_failure(&mut self, name: &str, note: &PromiseNote) -> bool {
         let all = &mut self.further_failures;
         let is_new = all.len() < MAX_NOTES && all.iter().all(|(_, known)| known != note);
-        all.extend(is_new.then(|| (name.to_string(), note.clone())));
+        if is_new {
+            all.push((name.to_string(), note.clone()));
+        }
         is_new
     }
 
     /// What to store after a run that has `met` these promises: their results, and the earlier ones of all others.
     pub fn over(&self, earlier: &Results, met: &HashSet<String>, is_whole_run: bool) -> Results {
+        // The promises that were unmet before come last, so that the limit drops them first.
         let mut names: BTreeSet<_> = earlier.failures.keys().chain(earlier.sources.keys()).collect();
-        let older: Vec<_> = earlier.unmet.iter().filter(|name| names.remove(name)).collect();
+        let mut older = Vec::new();
+        for name in &earlier.unmet {
+            if names.remove(name) {
+                older.push(name);
+            }
+        }
         let unmet: Vec<_> = names
             .into_iter()
             .chain(older)
@@ -170,7 +180,8 @@ impl Results {
         if is_whole_run {
             all.unmet = unmet;
         } else {
-            (all.unmet, all.revisions) = (earlier.unmet.clone(), earlier.revisions.clone());
+            all.revisions.clone_from(&earlier.revisions);
+            all.unmet.clone_from(&earlier.unmet);
             all.unmet.retain(|name| !met.contains(name));
         }
         all
