@@ -1,6 +1,6 @@
 //! `classdirs=true`: the directories of the source are named after classes. The content of `all`, and of the classes that are
 //! defined here, is copied to the same path below the destination. If several directories have a file for one path, the most
-//! specific one wins. A copy of `master_files` also has the `files` of the host's roles, over which all others win.
+//! specific one wins. A copy of `master_files` also includes the `files` directories of the host's roles, which rank lowest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -33,44 +33,9 @@ pub(super) fn copy(
     source: &mut dyn Source,
     (from, to): (&Path, &Path),
 ) -> Result<(), SourceError> {
-    let select = Select {
-        recurse: 1,
-        ..Select::default()
-    };
-    let of_roles = role_directories(run, source, from)?;
-    let entries = match source.manifest(from, &select) {
-        Ok(entries) => entries,
-        // A site in git has no such directory if all its files are in roles.
-        Err(SourceError::Missing) if !of_roles.is_empty() || is_of_site(run, from) && has_had_roles(run) => Vec::new(),
-        // The administrator has not created the directory yet.
-        Err(SourceError::Missing) => {
-            run.effects
-                .report
-                .verbose(format_args!("{} does not exist yet", from.display()));
-            return Ok(());
-        }
-        Err(error) => return Err(error),
-    };
-
-    if source.unread().iter().any(|(path, _)| path.is_empty()) {
-        tree::report_unread(run, job, source.unread(), from);
+    let Some(dirs) = ranked_directories(run, job, source, from)? else {
         return Ok(());
-    }
-
-    let listed = entries
-        .into_iter()
-        .filter(|entry| entry.kind == Kind::Dir && !entry.path.is_empty());
-    let unread = source.unread().iter().map(|(path, _)| path.clone());
-    let mut names: BTreeSet<BString> = listed.map(|entry| entry.path).chain(unread).collect();
-    names.retain(|name| rank(&run.query, name.as_bstr()).is_some());
-    add_withheld(run, job, source, from, &mut names)?;
-
-    let mut dirs: Vec<(Rank, BString)> = names
-        .into_iter()
-        .chain(of_roles)
-        .filter_map(|name| Some((rank(&run.query, name.as_bstr())?, name)))
-        .collect();
-    run.query.precedence().sort(&mut dirs, |(rank, name)| (*rank, name));
+    };
     for (_, name) in &dirs {
         let part = bstr::join("\0", [&job.object, &job.other, name]);
         run.effects.state.trial.note_part(&part);
@@ -87,6 +52,7 @@ pub(super) fn copy(
         has_errors: false,
     };
 
+    // All directories are listed before any is copied, so that conflicts between them are known before a file changes.
     let has_turn = |rel: &[u8]| options.has_turn(to, rel);
     let mut rendered = Rendered::new(source, run.query.context());
     rendered.is_needed = &has_turn;
@@ -104,6 +70,8 @@ pub(super) fn copy(
         block_ties(run, job, &dirs, &listings, &mut layers);
     }
     replaced.extend(downloads::drop_replaced(&mut listings));
+
+    // The most specific directory is copied first, and takes its paths away from the others.
     for ((position, (_, name)), listing) in dirs.iter().enumerate().rev().zip(listings) {
         let from = directory(from, name);
         let apply = |listing| {
@@ -153,8 +121,58 @@ pub(super) fn copy(
     .remove_dropped(run, source)
 }
 
-/// Whether a source is the one that the files of roles join.
-fn is_of_site(run: &Run<'_>, from: &Path) -> bool {
+/// The class directories that apply to this host, the least specific one first. `None` if the source is missing or unreadable.
+fn ranked_directories(
+    run: &mut Run<'_>,
+    job: &Job,
+    source: &mut dyn Source,
+    from: &Path,
+) -> Result<Option<Vec<(Rank, BString)>>, SourceError> {
+    let select = Select {
+        recurse: 1,
+        ..Select::default()
+    };
+    let of_roles = role_directories(run, source, from)?;
+    let entries = match source.manifest(from, &select) {
+        Ok(entries) => entries,
+        // A site in git has no such directory if all its files are in roles.
+        Err(SourceError::Missing) if !of_roles.is_empty() || (is_master_files(run, from) && has_had_roles(run)) => {
+            Vec::new()
+        }
+        // The administrator has not created the directory yet.
+        Err(SourceError::Missing) => {
+            run.effects
+                .report
+                .verbose(format_args!("{} does not exist yet", from.display()));
+            return Ok(None);
+        }
+        Err(error) => return Err(error),
+    };
+    if source.unread().iter().any(|(path, _)| path.is_empty()) {
+        tree::report_unread(run, job, source.unread(), from);
+        return Ok(None);
+    }
+
+    let listed = entries
+        .into_iter()
+        .filter(|entry| entry.kind == Kind::Dir && !entry.path.is_empty())
+        .map(|entry| entry.path);
+    let unread = source.unread().iter().map(|(path, _)| path.clone());
+    let mut names: BTreeSet<BString> = listed.chain(unread).collect();
+    names.retain(|name| rank(&run.query, name.as_bstr()).is_some());
+    add_withheld(run, job, source, from, &mut names)?;
+
+    let mut dirs: Vec<(Rank, BString)> = names
+        .into_iter()
+        .chain(of_roles)
+        .filter_map(|name| Some((rank(&run.query, name.as_bstr())?, name)))
+        .collect();
+    run.query.precedence().sort(&mut dirs, |(rank, name)| (*rank, name));
+    Ok(Some(dirs))
+}
+
+/// Whether a source is the site's `master_files`, to which the files of roles are added.
+fn is_master_files(run: &Run<'_>, from: &Path) -> bool {
     from.ends_with("cfengine_master/master_files")
         || run.query.current_context().expand("$(master_files)".into()).as_path() == from
 }
@@ -162,7 +180,7 @@ fn is_of_site(run: &Run<'_>, from: &Path) -> bool {
 /// The directories of golden files in the roles of this host, by their paths below the top of the site.
 fn role_directories(run: &Run<'_>, source: &mut dyn Source, from: &Path) -> Result<Vec<BString>, SourceError> {
     let roles = run.query.current_context().roles().to_vec();
-    if roles.is_empty() || !is_of_site(run, from) {
+    if roles.is_empty() || !is_master_files(run, from) {
         return Ok(Vec::new());
     }
 
@@ -177,20 +195,21 @@ fn role_directories(run: &Run<'_>, source: &mut dyn Source, from: &Path) -> Resu
 
     let mut directories = Vec::new();
     for role in &roles {
-        let own: Vec<_> = entries
+        let of_role: Vec<_> = entries
             .iter()
             .filter_map(|entry| Some((RolePath::below_roles(&entry.path)?, entry)))
             .filter(|(path, _)| path.role == role)
             .collect();
-        // Otherwise its files would be removed while its rules still run.
-        if !own.iter().any(|(path, _)| path.part == RolePart::Rules) {
+        // Without this check, the files of a role that is not served would be removed while its rules still run.
+        if !of_role.iter().any(|(path, _)| path.part == RolePart::Rules) {
             return Err(SourceError::Refused(format!(
                 "the master does not serve the role {role} to this host"
             )));
         }
 
         directories.extend(
-            own.iter()
+            of_role
+                .iter()
                 .filter(|(path, entry)| path.is_class_directory() && entry.kind == Kind::Dir)
                 .map(|(_, entry)| format!("{ROLES}/{}", entry.path).into()),
         );
@@ -212,7 +231,8 @@ fn block_ties(
     }
 
     let mut by_path = BTreeMap::<&BStr, Vec<(&(Rank, BString), (&Manifest, usize))>>::new();
-    // `all` ties with nothing, but it settles the ties of roles.
+    // For each path: the directories that have it, each with its manifest and the index of the entry there.
+    // `all` ties with nothing, so it matters only where it wins over two roles.
     let has_roles = dirs[0].0 == Rank::Role;
     for (dir, listing) in dirs
         .iter()
@@ -234,8 +254,8 @@ fn block_ties(
         let differs = |(entries, number): &(&Manifest, usize)| {
             let other = entries.at(*number);
             other.kind != entry.kind
-                || entry.kind != Kind::Dir
-                    && (other.mode, other.digest, &other.target) != (entry.mode, entry.digest, &entry.target)
+                || (entry.kind != Kind::Dir
+                    && (other.mode, other.digest, &other.target) != (entry.mode, entry.digest, &entry.target))
         };
         let rivals = run
             .query
@@ -264,14 +284,10 @@ fn add_withheld(
     from: &Path,
     names: &mut BTreeSet<BString>,
 ) -> Result<(), SourceError> {
-    let Some(dir) = run
-        .effects
-        .state
-        .store()
-        .map(|store| store.dir().join(crate::records::ledger::DIR))
-    else {
+    let Some(store) = run.effects.state.store() else {
         return Ok(());
     };
+    let dir = store.dir().join(crate::records::ledger::DIR);
 
     let file = format!("{}.directories", provider::name_of(job, true));
     let known: BTreeSet<String> = Store::peek(&dir.join(&file)).ok().flatten().unwrap_or_default();
@@ -282,7 +298,9 @@ fn add_withheld(
         match source.manifest(&from.join(name.as_path()), &Select::default()) {
             Ok(_) | Err(SourceError::Missing) => {}
             Err(error @ SourceError::Unreachable(_)) => return Err(error),
-            Err(_) => drop(names.insert(name)),
+            Err(_) => {
+                names.insert(name);
+            }
         }
     }
 
@@ -298,7 +316,7 @@ fn add_withheld(
     Ok(())
 }
 
-/// `None` where the class does not hold here.
+/// How specific the directory of a class is. `None` if this host does not have the class.
 fn rank(query: &Query<'_>, name: &BStr) -> Option<Rank> {
     Rank::of(name, |class| query.has(class), query.machine.host())
 }

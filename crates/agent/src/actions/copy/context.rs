@@ -11,10 +11,10 @@ use std::sync::Arc;
 use bstr::{BStr, BString, ByteSlice};
 
 use super::destination::{Destination, LastSwept, PrefetchedMetadata};
-use super::options::{Compare, CopyOptions, LinkType};
+use super::options::{Compare, CopyKind, CopyOptions, LinkType};
 use super::source::items::{Item, Items, join};
 use crate::changes::{At, Operation};
-use crate::objects::perms::DesiredPerms;
+use crate::objects::perms::{DesiredPerms, Enforcement};
 use crate::records::ledger::Ledger;
 use crate::reporting::notice::Notice;
 use crate::rules::path_text::{normalize, relative};
@@ -23,6 +23,9 @@ use crate::{BytesPath, Job, Level, Outcome, Run};
 use dsau_base::sys::threads::FILES_PER_PART;
 use dsau_policy::{ClassExpr, Phase};
 use dsau_transfer::fsx::{self, Backup, Digests, Dir, EntryRef, Kind, Meta, Place, Source};
+
+/// Wrong permissions are repaired, and the message calls any type of file an "Object".
+pub(super) const FIX: Enforcement = Enforcement::Fix("Object");
 
 /// One copy, from one server.
 pub(super) struct CopyContext<'c> {
@@ -42,11 +45,11 @@ pub(super) struct CopyContext<'c> {
     pub digests: Rc<Digests>,
     /// The source checks content against the digests in its manifest.
     pub is_verified: bool,
-    /// As the rule says, but by content where the source is a revision: an older one has older times.
+    /// How files are compared. A revision is always compared by content, because the files of an older revision have older times.
     pub compare: Compare,
-    /// By the number of an item: it did not exist. Ends with the last such item.
+    /// For each item, by its number: whether it was missing at the destination. The list ends with the last missing item.
     pub created: RefCell<Vec<bool>>,
-    /// The paths at which something of another type stays.
+    /// The paths at which an object of another type is in the way and may not be replaced.
     pub refused: RefCell<Vec<BString>>,
     /// Only for `classdirs=true`, which replaces what it has copied before.
     pub ledger: Option<Rc<Ledger>>,
@@ -55,6 +58,7 @@ pub(super) struct CopyContext<'c> {
     pub last_swept: LastSwept,
     /// With `--diff`: the directories of the source that others cannot enter. Their files are private.
     pub closed_directories: HashSet<BString>,
+    /// The last result of [`CopyContext::desired_perms`].
     last_desired: RefCell<Option<(DesiredKey, Rc<DesiredPerms>)>>,
     /// `AutoDefine`: classes, and the patterns of the files whose copy defines them.
     auto_define: Vec<(ClassExpr, BString)>,
@@ -123,7 +127,7 @@ impl<'c> CopyContext<'c> {
 
     /// Whether neither the content of an object nor its digest may be shown.
     pub fn is_secret(&self, item: &Item<'_>) -> bool {
-        item.entry.is_secret() || self.options.has_secrets_below && item.rel.contains(&b'/')
+        item.entry.is_secret() || (self.options.kind == CopyKind::Values && item.rel.contains(&b'/'))
     }
 
     /// Whether the change of a file is shown line by line.
@@ -136,7 +140,7 @@ impl<'c> CopyContext<'c> {
         run.effects.report.wants_digests() && item.entry.download_depth().is_none()
     }
 
-    /// For [`super::ledger::provider`].
+    /// Notes that an item was missing at the destination, so that the ledger records it as created by the copy.
     pub fn note_created(&self, item: &Item<'_>) {
         let mut created = self.created.borrow_mut();
         let count = created.len().max(item.number + 1);
@@ -144,11 +148,16 @@ impl<'c> CopyContext<'c> {
         created[item.number] = true;
     }
 
+    /// Whether [`CopyContext::note_created`] was called for an item.
+    pub fn is_created(&self, item: &Item<'_>) -> bool {
+        self.created.borrow().get(item.number) == Some(&true)
+    }
+
     /// The target that the copy of a link gets.
     pub fn link_target(&self, item: &Item<'_>) -> BString {
         let source = self.source_path(item);
         let target = item.entry.target;
-        match self.options.link_type {
+        match self.options.links.link_type {
             LinkType::Absolute => {
                 let whole = normalize(&source.parent().unwrap_or(Path::new("/")).join(target.as_path()));
                 whole.as_os_str().as_bytes().into()
@@ -178,7 +187,8 @@ impl<'c> CopyContext<'c> {
             let name = self.roots[item.root].file_name();
             return name.map_or(b"".as_bstr(), |name| name.as_bytes().as_bstr());
         }
-        path[path.rfind_byte(b'/').map_or(0, |at| at + 1)..].as_bstr()
+        let start = path.rfind_byte(b'/').map_or(0, |slash| slash + 1);
+        path[start..].as_bstr()
     }
 
     /// The path of an object at the destination, for messages.
@@ -192,10 +202,10 @@ impl<'c> CopyContext<'c> {
         match &self.destination {
             Destination::Object(place) => Ok(Some((Arc::clone(&place.dir), place.name()))),
             Destination::Tree(..) if !self.files.is_empty() => match self.files.place(&self.target_path(rel)) {
-                Ok(place) => Ok(Some((
-                    place.dir,
-                    rel[rel.len() - place.name.len().min(rel.len())..].as_bstr(),
-                ))),
+                Ok(place) => {
+                    let name_start = rel.len().saturating_sub(place.name.len());
+                    Ok(Some((place.dir, rel[name_start..].as_bstr())))
+                }
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
                 Err(error) => Err(error),
             },
@@ -240,12 +250,12 @@ impl<'c> CopyContext<'c> {
         }
     }
 
-    /// Mode and owner an object should have. The last answer is remembered: mostly the next object has the same.
+    /// Mode and owner that an object should have. The last result is cached, because the next object usually gets the same.
     pub fn desired_perms(&self, entry: &EntryRef<'_>) -> Rc<DesiredPerms> {
         let key = (entry.mode, entry.uid, entry.gid, entry.kind == Kind::Dir);
         let mut last = self.last_desired.borrow_mut();
         match &*last {
-            Some((of, desired)) if *of == key => Rc::clone(desired),
+            Some((last_key, desired)) if *last_key == key => Rc::clone(desired),
             _ => {
                 let desired = Rc::new(self.options.desired_perms(entry));
                 *last = Some((key, Rc::clone(&desired)));
@@ -298,7 +308,7 @@ impl<'c> CopyContext<'c> {
         run.effects.dry && run.query.phase == Phase::Update && (path.starts_with(inputs) || inputs.starts_with(path))
     }
 
-    /// As [`CopyContext::report_needed`], of an object that does not exist.
+    /// As [`CopyContext::report_needed`], for an object that does not exist.
     pub fn report_missing(&self, run: &mut Run<'_>, item: &Item<'_>, path: &Path) {
         if !run.effects.dry {
             let source = self.source_path(item);
@@ -322,20 +332,24 @@ impl<'c> CopyContext<'c> {
         run.record(self.job, Outcome::Failed);
     }
 
-    /// How the old file at a path is kept. A service could read a backup beside its files.
+    /// How the old file at a path is backed up, if at all.
     pub fn backup_of(&self, run: &mut Run<'_>, path: &Path) -> Option<Backup> {
-        let backup = self
-            .options
-            .backup(path, &run.effects.backups_made)
-            .filter(|_| !is_as_released(run, path));
-        backup.filter(|backup| backup.repository.is_some() || !run.effects.state.undo().is_watched(path))
+        let backup = self.options.backup(path, &run.effects.backups_made)?;
+        if is_as_released(run, path) {
+            return None;
+        }
+        // A service could read a backup beside its files.
+        if backup.repository.is_none() && run.effects.state.undo().is_watched(path) {
+            return None;
+        }
+        Some(backup)
     }
 
-    /// Moves an object of another type out of the way, if the rule allows that. With `replaced_by_rename` the new object is
-    /// about to be renamed over it, so it only gets a second name, and the first one always exists.
+    /// Moves an object of another type out of the way. With `replaced_by_rename`, the new object is about to be renamed over it.
+    /// The old one then only gets a backup name in addition, so that the path exists at all times.
     pub fn set_aside(&self, run: &mut Run<'_>, place: &Place, replaced_by_rename: bool) -> io::Result<()> {
         let mut backup = Backup::beside(&place.path);
-        backup.stamp = self.options.backup_stamp.clone();
+        backup.stamp = self.options.backup_stamp();
         backup.made = run.effects.backups_made.clone();
         self.destination.close();
         let at = At::of(place);
@@ -374,11 +388,12 @@ pub(super) fn is_as_released(run: &Run<'_>, path: &Path) -> bool {
     run.effects.report.is_in_download(path) && compare() == Some(true)
 }
 
+/// The message of a dry run for an object that the destination lacks.
 pub(super) fn missing(path: &Path) -> String {
     format!("Need this: {} wasn't at destination (copying)", path.display())
 }
 
-/// The change that creates an item which is not held.
+/// The change that creates an item. The caller has made sure that no service has rejected the item (see [`super::held`]).
 pub(super) fn creation(operation: Operation<'_>) -> FileChange<'_> {
     FileChange::step(operation).before(Notice::NeededBare(missing(operation.path())))
 }

@@ -1,5 +1,8 @@
-//! The members of downloads among the class directories of a rule. Directories are merged, but two releases must not be. And the sample
-//! configuration in a release must not replace a golden file.
+//! Settles conflicts between downloads and other objects in the class directories of a rule. A download is an archive or a commit
+//! that the master has unpacked. Its top is the directory that it became, and its members are the objects below that.
+//!
+//! Ordinary directories of several classes are merged, but two downloads at one path must not be. And a member, such as the sample
+//! configuration of a release, must not replace a golden file of the site.
 
 use std::collections::{HashMap, HashSet};
 
@@ -29,71 +32,74 @@ pub(super) fn tops(listings: &[Result<Listing, SourceError>]) -> Vec<BString> {
     listings.iter().flatten().flat_map(tops_in).collect()
 }
 
-/// What the site itself has in downloads, in any class.
+/// The site's own objects at paths inside downloads, from all classes.
 #[derive(Default)]
-struct OwnObjects {
-    /// Files, links, other downloads, and what cannot be read.
+struct SiteObjects {
+    /// The objects that replace a member with all below it: files, links, other downloads, and what cannot be read.
     whole: HashSet<BString>,
-    /// With mode, owner and group.
+    /// The directories, each with its mode, owner and group.
     directories: HashMap<BString, [u32; 3]>,
 }
 
-impl OwnObjects {
-    fn of(listings: &[Result<Listing, SourceError>], tops: &[BString]) -> OwnObjects {
+impl SiteObjects {
+    fn of(listings: &[Result<Listing, SourceError>], tops: &[BString]) -> SiteObjects {
         let is_inside = |path: &[u8]| {
             tops.iter()
                 .any(|top| matches!(path.strip_prefix(top.as_slice()), Some([] | [b'/', ..])))
         };
-        let mut own = OwnObjects::default();
+        let mut site = SiteObjects::default();
         for listing in listings.iter().flatten() {
-            own.whole
+            site.whole
                 .extend(listing.unread.iter().map(|path| installed_name(path).into()));
-            for entry in listing
-                .entries
-                .iter()
-                .filter(|entry| entry.download_depth() <= Some(0) && is_inside(entry.path))
-            {
+            for entry in listing.entries.iter() {
+                let is_member = entry.download_depth() > Some(0);
+                if is_member || !is_inside(entry.path) {
+                    continue;
+                }
                 if entry.kind != Kind::Dir || entry.download_depth().is_some() {
-                    own.whole.insert(entry.path.into());
+                    site.whole.insert(entry.path.into());
                 }
                 if entry.kind == Kind::Dir && !is_unpacked_directory(&entry) {
-                    own.directories
+                    site.directories
                         .entry(entry.path.into())
                         .or_insert([entry.mode, entry.uid, entry.gid]);
                 }
             }
         }
-        own
+        site
     }
 
+    /// Whether an entry is a member that must give way to an object of the site.
     fn overrides(&self, entry: &EntryRef<'_>) -> bool {
         let Some(top) = top_of(entry) else { return false };
-        let ends = [entry.path.len()].into_iter().chain(entry.path.rfind_iter("/"));
-        ends.take_while(|end| *end > top.len())
-            .any(|end| self.whole.contains(&entry.path[..end]))
-            || entry.kind != Kind::Dir && self.directories.contains_key(entry.path)
+        // The path of the member and those of its parents, as far as they are below the top.
+        let is_replaced = std::iter::once(entry.path.len())
+            .chain(entry.path.rfind_iter("/"))
+            .take_while(|end| *end > top.len())
+            .any(|end| self.whole.contains(&entry.path[..end]));
+        is_replaced || (entry.kind != Kind::Dir && self.directories.contains_key(entry.path))
     }
 }
 
-/// The top of a download has another mode if its own class has given it one.
+/// Whether an entry is a directory of a download with the mode from unpacking. The class of a download may have given its top another.
 fn is_unpacked_directory(entry: &EntryRef<'_>) -> bool {
     entry.kind == Kind::Dir && entry.download_depth().is_some() && entry.mode == 0o755
 }
 
-/// Lets the objects of the site win over members, and returns the paths of those. Within one class, the master has done so.
+/// Drops the members that give way to objects of the site, and returns their paths. Within one class, the master has done so already.
 pub(super) fn drop_overridden(listings: &mut [Result<Listing, SourceError>], tops: &[BString]) -> HashSet<BString> {
     let mut dropped = HashSet::new();
     if tops.is_empty() {
         return dropped;
     }
 
-    let own = OwnObjects::of(listings, tops);
+    let site = SiteObjects::of(listings, tops);
     for Listing { entries, .. } in listings.iter_mut().flatten() {
-        drop_where(entries, &mut dropped, |entry| own.overrides(entry));
+        drop_where(entries, &mut dropped, |entry| site.overrides(entry));
         for number in 0..entries.len() {
             let entry = entries.at(number);
             if is_unpacked_directory(&entry)
-                && let Some([mode, uid, gid]) = own.directories.get(entry.path)
+                && let Some([mode, uid, gid]) = site.directories.get(entry.path)
             {
                 entries.set_perms(number, *mode, *uid, *gid);
             }
@@ -112,19 +118,19 @@ fn drop_where(entries: &mut Manifest, dropped: &mut HashSet<BString>, loses: imp
     });
 }
 
-/// The most specific listing comes first. Drops the members of each download whose path a more specific download has, and returns their
-/// paths.
+/// Drops the members of each download whose path a more specific download has, and returns their paths. The most specific listing
+/// must come first.
 pub(super) fn drop_replaced(listings: &mut [Result<Listing, SourceError>]) -> HashSet<BString> {
     let mut tops = HashSet::<BString>::new();
     let mut dropped = HashSet::new();
     for listing in listings.iter_mut().flatten() {
-        let own = Vec::from_iter(tops_in(listing));
-        if own.iter().any(|top| tops.contains(top)) {
+        let new_tops: Vec<_> = tops_in(listing).collect();
+        if new_tops.iter().any(|top| tops.contains(top)) {
             drop_where(&mut listing.entries, &mut dropped, |entry| {
                 top_of(entry).is_some_and(|top| tops.contains(top))
             });
         }
-        tops.extend(own);
+        tops.extend(new_tops);
     }
     dropped
 }

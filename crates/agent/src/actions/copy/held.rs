@@ -1,4 +1,5 @@
-//! Asks whether a service has rejected an object of a copy before.
+//! Asks whether an object of a copy is held. A change is held if a service has rejected the same change before; the copy then leaves
+//! the path alone. The question describes the change as an [`Intent`].
 
 use std::os::unix::ffi::OsStrExt;
 
@@ -19,7 +20,7 @@ fn with_intent<T>(copy: &CopyContext<'_>, item: &Item<'_>, ask: impl FnOnce(Inte
     let desired = copy.desired_perms(&item.entry);
     let mode = desired.mode_for(entry.mode, entry.kind == Kind::Dir);
     Some(match entry.kind {
-        Kind::File if any_matches(&copy.options.symlink, copy.source_name(item)) => {
+        Kind::File if any_matches(&copy.options.links.to_source, copy.source_name(item)) => {
             ask(Intent::Link(copy.source_path(item).as_os_str().as_bytes().as_bstr()))
         }
         Kind::File if copy.options.wrong_size(entry.size).is_some() => return None,
@@ -35,8 +36,8 @@ fn with_intent<T>(copy: &CopyContext<'_>, item: &Item<'_>, ask: impl FnOnce(Inte
     })
 }
 
-/// For an item that would be created or replaced; see `Effects::is_held`. Items below a held directory are asked too, so that
-/// the service learns whether they are still the rejected ones.
+/// Whether the creation or replacement of an item is held; see `Effects::is_held`. This is also called for the items below a held
+/// directory, so that the service learns whether they are still the rejected ones.
 pub(super) fn is_held(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>) -> bool {
     if copy.options.warn || run.effects.state.services.by_key.is_empty() {
         return false;
@@ -49,7 +50,7 @@ pub(super) fn is_held(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>
 pub(super) fn is_dir_held(run: &mut Run<'_>, copy: &CopyContext<'_>, dir: &Item<'_>, items: &Items) -> bool {
     if !copy.options.warn && run.effects.state.services.has_rejections() {
         let top = copy.target_path(dir.rel);
-        // Another rule may have created it when the change was rejected.
+        // Another rule may have created the directory when the change was rejected.
         if run.effects.awaits_held(&top) {
             return true;
         }
@@ -63,7 +64,7 @@ pub(super) fn is_dir_held(run: &mut Run<'_>, copy: &CopyContext<'_>, dir: &Item<
     is_held(run, copy, dir)
 }
 
-/// Whether the destination is missing and stays so. To be asked before its parents are created.
+/// Whether the destination is missing, and its creation is held. This must be asked before its parents are created.
 pub(super) fn is_top_held(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) -> bool {
     let Some(top) = &items.iter().next() else {
         return false;

@@ -1,5 +1,5 @@
-//! `copy:`: files and trees from this machine or a server. One manifest, one stream of the content that is missing, each
-//! file whole or not at all. The attributes are those of `copy` in cfagent.conf(5).
+//! `copy:` copies files and trees from this machine or from a server. It reads one list of the source (the manifest), fetches the
+//! missing content in one stream, and installs each file whole or not at all. cfagent.conf(5) describes the attributes.
 //!
 //! A copy from a server has these steps. All rules of a run share one connection to each server (`crate::sources::servers`).
 //!
@@ -17,9 +17,9 @@
 //! With `classdirs=true`, all class directories are listed before any is copied. A tie between two classes is therefore known before a file
 //! is changed.
 //!
-//! A copy from a revision records its paths in the ledger of the host (`crate::records::ledger`). Comparing the ledger with what the copies provide
-//! now shows which files no longer apply. `actions/removal` gets from the copy the files that its rule has lost, and from
-//! `actions/former` those of groups and rules that are gone. What stays is a leftover, which every report names.
+//! A copy from a revision records its paths in the ledger of the host (`crate::records::ledger`). Comparing the ledger with what the
+//! copies provide shows which files no longer apply, and `actions/removal` removes them. The copy itself finds the files that its rule
+//! has lost; `actions/former` finds those of groups and rules that are gone. A file that must stay is a leftover, which each report names.
 //!
 //! | file | owns |
 //! |---|---|
@@ -32,7 +32,7 @@
 //! | `source` | the objects of a copy, and templates |
 //! | `destination` | its open directories, the links that stand for directories, and which class gave a path |
 //! | `permissions` | owners and modes on this host |
-//! | `compare` | from the manifest to the files that are wanted; makes everything that has no content |
+//! | `compare` | which files must be fetched; makes directories, links and special files |
 //! | `held` | objects that a service has rejected |
 //! | `type_change` | replacing an object by one of another type |
 //! | `install` | fetching and validating files |
@@ -70,10 +70,10 @@ use crate::{Action, BadAttr, BytesPath, Job, Level, OpenOptions, Outcome, Query,
 use dsau_policy::{Phase, Rule, Section};
 use dsau_transfer::fsx::{Local, Revision, Source, SourceError};
 use ledger::{elements, provider};
-use options::CopyOptions;
+use options::{CopyKind, CopyOptions};
 use source::templates::Rendered;
 
-/// Waits before a server that ended an open connection is tried again. Another node of its cluster answers at once, cfservd
+/// The delays before a server that ended an open connection is tried again. Another node of its cluster answers at once, cfservd
 /// after a restart within seconds.
 const RETRIES: [Duration; 3] = [Duration::ZERO, Duration::from_secs(1), Duration::from_secs(3)];
 
@@ -87,7 +87,8 @@ pub static ACTION: Action = Action {
     ..Action::DEFAULT
 };
 
-/// Source and destination iterate in step where both are lists.
+/// The pairs of source and destination of a rule. If both are lists, they iterate in step. A destination that begins with `home`
+/// stands for a path in each home directory.
 fn expand(query: &Query<'_>, rule: &Rule) -> Vec<(BString, BString)> {
     let dest = rule
         .attrs
@@ -113,16 +114,14 @@ fn expand(query: &Query<'_>, rule: &Rule) -> Vec<(BString, BString)> {
 fn run(run: &mut Run<'_>, job: &Job) {
     let provider = provider::name_of(job, run.query.flag(job, "classdirs", false));
     run.effects.ledger.observed.borrow_mut().note_job(job.id, provider);
-    if job.rule.attrs.get("destination").is_none() {
-        if !run
-            .query
-            .value(job, "action")
-            .is_some_and(|word| word.eq_ignore_ascii_case(b"warn"))
-        {
+    let Some(destination) = job.rule.attrs.get("destination") else {
+        // Such a rule only removes the files of elements that have left a list.
+        let action = run.query.value(job, "action");
+        if !action.is_some_and(|word| word.eq_ignore_ascii_case(b"warn")) {
             elements::remove_dropped(run, job);
         }
         return;
-    }
+    };
 
     if !run.is_absolute(job) {
         return;
@@ -130,24 +129,17 @@ fn run(run: &mut Run<'_>, job: &Job) {
 
     let options = match CopyOptions::of(run, job) {
         Ok(options) => options,
-        Err(bad) => {
-            run.effects.bad_attr(job, &bad);
-            return run.record(job, Outcome::Failed);
-        }
+        Err(bad) => return reject(run, job, &bad),
     };
     if !job.other.starts_with(b"/") {
         let why = BadAttr(format!("Image {} needs an absolute pathname", job.other));
-        run.effects.bad_attr(job, &why);
-        return run.record(job, Outcome::Failed);
+        return reject(run, job, &why);
     }
-
-    let written = job.rule.attrs.get("destination").map(|attr| attr.value.as_bstr());
     if options.purge
-        && let Some(name) = run.query.empty_name(written.unwrap_or_default(), job.other.as_bstr())
+        && let Some(name) = run.query.empty_name(destination.value.as_bstr(), job.other.as_bstr())
     {
         let why = BadAttr(format!("{name} is empty: refusing to purge {}", job.other));
-        run.effects.bad_attr(job, &why);
-        return run.record(job, Outcome::Failed);
+        return reject(run, job, &why);
     }
 
     let servers = match job.rule.attrs.get("server") {
@@ -160,30 +152,42 @@ fn run(run: &mut Run<'_>, job: &Job) {
     }
 }
 
+/// Fails a rule that has an invalid attribute.
+fn reject(run: &mut Run<'_>, job: &Job, why: &BadAttr) {
+    run.effects.bad_attr(job, why);
+    run.record(job, Outcome::Failed);
+}
+
+/// A server to which there is no connection.
+struct Refusal<'a> {
+    server: &'a BStr,
+    error: SourceError,
+    /// The server has failed earlier in this run, which was reported then.
+    is_known: bool,
+}
+
 /// `server=one|two|three`: copies from the first one that answers.
 fn from_first(run: &mut Run<'_>, job: &Job, options: &CopyOptions, servers: &BStr) {
-    let names: Vec<&BStr> = servers
+    let mut names: Vec<&BStr> = servers
         .split(|byte| *byte == b'|')
         .map(|name| name.trim().as_bstr())
         .filter(|name| !name.is_empty())
         .collect();
     // Without a name, the source is this machine.
-    let names = if names.is_empty() {
-        vec!["localhost".into()]
-    } else {
-        names
-    };
+    if names.is_empty() {
+        names.push("localhost".into());
+    }
 
-    let mut failed = Vec::new();
-    for (at, server) in names.iter().enumerate() {
-        let told = run.query.dead_servers.contains_key(*server);
+    let mut refusals = Vec::new();
+    for (index, server) in names.iter().enumerate() {
+        let is_known = run.query.dead_servers.contains_key(*server);
         let Err(error) = from_server(run, job, options, server) else {
             return;
         };
 
-        if let Some(next) = names.get(at + 1) {
+        if let Some(next) = names.get(index + 1) {
             let text = format!("{server}: {error}; trying {next}");
-            if told {
+            if is_known {
                 run.effects.report.verbose(text)
             } else {
                 run.effects.report.inform(text)
@@ -193,14 +197,18 @@ fn from_first(run: &mut Run<'_>, job: &Job, options: &CopyOptions, servers: &BSt
         if let SourceError::Unreachable(why) | SourceError::Authentication(why) = &error {
             run.query.dead_servers.insert((*server).to_owned(), why.clone());
         }
-        failed.push((server, error, told));
+        refusals.push(Refusal {
+            server,
+            error,
+            is_known,
+        });
     }
 
-    if let Some((server, error, told)) = failed.pop() {
-        for (server, error, _) in failed.iter().filter(|(_, _, told)| !told) {
+    if let Some(last) = refusals.pop() {
+        for Refusal { server, error, .. } in refusals.iter().filter(|refusal| !refusal.is_known) {
             run.effects.report.error(format_args!("{server}: {error}"));
         }
-        report_refused(run, job, server, &error, told);
+        report_refusal(run, job, &last);
     }
 }
 
@@ -208,10 +216,7 @@ fn from_first(run: &mut Run<'_>, job: &Job, options: &CopyOptions, servers: &BSt
 pub fn one_file(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path) {
     let options = match CopyOptions::of_link_rule(&run.query, job) {
         Ok(options) => options,
-        Err(bad) => {
-            run.effects.bad_attr(job, &bad);
-            return run.record(job, Outcome::Failed);
-        }
+        Err(bad) => return reject(run, job, &bad),
     };
     let mut local = local_source(run, false);
     copy_from(run, job, &options, &mut local, from, to);
@@ -250,7 +255,8 @@ fn from_server(run: &mut Run<'_>, job: &Job, options: &CopyOptions, server: &BSt
     })
 }
 
-/// Begins the generation of a revision, before anything is copied from it.
+/// Whether anything may be copied from a revision. A run that applies the revision also begins its generation here: the record of
+/// its changes, by which they can be reverted.
 fn may_copy(run: &mut Run<'_>, job: &Job, revision: &Revision) -> bool {
     let options = run.query.options;
     let effects = &mut run.effects;
@@ -262,12 +268,10 @@ fn may_copy(run: &mut Run<'_>, job: &Job, revision: &Revision) -> bool {
         return false;
     }
 
-    if let Some(own) = options
-        .applies_revision()
-        .then(|| trial.ahead_of(&state, revision, options))
-        .flatten()
+    if options.applies_revision()
+        && let Some(current) = trial.ahead_of(&state, revision, options)
     {
-        let text = format!("The master serves revision {number}, which is older than revision {own} of this host");
+        let text = format!("The master serves revision {number}, which is older than revision {current} of this host");
         effects
             .report
             .say(Level::Silent, text + "; nothing is copied until a push");
@@ -299,7 +303,6 @@ fn may_copy(run: &mut Run<'_>, job: &Job, revision: &Revision) -> bool {
             ));
             return true;
         }
-
         Ok(Entered::WithdrawFirst) => effects.stop = Some(StopReason::Withdrawal),
         Err(error) => {
             effects
@@ -325,17 +328,18 @@ fn copy_from(run: &mut Run<'_>, job: &Job, options: &CopyOptions, source: &mut d
     let mut disconnected = false;
     loop {
         let before = run.effects.activity;
-        let copied = if options.class_dirs {
-            class_dirs::copy(run, job, options, source, (from, to))
-        } else if options.is_template {
-            let mut rendered = Rendered::of_rule(source, run.query.context(), job);
-            tree::copy(run, job, options, &mut rendered, (from, to))
-        } else {
-            tree::copy(run, job, options, source, (from, to))
+        let copied = match options.kind {
+            CopyKind::ClassDirs => class_dirs::copy(run, job, options, source, (from, to)),
+            CopyKind::Template => {
+                let mut rendered = Rendered::of_rule(source, run.query.context(), job);
+                tree::copy(run, job, options, &mut rendered, (from, to))
+            }
+            CopyKind::Plain | CopyKind::Values | CopyKind::Roles => tree::copy(run, job, options, source, (from, to)),
         };
 
-        let now = run.effects.activity;
-        if copied.is_ok() && now.failures == before.failures && rewritten::release(run, job, now != before) {
+        // The changes may trigger a command whose rewritten files this pass has spared. Another pass restores those.
+        let after = run.effects.activity;
+        if copied.is_ok() && after.failures == before.failures && rewritten::release(run, job, after != before) {
             continue;
         }
 
@@ -352,10 +356,11 @@ fn copy_from(run: &mut Run<'_>, job: &Job, options: &CopyOptions, source: &mut d
     }
 }
 
-/// Reports that a server cannot be used. `told`: this was already reported in this run.
-fn report_refused(run: &mut Run<'_>, job: &Job, server: &BStr, error: &SourceError, told: bool) {
+/// Fails the rule because the last of its servers cannot be used.
+fn report_refusal(run: &mut Run<'_>, job: &Job, refusal: &Refusal<'_>) {
+    let Refusal { server, error, .. } = refusal;
     match error {
-        SourceError::Unreachable(why) | SourceError::Authentication(why) if told => {
+        SourceError::Unreachable(why) | SourceError::Authentication(why) if refusal.is_known => {
             let text = format!("{server} was skipped because it failed earlier: {why}");
             run.effects.report.verbose(text);
             return run.copy_failed(job);

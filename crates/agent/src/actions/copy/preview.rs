@@ -18,7 +18,7 @@ use dsau_transfer::fsx::{self, Meta, Place};
 /// Bytes of the largest file that a dry run keeps for the main phase, or for later rules.
 const CONTENT_LIMIT: u64 = 16 << 20;
 
-/// The digest of the file that has the name now.
+/// The digest of the file that is at a place before the copy.
 pub(super) fn old_digest(place: Option<&Place>) -> Option<Digest> {
     let file = place?.dir.read(place?.name()).ok()?;
     fsx::digest_of(file).ok().map(Digest)
@@ -34,7 +34,7 @@ pub(super) fn preview(
     reader: &mut dyn Read,
 ) -> io::Result<()> {
     let is_policy = copy.previews_policy(run) && shown.starts_with(run.query.machine.inputs());
-    let is_needed = is_policy || copy.options.is_values || run.query.is_edited(shown);
+    let is_needed = is_policy || copy.options.is_beside_policy() || run.query.is_edited(shown);
     let limit = if is_needed { CONTENT_LIMIT } else { diff::MAX_SIZE };
     let mut new = Vec::new();
     let is_read = item.entry.size <= limit;
@@ -65,7 +65,10 @@ pub(super) fn preview(
         let after = fsx::digest_of(new.as_slice().chain(reader)).map(Digest)?;
         let before = match files.changed(shown) {
             Some(planned) => planned.digest().ok().flatten().map(Digest),
-            None => old_digest(place.filter(|place| matches!(files.look_at(place), Ok(Some(_))))),
+            None => {
+                let existing = place.filter(|place| matches!(files.look_at(place), Ok(Some(_))));
+                old_digest(existing)
+            }
         };
         let name = shown.as_os_str().as_encoded_bytes();
         run.effects.report.changed(name, before, Some(after));
@@ -77,6 +80,7 @@ fn new_mode(copy: &CopyContext<'_>, item: &Item<'_>) -> u32 {
     copy.desired_perms(&item.entry).mode_for(item.entry.mode, false)
 }
 
+/// Shows the difference between the file at `place` and its new content.
 pub(super) fn diff_with_old(
     run: &mut Run<'_>,
     copy: &CopyContext<'_>,
@@ -87,22 +91,24 @@ pub(super) fn diff_with_old(
     let files = &run.effects.files;
     let shown = copy.target_path(item.rel);
     let old = place.and_then(|place| files.look_at(place).ok()?.filter(Meta::is_file));
-    let content = place
-        .filter(|_| old.is_some())
-        .and_then(|place| files.read(place).ok()?);
-    let mut modes = vec![item.entry.mode, new_mode(copy, item)];
-    modes.extend(old.map(|old| old.mode()));
+    let content = match place {
+        Some(place) if old.is_some() => files.read(place).ok().flatten(),
+        _ => None,
+    };
 
-    modes.extend(
-        item.rel
+    // These modes decide whether the diff is private. Whatever its mode, every client can read the policy.
+    let mut modes = Vec::new();
+    if !shown.starts_with(run.query.machine.inputs()) {
+        modes.extend([item.entry.mode, new_mode(copy, item)]);
+        modes.extend(old.map(|old| old.mode()));
+        let is_in_closed_directory = item
+            .rel
             .find_iter("/")
-            .map(|end| &item.rel[..end])
-            .any(|dir| copy.closed_directories.contains(dir))
-            .then_some(0),
-    );
-
-    // Whatever its mode, every client can read the policy.
-    modes.retain(|_| !shown.starts_with(run.query.machine.inputs()));
+            .any(|end| copy.closed_directories.contains(&item.rel[..end]));
+        if is_in_closed_directory {
+            modes.push(0);
+        }
+    }
     run.effects
         .show_diff(&shown, diff::with_file(&shown, content, new), &modes)
 }
@@ -115,15 +121,18 @@ pub(super) fn plan_file(
     content: Option<Vec<u8>>,
     diff: ShownDiff,
 ) -> io::Result<()> {
-    let Some(place) = copy.place_of(item.rel)?.filter(|_| copy.plans(run)) else {
+    let Some(place) = copy.place_of(item.rel)? else {
         return Ok(());
     };
+    if !copy.plans(run) {
+        return Ok(());
+    }
 
     let backup = copy.backup_of(run, &place.path);
     match (run.effects.files.look_at(&place)?, backup) {
         (Some(old), _) if old.is_dir() => type_change::make_way(run, copy, item, &place)?,
         // The backup of another file has taken the name. A batch looks at all names before it makes any backup.
-        (Some(_), _) if copy.created.borrow().get(item.number) == Some(&true) => copy.files.put(&place.path, None)?,
+        (Some(_), _) if copy.is_created(item) => copy.files.put(&place.path, None)?,
         (Some(_), Some(backup)) => run.effects.files.back_up(&place.path, &backup)?,
         _ => {}
     }
@@ -139,7 +148,7 @@ pub(super) fn plan_file(
     let new = new.owned_by(desired.owners.first().copied(), desired.groups.first().copied());
     run.effects.foresee(&place.path, Some(new), diff)?;
     run.record(copy.job, Outcome::Repaired);
-    if copy.options.class_dirs {
+    if copy.options.is_class_dirs() {
         run.define_changed(&place.path);
     }
     Ok(())

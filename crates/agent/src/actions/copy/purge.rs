@@ -17,12 +17,12 @@ use crate::{BytesPath, Level, Outcome, Run};
 use dsau_base::sys::unix_sockets;
 use dsau_transfer::fsx::{Dir, Kind, any_matches, is_temporary};
 
-/// See [`dsau_transfer::fsx::Backup`].
+/// How the name of a backup ends; see [`dsau_transfer::fsx::Backup`].
 pub(super) const BACKUP_SUFFIX: &[u8] = b".cfsaved";
 
 const MAX_DEPTH: usize = 250;
 
-/// Removes what the source does not have.
+/// Removes what the source does not have. `unread` are the paths that the source could not read.
 pub(super) fn purge(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items, unread: &[BString]) {
     let Destination::Tree(open, _) = &copy.destination else {
         return;
@@ -30,7 +30,7 @@ pub(super) fn purge(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items, un
 
     let is_empty = items.iter().all(|item| item.entry.kind == Kind::Dir);
     if is_empty
-        && !copy.options.is_values
+        && !copy.options.is_beside_policy()
         && !run.query.is_on_by_default("PurgeEmptySource")
         && has_files(open.top(), 0)
     {
@@ -53,12 +53,14 @@ pub(super) fn purge(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items, un
         }
     }
 
-    let roots = copy
-        .roots
-        .iter()
-        .filter(|_| is_local(copy.host.as_str().into()))
-        .filter_map(|root| std::fs::canonicalize(root).ok())
-        .collect();
+    let roots = if is_local(copy.host.as_str().into()) {
+        copy.roots
+            .iter()
+            .filter_map(|root| std::fs::canonicalize(root).ok())
+            .collect()
+    } else {
+        Vec::new()
+    };
     let source = SourcePaths {
         known,
         dirs,
@@ -68,12 +70,12 @@ pub(super) fn purge(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items, un
 
     let levels = copy.options.select.recurse;
     match open.top().try_clone() {
-        Ok(top) => level(run, copy, &source, &top, BStr::new(""), levels),
+        Ok(top) => purge_directory(run, copy, &source, &top, BStr::new(""), levels),
         Err(error) => run.effects.report.error(format_args!("Cannot purge: {error}")),
     }
 }
 
-/// Whether a tree has anything but directories. One that cannot be read may.
+/// Whether a tree has anything but directories. A tree that cannot be read, or is too deep, counts as having files.
 fn has_files(dir: &Dir, depth: usize) -> bool {
     let is_occupied = |name: &BString| {
         dir.dir(name.as_bstr())
@@ -93,14 +95,22 @@ struct SourcePaths<'a> {
 
 impl SourcePaths<'_> {
     /// Whether removing a path would take the source away: the destination may be above it.
-    fn is_held_by(&self, path: &Path) -> bool {
+    fn is_within(&self, path: &Path) -> bool {
         // A link to the source may be removed.
         let real = || Some(std::fs::canonicalize(path.parent()?).ok()?.join(path.file_name()?));
         !self.roots.is_empty() && real().is_some_and(|path| self.roots.iter().any(|root| root.starts_with(&path)))
     }
 }
 
-fn level(run: &mut Run<'_>, copy: &CopyContext<'_>, source: &SourcePaths<'_>, dir: &Dir, rel: &BStr, levels: u32) {
+/// Purges the directory `dir`, which is at `rel` below the destination, and `levels - 1` levels of directories below it.
+fn purge_directory(
+    run: &mut Run<'_>,
+    copy: &CopyContext<'_>,
+    source: &SourcePaths<'_>,
+    dir: &Dir,
+    rel: &BStr,
+    levels: u32,
+) {
     // Below this the source was not listed, or could not be read: nothing is known of it.
     if levels == 0 || source.unread.iter().any(|path| path.as_bstr() == rel) {
         return;
@@ -148,11 +158,11 @@ fn level(run: &mut Run<'_>, copy: &CopyContext<'_>, source: &SourcePaths<'_>, di
             }
         } else if source.unread.contains(&below) {
             Ok(())
-        } else if source.is_held_by(&path) {
+        } else if source.is_within(&path) {
             let text = format_args!("{} was not purged: it is the source of this rule", path.display());
             run.effects.report.inform(text);
             Ok(())
-        } else if is_alive(dir, name.as_bstr(), &path) {
+        } else if has_live_socket(dir, name.as_bstr(), &path) {
             let text = format_args!(
                 "{} was not purged: it is or contains a socket that is in use",
                 path.display()
@@ -197,29 +207,25 @@ fn remove(run: &mut Run<'_>, copy: &CopyContext<'_>, at: At<'_>) -> io::Result<(
     result.map(drop)
 }
 
-/// Backups of files that the source has, and directories that `exclude=` names. Excluded files are purged, as in cfengine 2;
-/// `ignore=` protects them.
+/// Whether an object is never purged: the backup of a file that the source has, or a directory that `exclude=` names. Excluded files
+/// are purged, as in cfengine 2; `ignore=` protects them. `below` is the path of the object below the destination.
 fn is_protected(copy: &CopyContext<'_>, source: &SourcePaths<'_>, dir: &Dir, name: &BStr, below: &BStr) -> bool {
     // With a full repository, the name of a backup begins with a dot.
-    let unhidden = [
-        &below[..below.len() - name.len()],
-        name.strip_prefix(b".").unwrap_or(name).as_bstr(),
-    ]
-    .map(|part| part.as_bytes())
-    .concat();
+    let parent = below[..below.len() - name.len()].as_bytes();
+    let unhidden = [parent, name.strip_prefix(b".").unwrap_or(name)].concat();
     let is_backup = |path: &[u8]| {
         let original = path.strip_suffix(BACKUP_SUFFIX);
         original.is_some_and(|original| source.known.iter().any(|known| is_backup_of(original, known)))
     };
-    if copy.options.backup && (is_backup(below) || is_backup(&unhidden)) {
+    if copy.options.makes_backups() && (is_backup(below) || is_backup(&unhidden)) {
         return true;
     }
     let is_dir = || matches!(copy.files.look(dir, name, &copy.target_path(below)), Ok(Some(meta)) if meta.is_dir());
     any_matches(&copy.options.select.exclude, below) && is_dir()
 }
 
-/// Whether removing it would take a socket from a running process.
-fn is_alive(dir: &Dir, name: &BStr, path: &Path) -> bool {
+/// Whether removing an object would take a socket from a running process.
+fn has_live_socket(dir: &Dir, name: &BStr, path: &Path) -> bool {
     match dir.look(name) {
         Ok(Some(meta)) if meta.is_socket() => unix_sockets::is_in_use(path),
         Ok(Some(meta)) if meta.is_dir() => unix_sockets::is_any_in_use(path),
@@ -227,12 +233,13 @@ fn is_alive(dir: &Dir, name: &BStr, path: &Path) -> bool {
     }
 }
 
-/// `F`, or `F` with a time stamp.
+/// Whether `original`, the path of a backup without its suffix, is the path `known`, with or without a time stamp.
 fn is_backup_of(original: &[u8], known: &BStr) -> bool {
     let stamp = original.strip_prefix(known.as_bytes());
-    stamp.is_some_and(|stamp| stamp.is_empty() || stamp.starts_with(b"_") && stamp.ends_with(b"_"))
+    stamp.is_some_and(|stamp| stamp.is_empty() || (stamp.starts_with(b"_") && stamp.ends_with(b"_")))
 }
 
+/// Purges a subdirectory that the source has too.
 fn enter(
     run: &mut Run<'_>,
     copy: &CopyContext<'_>,
@@ -255,7 +262,7 @@ fn enter(
             Err(_) => dir.dir(name.as_bstr())?,
             Ok(inner) => inner,
         };
-        level(run, copy, source, &inner, below.as_bstr(), levels - 1);
+        purge_directory(run, copy, source, &inner, below.as_bstr(), levels - 1);
     }
     Ok(())
 }

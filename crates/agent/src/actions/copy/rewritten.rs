@@ -1,4 +1,5 @@
 //! Leaves a file alone that a command or a service of the policy has rewritten, as long as its source is the same.
+//! Otherwise each run would copy the file again, and so trigger the same command again. Such a file is called spared.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -12,35 +13,36 @@ use crate::records::short_digest;
 use crate::{Job, Run};
 use dsau_transfer::state::key_of;
 
-/// Before a copy.
+/// Notes a copy that compares content, and so would undo a rewrite. This is called before the copy.
 pub(super) fn note_provider(run: &mut Run<'_>, job: &Job, options: &CopyOptions) {
-    let is_exact = options.class_dirs || matches!(options.compare, Compare::Content | Compare::Any);
+    let is_exact = options.is_class_dirs() || matches!(options.compare, Compare::Content | Compare::Any);
     if is_exact && !options.warn {
-        let provider = provider::name_of(job, options.class_dirs);
+        let provider = provider::name_of(job, options.is_class_dirs());
         run.effects.state.rewrites.exact_providers.insert(provider);
     }
 }
 
-/// For a file that differs from its source. `own_digest` gives the digest of that file.
+/// Whether a file that differs from its source is left alone. `local_digest` gives the digest of the file at the destination.
 pub(super) fn is_spared(
     run: &mut Run<'_>,
     copy: &CopyContext<'_>,
     item: &Item<'_>,
-    own_digest: impl FnOnce() -> io::Result<Option<[u8; 32]>>,
+    local_digest: impl FnOnce() -> io::Result<Option<[u8; 32]>>,
 ) -> io::Result<bool> {
-    spares(run, copy, item, || Ok(own_digest()?.as_ref().map(short_digest)))
+    spares(run, copy, item, || Ok(local_digest()?.as_ref().map(short_digest)))
 }
 
-/// For a file that is missing.
+/// Whether a missing file is not copied again, because a command or a service has removed it.
 pub(super) fn stays_removed(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>) -> io::Result<bool> {
     spares(run, copy, item, || Ok(Some(REMOVED.into())))
 }
 
+/// Whether the source and the local file are still those of a recorded rewrite. If so, the path is noted as spared.
 fn spares(
     run: &mut Run<'_>,
     copy: &CopyContext<'_>,
     item: &Item<'_>,
-    own_digest: impl FnOnce() -> io::Result<Option<String>>,
+    local_digest: impl FnOnce() -> io::Result<Option<String>>,
 ) -> io::Result<bool> {
     let rewrites = &run.effects.state.rewrites;
     if rewrites.known.is_empty() {
@@ -55,7 +57,7 @@ fn spares(
         return Ok(false);
     }
 
-    let Some((delivered, rewritten)) = item.entry.digest.zip(own_digest()?) else {
+    let (Some(delivered), Some(rewritten)) = (item.entry.digest, local_digest()?) else {
         return Ok(false);
     };
 
@@ -69,8 +71,8 @@ fn spares(
     Ok(is_spared)
 }
 
-/// After a copy: finds the spared files whose command its changes trigger. That must get them as they are on a fresh host, so the
-/// copy has to be repeated if there are any.
+/// Stops sparing the files whose command is triggered by the changes of a copy: the command must find them as on a fresh host.
+/// Returns whether there are any, in which case the copy has to be repeated.
 pub(super) fn release(run: &mut Run<'_>, job: &Job, has_repaired: bool) -> bool {
     let spared = std::mem::take(&mut run.effects.state.rewrites.spared);
     if spared.is_empty() {

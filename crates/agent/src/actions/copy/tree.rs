@@ -1,5 +1,7 @@
-//! One copy from its beginning to its end: the manifest of the source, the destination, the plan, the content, the purge.
+//! Carries out one copy. [`list`] gets the manifest of the source. [`apply`] then opens the destination, compares it with the manifest,
+//! installs the missing content, and purges what the source does not have.
 
+use std::collections::HashSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -7,7 +9,7 @@ use std::rc::Rc;
 use bstr::{BStr, BString, ByteSlice};
 
 use super::compare::plan;
-use super::context::CopyContext;
+use super::context::{CopyContext, FIX};
 use super::destination::host_links::HostLinks;
 use super::destination::taken_paths::TakenPaths;
 use super::destination::{Destination, EarlyTop, PrefetchedMetadata};
@@ -19,7 +21,7 @@ use super::permissions::owners::Refusals;
 use super::permissions::{exposure, owners};
 use super::purge;
 use super::source::items::{Item, Items, join};
-use crate::objects::perms::{Enforcement, check_held};
+use crate::objects::perms::check_held;
 use crate::rules::path_text::normalize;
 use crate::sources::is_local;
 use crate::{BytesPath, Job, Level, Outcome, Run};
@@ -30,9 +32,11 @@ use dsau_transfer::fsx::{Dir, Kind, Manifest, Select, Source, SourceError, any_m
 /// Links that lead to links are followed this far.
 const MAX_LINKS: usize = 16;
 
+/// Reports an error that has ended a copy, and fails the rule.
 pub(super) fn report_failure(run: &mut Run<'_>, job: &Job, host: &str, from: &Path, error: &SourceError) {
     let shown = from.display();
     match error {
+        // In a dry run, a command that was not run may be the one that creates a local source.
         SourceError::Missing if job.rule.attrs.get("server").is_none() && run.may_follow(job, &job.other, "copied") => {
         }
         SourceError::Missing => {
@@ -53,7 +57,7 @@ pub(super) fn report_failure(run: &mut Run<'_>, job: &Job, host: &str, from: &Pa
     }
 }
 
-/// Fails the rule for each path that a manifest of `from` lacks.
+/// Fails the rule for each path below `from` that the source could not read.
 pub(super) fn report_unread(run: &mut Run<'_>, job: &Job, unread: &[(BString, String)], from: &Path) {
     for (path, why) in unread {
         let path = join(from, path.as_bstr());
@@ -100,8 +104,9 @@ pub(super) struct Listing {
     pub unread: Vec<BString>,
     select: Select,
     early: Option<EarlyTop>,
-    /// The destination as it was when this many objects had been repaired.
-    prefetched: (u64, PrefetchedMetadata),
+    prefetched: PrefetchedMetadata,
+    /// The number of repairs in this run so far. After any further repair, `early` and `prefetched` may be stale.
+    repairs: u64,
 }
 
 /// Copies an object or a tree.
@@ -116,6 +121,7 @@ pub(super) fn copy(
     apply(run, (job, options), source, paths, listing, None)
 }
 
+/// Gets the manifest of the source. While it waits, it opens the destination and reads the metadata there.
 pub(super) fn list(
     run: &mut Run<'_>,
     job: &Job,
@@ -130,15 +136,19 @@ pub(super) fn list(
     select.digest |= source.revision().is_some() || run.effects.state.services.has_reverted_below(&to);
 
     let mut entries = source.manifest_while(from, &select, &mut |entries| {
-        early = EarlyTop::open(&to).filter(|_| run.effects.files.is_empty() && !options.only_prerequisites);
+        early = EarlyTop::open(&to);
+        // The disk does not show what a dry run has planned, and the early pass needs only a few paths.
+        if !run.effects.files.is_empty() || options.only_prerequisites {
+            early = None;
+        }
         prefetched = early.as_ref().map(|top| top.prefetch(entries)).unwrap_or_default();
     })?;
     if let Some(inside) = path_inside(&*source, from, &to, early.as_ref().map(|top| &top.dir)) {
-        let ours = |path: &BStr| {
+        let is_destination = |path: &BStr| {
             path.strip_prefix(inside.as_slice())
                 .is_some_and(|rest| matches!(rest, [] | [b'/', ..]))
         };
-        entries.retain(|entry| !ours(entry.path));
+        entries.retain(|entry| !is_destination(entry.path));
         run.effects.report.verbose(format_args!(
             "{} is inside the source and is excluded from the copy",
             to.display()
@@ -154,7 +164,8 @@ pub(super) fn list(
         unread: unread.into_iter().map(|(path, _)| path).collect(),
         select,
         early,
-        prefetched: (run.effects.activity.repairs, prefetched),
+        prefetched,
+        repairs: run.effects.activity.repairs,
     })
 }
 
@@ -172,16 +183,20 @@ pub(super) fn apply(
         mut unread,
         select,
         mut early,
-        prefetched: (repaired, mut prefetched),
+        mut prefetched,
+        repairs,
     } = listing;
-    if repaired != run.effects.activity.repairs {
-        (early, prefetched) = Default::default();
+    if repairs != run.effects.activity.repairs {
+        early = None;
+        prefetched = PrefetchedMetadata::default();
     }
 
     let to: PathBuf = to.components().collect();
     let mut copy = CopyContext::new(run, job, options, &*source, (from, to), prefetched);
     let mut items = Items::new(entries);
     let unfollowed = follow_links(run, source, &select, &mut copy, &mut items)?;
+
+    // Decides which items are copied, and with which permissions.
     let file_rules = owners::file_rules(run, options);
     let mut refusals = owners::assign(run, &copy, source, &file_rules, &mut items)?;
     if !options.filters.is_empty() {
@@ -198,7 +213,8 @@ pub(super) fn apply(
 
     if let Some(layers) = &mut layers {
         layers.take(&mut items, unread.iter().chain(&unfollowed))?;
-        (copy.ledger, copy.followed) = (Some(Rc::clone(&run.effects.ledger)), layers.links.followed());
+        copy.ledger = Some(Rc::clone(&run.effects.ledger));
+        copy.followed = layers.links.followed();
         exposure::check(run, &copy, &file_rules, &items, &mut refusals);
     }
     unread.extend(refuse(run, &copy, &mut items, &refusals));
@@ -226,38 +242,26 @@ pub(super) fn apply(
         copy.report_missing(run, top, &copy.target_path("".into()));
     }
 
-    let inputs = run.query.paths.inputs();
-    let to = copy.destination.path();
-    if run.query.phase == Phase::Update && (to.starts_with(&inputs) || inputs.starts_with(to)) {
-        let paths = items.iter().map(|item| join(to, item.rel));
-        for path in paths.filter(|path| path.starts_with(&inputs)) {
-            run.effects.state.trial.note_fetched(path);
-        }
-    }
-
+    note_policy_files(run, &copy, &items);
     note_secrets(run, &copy, &items)?;
     note_downloads(run, &copy, &items);
     if run.query.options.diff {
-        let is_closed = |item: &Item<'_>| item.entry.kind == Kind::Dir && item.entry.mode & 0o001 == 0;
-        copy.closed_directories = items
-            .iter()
-            .skip(1)
-            .filter(is_closed)
-            .map(|item| item.rel.to_owned())
-            .collect();
+        copy.closed_directories = closed_directories(&items);
     }
 
+    // Compares, and records the result in the ledger before any file is installed.
     copy.prefetch(&items);
-    let wanted = plan(run, &copy, &items);
+    let fetches = plan(run, &copy, &items);
     copy.prefetched = PrefetchedMetadata::default();
+    let has_work = !fetches.is_empty();
     if let Some(layers) = layers {
         layers.has_errors |= !copy.refused.borrow().is_empty();
-        layers.provider.record(run, &copy, &items, !wanted.is_empty())?;
+        layers.provider.record(run, &copy, &items, has_work)?;
     } else {
-        Provider::of(run, job, false, source.revision()).record(run, &copy, &items, !wanted.is_empty())?;
+        Provider::of(run, job, false, source.revision()).record(run, &copy, &items, has_work)?;
     }
 
-    install::install(run, &copy, source, &items, &wanted)?;
+    install::install(run, &copy, source, &items, &fetches)?;
     if is_tree && options.purge && !options.only_prerequisites {
         purge::purge(run, &copy, &items, &unread);
     }
@@ -282,7 +286,7 @@ fn refuse(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &mut Items, refusals
             return true;
         };
 
-        // The rest of the promise judges it again, when packages and accounts are there.
+        // The early pass of a rule reports nothing: the later one checks the item again, when packages and accounts exist.
         if run.effects.part_of(copy.job).is_none() {
             let path = copy.target_path(item.rel);
             run.effects
@@ -294,6 +298,30 @@ fn refuse(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &mut Items, refusals
         false
     });
     refused
+}
+
+/// The directories below the top of the source that other users cannot enter.
+fn closed_directories(items: &Items) -> HashSet<BString> {
+    items
+        .iter()
+        .skip(1)
+        .filter(|item| item.entry.kind == Kind::Dir && item.entry.mode & 0o001 == 0)
+        .map(|item| item.rel.to_owned())
+        .collect()
+}
+
+/// Tells the trial which files of the policy the update phase fetches.
+fn note_policy_files(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) {
+    let inputs = run.query.paths.inputs();
+    let to = copy.destination.path();
+    if run.query.phase == Phase::Update && (to.starts_with(&inputs) || inputs.starts_with(to)) {
+        for item in items.iter() {
+            let path = join(to, item.rel);
+            if path.starts_with(&inputs) {
+                run.effects.state.trial.note_fetched(path);
+            }
+        }
+    }
 }
 
 /// Records the files that get a secret, from the master or from a file of this host that has one.
@@ -327,8 +355,8 @@ fn note_downloads(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) {
     }
 }
 
-/// The path of a destination inside its own source, where each copy would contain the one before it. `open`: the destination,
-/// if it exists.
+/// The path of the destination below the source, if it lies inside it. It must be excluded, or each copy would contain the one before.
+/// `open` is the directory of the destination, if that exists.
 fn path_inside(source: &dyn Source, from: &Path, to: &Path, open: Option<&Dir>) -> Option<BString> {
     if !is_local(source.name().into()) {
         return None;
@@ -354,11 +382,11 @@ fn open_destination(
 ) -> Result<bool, SourceError> {
     let is_tree = top.entry.kind == Kind::Dir;
     let to = copy.destination.path().to_path_buf();
-    let (place, early) = match early {
+    let (early_place, early_dir) = match early {
         Some(early) => (Some(early.place), Some(early.dir)),
         None => (None, None),
     };
-    let place = if let Some(place) = place {
+    let place = if let Some(place) = early_place {
         place
     } else if to == Path::new("/") && is_tree {
         copy.destination = Destination::tree(Dir::open(&to)?, to, copy.followed.clone());
@@ -378,9 +406,13 @@ fn open_destination(
     }
 
     let desired = copy.options.desired_perms(&top.entry);
-    let dir = match early.map_or_else(|| copy.files.enter_following(&place.dir, place.name(), &to), Ok) {
+    let opened = match early_dir {
+        Some(dir) => Ok(dir),
+        None => copy.files.enter_following(&place.dir, place.name(), &to),
+    };
+    let dir = match opened {
         Ok(dir) => dir,
-        Err(error) if error.kind() == io::ErrorKind::NotADirectory && !copy.options.forcedirs => {
+        Err(error) if error.kind() == io::ErrorKind::NotADirectory && !copy.options.in_the_way.forcedirs => {
             copy.report_type_mismatch(run, top, &to, None);
             return Ok(false);
         }
@@ -389,7 +421,7 @@ fn open_destination(
         }
         Err(_) if copy.options.warn => return Ok(true),
         Err(error) => {
-            // The name is that of a dangling link.
+            // If nothing was found behind a name that exists, that name is a dangling link.
             if error.kind() == io::ErrorKind::NotADirectory || copy.files.look_at(&place)?.is_some() {
                 copy.set_aside(run, &place, false)?;
             }
@@ -397,25 +429,13 @@ fn open_destination(
             let mode = desired.mode_for(top.entry.mode, true);
             copy.make_directory(run, &place, mode)?;
             let dir = copy.files.enter(&place.dir, place.name(), &to)?;
-            check_held(
-                &mut run.effects,
-                &dir.as_object()?,
-                &to,
-                &desired,
-                Enforcement::Fix("Object"),
-            )?;
+            check_held(&mut run.effects, &dir.as_object()?, &to, &desired, FIX)?;
             dir
         }
     };
 
-    if copy.options.checkroot && copy.files.look_at(&place)?.is_some_and(|meta| meta.is_dir()) {
-        check_held(
-            &mut run.effects,
-            &dir.as_object()?,
-            &to,
-            &desired,
-            Enforcement::Fix("Object"),
-        )?;
+    if copy.options.perms.checkroot && copy.files.look_at(&place)?.is_some_and(|meta| meta.is_dir()) {
+        check_held(&mut run.effects, &dir.as_object()?, &to, &desired, FIX)?;
     }
     copy.destination = Destination::tree(dir, to, copy.followed.clone());
     Ok(true)
@@ -430,6 +450,34 @@ fn is_dead_end(copy: &CopyContext<'_>, item: &Item<'_>) -> bool {
         && copy.files.meta(&holder.join(item.entry.target.as_path())).is_err()
 }
 
+/// Follows a link at the source, and returns the path and manifest of its final target. `None` if the link is dangling or the
+/// chain is too long, and with `may_stay_link` also if the server admits only the link.
+fn resolve_link(
+    source: &mut dyn Source,
+    select: &Select,
+    copy: &CopyContext<'_>,
+    link: &Item<'_>,
+    may_stay_link: bool,
+) -> Result<Option<(PathBuf, Manifest)>, SourceError> {
+    let mut select = select.clone();
+    select.include.clear();
+    let mut path = copy.source_path(link);
+    let mut target = link.entry.target.to_owned();
+    for _ in 0..MAX_LINKS {
+        path = normalize(&path.parent().unwrap_or(Path::new("/")).join(target.as_path()));
+        match source.manifest_while(&path, &select, &mut |_| ()) {
+            Ok(entries) if entries.get(0).is_some_and(|entry| entry.kind == Kind::Link) => {
+                target = entries.at(0).target.into();
+            }
+            Ok(entries) => return Ok(Some((path, entries))),
+            Err(SourceError::Missing) => break,
+            Err(SourceError::Refused(_)) if may_stay_link => break,
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(None)
+}
+
 /// Replaces links that are to be followed by what they lead to. Returns the paths behind them that could not be read.
 fn follow_links(
     run: &mut Run<'_>,
@@ -441,8 +489,8 @@ fn follow_links(
     let options = copy.options;
     let is_followed = |copy: &CopyContext<'_>, item: &Item<'_>| {
         item.entry.kind == Kind::Link
-            && (options.link_type == LinkType::Copy
-                || any_matches(&options.copy_links, copy.source_name(item))
+            && (options.links.link_type == LinkType::Copy
+                || any_matches(&options.links.followed, copy.source_name(item))
                 || is_dead_end(copy, item))
     };
     let links: Vec<_> = items.iter().filter(|item| is_followed(copy, item)).collect();
@@ -453,30 +501,10 @@ fn follow_links(
     let mut replaced = Vec::new();
     let mut unread = Vec::new();
     for item in links {
-        let mut path = copy.source_path(&item);
-        let mut target = item.entry.target.to_owned();
-        let mut found = None;
-        for _ in 0..MAX_LINKS {
-            path = normalize(&path.parent().unwrap_or(Path::new("/")).join(target.as_path()));
-            let mut select = select.clone();
-            select.include.clear();
-            match source.manifest_while(&path, &select, &mut |_| ()) {
-                Ok(entries) if entries.get(0).is_some_and(|entry| entry.kind == Kind::Link) => {
-                    target = entries.at(0).target.into();
-                }
-                Ok(entries) => {
-                    found = Some(entries);
-                    break;
-                }
-                Err(SourceError::Missing) => break,
-                // The server admits the link only.
-                Err(SourceError::Refused(_)) if item.rel.is_empty() && options.link_type != LinkType::Copy => break,
-                Err(error) => return Err(error),
-            }
-        }
-
-        let Some(entries) = found else {
-            if item.rel.is_empty() && options.link_type != LinkType::Copy {
+        // A link that the rule itself names is copied as a link if its target cannot be had, unless `linktype=` forbids that.
+        let may_stay_link = item.rel.is_empty() && options.links.link_type != LinkType::Copy;
+        let Some((path, entries)) = resolve_link(source, select, copy, &item, may_stay_link)? else {
+            if may_stay_link {
                 continue;
             }
             let shown = copy.source_path(&item);
@@ -489,7 +517,7 @@ fn follow_links(
             continue;
         };
 
-        if options.class_dirs && !source.unread().is_empty() {
+        if options.is_class_dirs() && !source.unread().is_empty() {
             report_unread(run, copy.job, source.unread(), &path);
             unread.push(item.rel.to_owned());
         }

@@ -1,5 +1,6 @@
-//! An object of another type is in the way. A class directory replaces what it has made itself, and files and links with each other;
-//! any other copy follows `typecheck=` and `forcedirs=`.
+//! Decides what happens when the destination has an object of another type than the source, such as a file in place of a directory.
+//! A copy with `classdirs=true` replaces what it has made itself, and files and links with each other. Any other copy follows
+//! `typecheck=` and `forcedirs=`.
 
 use std::io;
 use std::path::PathBuf;
@@ -7,6 +8,7 @@ use std::path::PathBuf;
 use bstr::{BStr, BString, ByteSlice};
 
 use super::context::CopyContext;
+use super::options::{InTheWay, TypeChange};
 use super::purge;
 use super::source::items::Item;
 use crate::Run;
@@ -17,7 +19,8 @@ use dsau_transfer::fsx::{Dir, Kind, Meta, Place};
 
 /// Whether the attributes of the rule have the old object moved aside, whatever it is.
 fn is_forced(copy: &CopyContext<'_>, item: &Item<'_>) -> bool {
-    !copy.options.typecheck || copy.options.forcedirs && item.entry.kind == Kind::Dir
+    let InTheWay { type_change, forcedirs } = copy.options.in_the_way;
+    type_change == TypeChange::SetAside || (forcedirs && item.entry.kind == Kind::Dir)
 }
 
 /// Whether `old` may be replaced by the item. If not, the rule has failed.
@@ -27,9 +30,10 @@ pub(super) fn is_allowed(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<
         (Some(ledger), Some(place)) => obstacle(copy, ledger, item, &place, old)?,
         _ => None,
     };
-    if obstacle.is_none() && (is_forced(copy, item) || copy.options.changes_types) {
-        // What the rule replaces as a whole is its own from now on.
-        if old.is_dir() && copy.options.changes_types && !is_forced(copy, item) {
+    let replaces_own = copy.options.in_the_way.type_change == TypeChange::ReplaceOwn;
+    if obstacle.is_none() && (is_forced(copy, item) || replaces_own) {
+        // An object that replaces a whole directory counts as created by the rule.
+        if old.is_dir() && replaces_own && !is_forced(copy, item) {
             copy.note_created(item);
         }
         return Ok(true);
@@ -41,10 +45,10 @@ pub(super) fn is_allowed(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<
 
 /// Whether the item may replace an object that a copy has provided.
 fn is_own(entry: &Copied, item: &Item<'_>) -> bool {
-    entry.created || entry.is_member && item.is_member()
+    entry.created || (entry.is_member && item.is_member())
 }
 
-/// Why a class directory must leave the old object alone.
+/// Why a copy with `classdirs=true` must leave the old object alone. `None` if it may be replaced.
 fn obstacle(
     copy: &CopyContext<'_>,
     ledger: &Ledger,
@@ -74,13 +78,8 @@ fn obstacle(
     }
 
     let foreign = if old.is_dir() {
-        first_foreign(
-            copy,
-            ledger,
-            item,
-            &copy.files.enter(&place.dir, place.name(), &place.path)?,
-            item.rel,
-        )?
+        let dir = copy.files.enter(&place.dir, place.name(), &place.path)?;
+        first_foreign(copy, ledger, item, &dir, item.rel)?
     } else {
         let is_replaceable = old.is_file() && (!needs_dir || entry.is_some_and(|entry| !entry.is_blank()));
         (!is_replaceable).then(|| place.path.clone())
@@ -102,7 +101,8 @@ fn first_foreign(
     rel: &BStr,
 ) -> io::Result<Option<PathBuf>> {
     for name in copy.files.names(dir, &copy.target_path(rel))? {
-        let (name, rel) = (name.as_bstr(), BString::from(bstr::join("/", [rel, name.as_bstr()])));
+        let name = name.as_bstr();
+        let rel = BString::from(bstr::join("/", [rel, name]));
         let original = rel.strip_suffix(purge::BACKUP_SUFFIX);
         let entry = ledger
             .get(&copy.target_path(original.unwrap_or(&rel).as_bstr()))?

@@ -1,10 +1,11 @@
-//! The directory `values` comes with the policy, as do the rules and defaults of the host's roles, so that no `update.conf` has to name them.
+//! Fetches the directory `values`, and the rules and defaults of the host's roles, whenever a rule has copied the policy. No
+//! `update.conf` has to name them.
 
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
 
-use super::options::CopyOptions;
+use super::options::{CopyKind, CopyOptions};
 use super::tree;
 use crate::changes::At;
 use crate::reporting::notice::Notice;
@@ -15,11 +16,12 @@ use dsau_policy::role_paths::{ROLES, RolePart, RolePath};
 use dsau_policy::{Attr, Attrs, Phase, Rule};
 use dsau_transfer::fsx::{Select, Source, SourceError};
 
-/// In the state directory: the values of this host come from a master. Others are never removed.
+/// A marker file in the state directory: the values of this host come from a master. Without it, they are never removed.
 const FETCHED: &str = "values-fetched";
-/// The same for its roles.
+/// The same marker for the roles of this host.
 const ROLES_FETCHED: &str = "roles-fetched";
 
+/// The attributes with which values and roles are copied.
 const ATTRIBUTES: [(&str, &str); 8] = [
     ("recurse", "inf"),
     ("type", "checksum"),
@@ -48,7 +50,7 @@ pub(super) fn fetch(
     let [Some(from), Some(to)] = [from, inputs].map(|dir| values_beside(&dir.join("cfagent.conf"))) else {
         return Ok(());
     };
-    if !is_policy || from == to && crate::sources::is_local(source.name().into()) {
+    if !is_policy || (from == to && crate::sources::is_local(source.name().into())) {
         return Ok(());
     }
 
@@ -63,6 +65,7 @@ pub(super) fn fetch(
         }
     };
     report(run, job, source, &from, result)?;
+
     let [from, to] = [from, to].map(|values| values.with_file_name(ROLES));
     let result = fetch_roles(run, job, source, (&from, &to));
     report(run, job, source, &from, result)
@@ -86,7 +89,7 @@ fn mark(run: &Run<'_>, name: &str) -> io::Result<()> {
     }
 }
 
-/// Fails the rule for an error, unless it is one for which the copy begins again.
+/// Reports an error and fails the rule. Only a lost connection is passed on, so that the copy can begin again.
 fn report(
     run: &mut Run<'_>,
     job: &Job,
@@ -103,7 +106,7 @@ fn report(
     }
 }
 
-/// The identity that came with the values names the roles, so a host without any makes no request.
+/// The host's identity, which came with the values, names its roles. A host without roles therefore makes no request.
 fn fetch_roles(
     run: &mut Run<'_>,
     job: &Job,
@@ -128,7 +131,7 @@ fn fetch_roles(
     }
 
     mark(run, ROLES_FETCHED)?;
-    let (job, mut options) = implied_copy(run, job, (from, to))?;
+    let (job, mut options) = implied_copy(run, job, CopyKind::Roles, (from, to))?;
     options.select.recurse = 2;
     let mut listing = tree::list(run, &job, &options, source, (from, to))?;
     listing.entries.retain(|entry| match RolePath::below_roles(entry.path) {
@@ -138,8 +141,13 @@ fn fetch_roles(
     tree::apply(run, (&job, &options), source, (from, to), listing, None)
 }
 
-/// The copy of a directory beside the policy that `job` copies.
-fn implied_copy(run: &mut Run<'_>, job: &Job, (from, to): (&Path, &Path)) -> io::Result<(Job, CopyOptions)> {
+/// Makes up the rule that copies a directory beside the policy. `job` is the copy of the policy itself.
+fn implied_copy(
+    run: &mut Run<'_>,
+    job: &Job,
+    kind: CopyKind,
+    (from, to): (&Path, &Path),
+) -> io::Result<(Job, CopyOptions)> {
     let attr = |(name, value): (&'static str, &str)| Attr {
         name,
         value: value.into(),
@@ -168,19 +176,22 @@ fn implied_copy(run: &mut Run<'_>, job: &Job, (from, to): (&Path, &Path)) -> io:
         other,
     };
     let mut options = CopyOptions::of(run, &job).map_err(|bad| io::Error::other(bad.0))?;
-    // The owner on the master may be an ordinary user here.
-    (options.owners_given, options.groups_given, options.is_values) = (true, true, true);
+    options.kind = kind;
+    // The owner on the master is not copied, because that may be an ordinary user here.
+    options.perms.has_owner = true;
+    options.perms.has_group = true;
     Ok((job, options))
 }
 
 fn copy(run: &mut Run<'_>, job: &Job, source: &mut dyn Source, (from, to): (&Path, &Path)) -> Result<(), SourceError> {
-    let (job, mut options) = implied_copy(run, job, (from, to))?;
-    options.has_secrets_below = true;
+    let (job, options) = implied_copy(run, job, CopyKind::Values, (from, to))?;
     tree::copy(run, &job, &options, source, (from, to))?;
-    // Without a trace of a secret that the master could not decrypt, templates would take it for one that is not set.
-    let unread = source.unread().iter().filter(|(path, _)| path.contains(&b'/'));
-    for path in unread.map(|(path, _)| to.join(path.as_path())) {
-        if !run.effects.dry && !path.exists() {
+
+    // A secret that the master could not decrypt gets an empty `.age` file. Otherwise templates would take it for one that is not set.
+    for (rel, _) in source.unread() {
+        let is_secret = rel.contains(&b'/');
+        let path = to.join(rel.as_path());
+        if is_secret && !run.effects.dry && !path.exists() {
             let mut name = path.into_os_string();
             name.push(".age");
             std::fs::write(name, "")?;
@@ -189,7 +200,7 @@ fn copy(run: &mut Run<'_>, job: &Job, source: &mut dyn Source, (from, to): (&Pat
     Ok(())
 }
 
-/// The master no longer has values, or roles for this host.
+/// Removes the directory of values or roles, when the master has none for this host any more.
 fn remove(run: &mut Run<'_>, job: &Job, dir: &Path) -> io::Result<()> {
     let place = run.effects.files.place(dir)?;
     let Some(meta) = run.effects.files.look_at(&place)? else {

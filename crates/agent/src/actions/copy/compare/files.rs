@@ -1,13 +1,12 @@
-//! Decides which files are fetched.
+//! Compares the plain files of a copy with those at the destination, and decides which are fetched.
 
 use std::io;
-use std::path::Path;
 
 use bstr::{BStr, BString, ByteSlice};
 
 use super::special;
 use crate::Run;
-use crate::actions::copy::context::{CopyContext, is_as_released, missing};
+use crate::actions::copy::context::{CopyContext, FIX, is_as_released, missing};
 use crate::actions::copy::held;
 use crate::actions::copy::options::Compare;
 use crate::actions::copy::preview;
@@ -15,7 +14,6 @@ use crate::actions::copy::rewritten;
 use crate::actions::copy::source::items::Item;
 use crate::actions::copy::type_change;
 use crate::changes::At;
-use crate::objects::perms::Enforcement;
 use crate::objects::perms::check_object;
 use crate::reporting::notice::Notice;
 use dsau_transfer::fsx::{Dir, Meta, any_matches};
@@ -26,7 +24,7 @@ pub struct Fetch {
     pub item: u32,
     /// The index of the item it is a hard link to.
     pub link_to: Option<u32>,
-    /// A file with its name exists.
+    /// It replaces an object that exists at the destination.
     pub is_update: bool,
 }
 
@@ -47,7 +45,7 @@ pub fn decide(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>) -> io:
     let name = copy.source_name(item);
     // A closure: most files are as they should be and need no path.
     let shown = || copy.target_path(rel);
-    if any_matches(&copy.options.symlink, name) {
+    if any_matches(&copy.options.links.to_source, name) {
         let target = BString::from(copy.source_path(item).as_os_str().as_encoded_bytes());
         special::make_link(run, copy, item, target.as_bstr())?;
         return Ok(None);
@@ -67,9 +65,9 @@ pub fn decide(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>) -> io:
     }
 
     let single = &copy.options.single;
-    let once =
-        |path: &Path| any_matches(single, name) || any_matches(single, path.as_os_str().as_encoded_bytes().into());
-    if !single.is_empty() && once(&shown()) && !run.effects.written.insert(shown()) {
+    let is_single_copy = !single.is_empty()
+        && (any_matches(single, name) || any_matches(single, shown().as_os_str().as_encoded_bytes().into()));
+    if is_single_copy && !run.effects.written.insert(shown()) {
         run.effects.report.verbose(format_args!(
             "{} was already written in this run (SingleCopy)",
             shown().display()
@@ -81,55 +79,50 @@ pub fn decide(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>) -> io:
         return fetch(run, copy, item, None);
     };
 
+    // The times of files that a service has reverted say nothing about their content.
     let services = &run.effects.state.services;
     let is_reverted = services.has_rejections() && services.has_reverted_below(&shown());
     let compare = if is_reverted { Compare::Content } else { copy.compare };
-    match copy.look(rel, &dir, name)? {
-        None if rewritten::stays_removed(run, copy, item)? => {
+    let Some(meta) = copy.look(rel, &dir, name)? else {
+        if rewritten::stays_removed(run, copy, item)? {
             copy.record_kept(run);
-            Ok(None)
+            return Ok(None);
         }
-        None => {
-            run.effects
-                .report
-                .verbose(format_args!("{} wasn't at destination (copying)", shown().display()));
-            fetch(run, copy, item, None)
-        }
+        run.effects
+            .report
+            .verbose(format_args!("{} wasn't at destination (copying)", shown().display()));
+        return fetch(run, copy, item, None);
+    };
+
+    if !meta.is_file() {
         // A dangling link at the destination itself may be replaced by a file.
-        Some(meta)
-            if !(meta.is_file()
-                || rel.is_empty() && is_dead_link(copy, &dir, name, &meta)
-                || type_change::is_allowed(run, copy, item, &meta)?) =>
-        {
-            Ok(None)
+        let is_dead_top = rel.is_empty() && is_dead_link(copy, &dir, name, &meta);
+        if is_dead_top || type_change::is_allowed(run, copy, item, &meta)? {
+            return fetch(run, copy, item, Some(meta));
         }
-        Some(meta) if !meta.is_file() || is_outdated(run, copy, item, compare, (&dir, name), &meta)? => {
-            fetch(run, copy, item, Some(meta))
-        }
-        Some(meta) => {
-            let desired = copy.desired_perms(&item.entry);
-            let enforcement = Enforcement::Fix("Object");
-            if !copy.options.warn
-                && !desired.is_met_by(&meta)
-                && check_object(
-                    &mut run.effects,
-                    At {
-                        dir: &dir,
-                        name,
-                        path: &shown(),
-                    },
-                    &meta,
-                    &desired,
-                    enforcement,
-                )?
-            {
-                copy.record_repaired(run);
-            } else {
-                copy.record_kept(run);
-            }
-            Ok(None)
-        }
+        return Ok(None);
     }
+    if is_outdated(run, copy, item, compare, (&dir, name), &meta)? {
+        return fetch(run, copy, item, Some(meta));
+    }
+
+    // The content is current, but the permissions may not be.
+    let desired = copy.desired_perms(&item.entry);
+    let mut is_repaired = false;
+    if !copy.options.warn && !desired.is_met_by(&meta) {
+        let at = At {
+            dir: &dir,
+            name,
+            path: &shown(),
+        };
+        is_repaired = check_object(&mut run.effects, at, &meta, &desired, FIX)?;
+    }
+    if is_repaired {
+        copy.record_repaired(run);
+    } else {
+        copy.record_kept(run);
+    }
+    Ok(None)
 }
 
 /// Whether a plain file of the destination has to be replaced.
@@ -164,32 +157,35 @@ fn is_dead_link(copy: &CopyContext<'_>, dir: &Dir, name: &BStr, meta: &Meta) -> 
     meta.is_link() && matches!(copy.files.look_through(dir, name, copy.destination.path()), Ok(None))
 }
 
-/// In a dry run content is fetched only for its diff, for its digest in an event, for an edit that follows, to be validated, or
-/// as the new policy.
+/// Prepares the fetch of a file that is missing or outdated. `None` if no content is needed. A dry run needs it only for a diff, for
+/// the digest in an event, for an edit that follows, for validation, or as the new policy or values.
 fn fetch(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, old: Option<Meta>) -> io::Result<Option<Fetch>> {
     let is_update = old.is_some();
     let path = copy.target_path(item.rel);
-    let promise = run
-        .effects
-        .begun
-        .get(&copy.job.id)
-        .filter(|_| !copy.options.only_prerequisites);
-    if promise.is_some_and(|promise| promise.copied_early.contains(&path)) || held::is_held(run, copy, item) {
+    let was_copied_early = !copy.options.only_prerequisites
+        && run
+            .effects
+            .begun
+            .get(&copy.job.id)
+            .is_some_and(|promise| promise.copied_early.contains(&path));
+    if was_copied_early || held::is_held(run, copy, item) {
         return Ok(None);
     }
     if !is_update {
         copy.note_created(item);
     }
 
+    // The member of a download replaces a file that no download has left like this.
     if let Some(old) = old
         && item.is_member()
         && !is_as_released(run, &path)
         && run.effects.state.rewrites.known.get(&path).is_none()
     {
+        let is_private = old.mode() & 0o004 == 0;
         run.effects
             .report
             .downloads
-            .note_local_file(&path.to_string_lossy(), old.mode() & 0o004 == 0);
+            .note_local_file(&path.to_string_lossy(), is_private);
     }
 
     copy.auto_define(run, &path);
@@ -197,16 +193,17 @@ fn fetch(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, old: Option
         report_needed(run, copy, item, is_update);
     }
 
-    let is_read = |run: &Run<'_>| {
+    let needs_content = |run: &Run<'_>| {
         copy.shows_diff(run, item)
             || copy.reports_digests(run, item)
             || copy.previews_policy(run)
-            || copy.options.is_values
+            || copy.options.is_beside_policy()
             || copy.validates_preview(run)
             || (copy.plans(run) && run.query.is_edited(&path))
     };
-    if copy.dry && !is_read(run) {
-        return preview::plan_file(run, copy, item, None, Default::default()).map(|()| None);
+    if copy.dry && !needs_content(run) {
+        preview::plan_file(run, copy, item, None, Default::default())?;
+        return Ok(None);
     }
 
     Ok(Some(Fetch {

@@ -9,29 +9,32 @@ use std::io;
 
 use bstr::BString;
 
-use super::context::CopyContext;
+use super::context::{CopyContext, FIX};
 use super::held;
 use super::source::items::{Item, Items};
 use super::type_change;
 use crate::Run;
 use crate::changes::At;
-use crate::objects::perms::{Enforcement, check_object};
+use crate::objects::perms::check_object;
 use dsau_transfer::fsx::{Kind, Node};
 use files::{Fetch, decide};
 
 /// The files to be fetched, in the order of the manifest.
 pub(super) fn plan(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) -> Vec<Fetch> {
-    let mut wanted = Vec::new();
+    let mut fetches = Vec::new();
     // Directories that cannot be made: what is below them is left out.
     let mut barred: Vec<BString> = Vec::new();
+    // Directories that a service has rejected.
     let mut held_dirs: Vec<BString> = Vec::new();
+    // For a file with hard links, by its root and inode: the first item that names it.
     let mut first_names: HashMap<(usize, (u64, u64)), usize> = HashMap::new();
+
     for item in items.iter() {
         let number = item.number;
         let item = &item;
-        let is_below = |bar: &BString| {
+        let is_below = |dir: &BString| {
             item.rel
-                .strip_prefix(bar.as_slice())
+                .strip_prefix(dir.as_slice())
                 .is_some_and(|rest| rest.starts_with(b"/"))
         };
         if barred.iter().any(is_below) || (item.rel.is_empty() && item.entry.kind == Kind::Dir) {
@@ -42,7 +45,8 @@ pub(super) fn plan(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) -> 
             continue;
         }
 
-        let before = (wanted.len(), run.effects.activity.failures);
+        let fetches_before = fetches.len();
+        let failures_before = run.effects.activity.failures;
         let result = match item.entry.kind {
             Kind::Dir => directory(run, copy, item, items).map(|state| match state {
                 Directory::Open => {}
@@ -54,13 +58,13 @@ pub(super) fn plan(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) -> 
                 let first = (item.entry.nlink > 1).then(|| *first_names.entry(key).or_insert(number));
                 match first {
                     Some(first) if first != number => {
-                        if copy.options.class_dirs && copy.target_path(item.rel).symlink_metadata().is_err() {
+                        if copy.options.is_class_dirs() && copy.target_path(item.rel).symlink_metadata().is_err() {
                             copy.note_created(item);
                         }
-                        wanted.push(Fetch::hard_link(number, first));
+                        fetches.push(Fetch::hard_link(number, first));
                         Ok(())
                     }
-                    _ => decide(run, copy, item).map(|fetch| wanted.extend(fetch)),
+                    _ => decide(run, copy, item).map(|fetch| fetches.extend(fetch)),
                 }
             }
             Kind::Link => special::link(run, copy, item),
@@ -76,17 +80,22 @@ pub(super) fn plan(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) -> 
                 .error(format_args!("Cannot write {}: {error}", shown.display()));
             run.copy_failed(copy.job);
         }
-        let is_fetched = wanted[before.0..].iter().any(|fetch| fetch.link_to.is_none());
-        note_member(run, copy, item, is_fetched || run.effects.activity.failures != before.1);
+
+        let is_fetched = fetches[fetches_before..].iter().any(|fetch| fetch.link_to.is_none());
+        let has_failed = run.effects.activity.failures != failures_before;
+        note_member(run, copy, item, is_fetched || has_failed);
     }
-    wanted
+    fetches
 }
 
 /// A member of a download counts as missing until its batch has installed it, or until a later attempt finds it in place.
 fn note_member(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, is_missing: bool) {
-    let Some(depth) = item.entry.download_depth().filter(|_| !copy.dry) else {
+    let Some(depth) = item.entry.download_depth() else {
         return;
     };
+    if copy.dry {
+        return;
+    }
     let missing = &mut run.effects.state.services.missing_members;
     if is_missing {
         missing.insert(copy.target_path(item.rel), depth as usize);
@@ -95,15 +104,17 @@ fn note_member(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, is_mi
     }
 }
 
+/// Whether the objects below a directory can be copied.
 enum Directory {
+    /// They can.
     Open,
     /// Something of another type is there and may not be replaced.
     Barred,
-    /// A service has rejected it.
+    /// A service has rejected the creation of the directory.
     Held,
 }
 
-/// A directory of the tree.
+/// Makes a directory of the tree, or repairs its permissions.
 fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, items: &Items) -> io::Result<Directory> {
     let Some(place) = copy.place_of(item.rel)? else {
         copy.report_missing(run, item, &copy.target_path(item.rel));
@@ -113,24 +124,16 @@ fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, items: 
     let dir = &place.dir;
     let name = place.name();
     let desired = copy.desired_perms(&item.entry);
-    let found = match copy.look(item.rel, dir, name)? {
-        // Since it was prefetched, this copy may have made it by a path that leads through a link.
-        _ if !copy.followed.is_empty() => copy.files.look(dir, name, &place.path)?,
-        found => found,
-    };
+    let mut found = copy.look(item.rel, dir, name)?;
+    if !copy.followed.is_empty() {
+        // Prefetched metadata may be stale: this copy may have made the directory by another path, which leads through a link.
+        found = copy.files.look(dir, name, &place.path)?;
+    }
     match found {
         // The mode of a directory such as /etc must not be taken from the master.
-        Some(meta) if meta.is_dir() && copy.options.class_dirs => Ok(Directory::Open),
+        Some(meta) if meta.is_dir() && copy.options.is_class_dirs() => Ok(Directory::Open),
         Some(meta) if meta.is_dir() => {
-            if !copy.options.warn
-                && check_object(
-                    &mut run.effects,
-                    At::of(&place),
-                    &meta,
-                    &desired,
-                    Enforcement::Fix("Object"),
-                )?
-            {
+            if !copy.options.warn && check_object(&mut run.effects, At::of(&place), &meta, &desired, FIX)? {
                 copy.record_repaired(run);
             }
             Ok(Directory::Open)
@@ -152,13 +155,7 @@ fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, items: 
             let mode = desired.mode_for(item.entry.mode, true);
             copy.make_directory(run, &place, mode)?;
             let meta = copy.files.look_at(&place)?.ok_or(io::ErrorKind::NotFound)?;
-            check_object(
-                &mut run.effects,
-                At::of(&place),
-                &meta,
-                &desired,
-                Enforcement::Fix("Object"),
-            )?;
+            check_object(&mut run.effects, At::of(&place), &meta, &desired, FIX)?;
             Ok(Directory::Open)
         }
     }

@@ -1,22 +1,22 @@
-//! Objects without content: symbolic links, pipes and devices.
+//! Copies the objects that have no content: symbolic links, pipes and devices.
 
 use std::io;
 
 use bstr::{BStr, ByteSlice};
 
-use crate::actions::copy::context::{CopyContext, creation};
+use crate::actions::copy::context::{CopyContext, FIX, creation};
 use crate::actions::copy::source::items::Item;
 use crate::actions::copy::{held, type_change};
 use crate::changes::planned::default_group;
 use crate::changes::{At, Operation, Owner};
-use crate::objects::perms::{Enforcement, check_object};
+use crate::objects::perms::check_object;
 use crate::reporting::notice::Notice;
 use crate::run::FileChange;
 use crate::services::Intent;
 use crate::{Outcome, Run};
 use dsau_transfer::fsx::Node;
 
-/// A symbolic link of the source.
+/// Copies a symbolic link of the source.
 pub fn link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>) -> io::Result<()> {
     make_link(run, copy, item, copy.link_target(item).as_bstr())
 }
@@ -54,9 +54,12 @@ pub fn make_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, tar
     }
 
     let needed = format!("Need to link {} -> {target}", shown.display());
-    let (Some(place), false) = (place, copy.options.warn) else {
-        copy.report_needed(run, &needed);
-        return Ok(());
+    let place = match place {
+        Some(place) if !copy.options.warn => place,
+        _ => {
+            copy.report_needed(run, &needed);
+            return Ok(());
+        }
     };
 
     run.effects.say_about(&shown, Notice::NeededBare(needed));
@@ -65,7 +68,8 @@ pub fn make_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, tar
     }
 
     let desired = copy.options.desired_perms(&item.entry);
-    let choose = |allowed: &[u32], own: u32| allowed.iter().find(|id| **id == own).or(allowed.first()).copied();
+    // The link keeps the ID that it gets anyway, if the rule allows that ID.
+    let choose = |allowed: &[u32], default: u32| allowed.iter().find(|id| **id == default).or(allowed.first()).copied();
     // A planned directory is found by its path, but a real one may be too deep for that.
     let parent = copy
         .files
@@ -80,14 +84,14 @@ pub fn make_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, tar
     let done = format!("Linking files {} -> {target}", shown.display());
     run.effects
         .change(FileChange::step(Operation::Link { at, target, owner }).before(Notice::Done(done)))?;
-    if copy.options.class_dirs {
+    if copy.options.is_class_dirs() {
         run.define_changed(&shown);
     }
     run.record(copy.job, Outcome::Repaired);
     Ok(())
 }
 
-/// A pipe or device of the source.
+/// Copies a pipe or device of the source.
 pub fn node(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, node: Node) -> io::Result<()> {
     let shown = copy.target_path(item.rel);
     let Some(place) = copy.place_of(item.rel)? else {
@@ -98,21 +102,15 @@ pub fn node(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, node: No
     let name = place.name();
     let desired = copy.options.desired_perms(&item.entry);
     if let Some(meta) = copy.look(item.rel, dir, name)? {
-        let same = match node {
+        let is_same = match node {
             Node::Fifo => meta.is_fifo(),
             Node::Socket => meta.is_socket(),
             Node::Char(device) => meta.is_char() && meta.rdev() == device,
             Node::Block(device) => meta.is_block() && meta.rdev() == device,
         };
-        if same {
+        if is_same {
             if !copy.options.warn {
-                check_object(
-                    &mut run.effects,
-                    At::of(&place),
-                    &meta,
-                    &desired,
-                    Enforcement::Fix("Object"),
-                )?;
+                check_object(&mut run.effects, At::of(&place), &meta, &desired, FIX)?;
             }
             copy.record_kept(run);
             return Ok(());
@@ -145,13 +143,7 @@ pub fn node(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, node: No
         .change(creation(Operation::Special { at, node, mode }).before(done))?;
 
     let meta = copy.files.look_at(&place)?.ok_or(nix::Error::ENOENT)?;
-    check_object(
-        &mut run.effects,
-        At::of(&place),
-        &meta,
-        &desired,
-        Enforcement::Fix("Object"),
-    )?;
+    check_object(&mut run.effects, At::of(&place), &meta, &desired, FIX)?;
     run.record(copy.job, Outcome::Repaired);
     Ok(())
 }

@@ -17,7 +17,8 @@ pub struct HostLinks {
     destination: PathBuf,
     files: Planned,
     ledger: Rc<Ledger>,
-    /// The links that were found, outer ones first. One that is followed has its target: below the destination, or else absolute.
+    /// The links that were found, outer ones first, with the targets of those that are followed. A target is relative to the
+    /// destination if it lies below that, and absolute otherwise.
     found: Vec<(BString, Option<BString>)>,
 }
 
@@ -48,21 +49,22 @@ impl HostLinks {
 
         let parent = self.files.meta(path.parent().unwrap_or(&path))?;
         let is_trusted = |uid| uid == 0 || uid == nix::unistd::geteuid().as_raw();
-        let is_protected = is_trusted(link.meta.uid())
-            && is_trusted(parent.uid())
-            && (parent.mode() & 0o022 == 0 || parent.mode() & 0o1000 != 0);
-        let is_own = self
+        let is_writable_by_others = parent.mode() & 0o022 != 0;
+        let is_sticky = parent.mode() & 0o1000 != 0;
+        let is_protected =
+            is_trusted(link.meta.uid()) && is_trusted(parent.uid()) && (!is_writable_by_others || is_sticky);
+        let is_made_by_copy = self
             .ledger
             .get(&path)?
             .is_some_and(|entry| entry.has_target(&link.target));
 
         let top = self.files.follow(&self.destination)?.0;
-        let target = self
-            .files
-            .follow(&path)
-            .ok()
-            .filter(|_| is_protected && !is_own && self.files.open(&path).is_ok())
-            .map(|(real, _)| real.strip_prefix(&top).unwrap_or(&real).as_os_str().as_bytes().into());
+        let target = match self.files.follow(&path) {
+            Ok((real, _)) if is_protected && !is_made_by_copy && self.files.open(&path).is_ok() => {
+                Some(real.strip_prefix(&top).unwrap_or(&real).as_os_str().as_bytes().into())
+            }
+            _ => None,
+        };
         self.found.push((rel.into(), target));
         Ok(())
     }
@@ -81,6 +83,7 @@ impl HostLinks {
             .any(|(link, target)| target.is_none() && is_above(link))
     }
 
+    /// The paths of the links that are followed.
     pub fn followed(&self) -> Vec<BString> {
         self.found
             .iter()

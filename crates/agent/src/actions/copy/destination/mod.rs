@@ -54,7 +54,8 @@ pub(super) struct OpenDirs {
     open: RefCell<Vec<(BString, Arc<Dir>)>>,
 }
 
-/// The directory that was swept last. The files of one directory come together, so one is enough to remember.
+/// The directory from which stale temporary files were removed last.
+/// The files of one directory come together, so one is enough to remember.
 #[derive(Default)]
 pub(super) struct LastSwept(RefCell<Option<Arc<Dir>>>);
 
@@ -92,28 +93,30 @@ impl OpenDirs {
         let parent = &rel[..end];
         let name = rel[end + 1..].as_bstr();
         let mut open = self.open.borrow_mut();
-        let leads = |path: &BString| {
+        // Closes the directories that are not on the way to `parent`.
+        let leads_to_parent = |path: &BString| {
             parent
                 .strip_prefix(path.as_slice())
                 .is_some_and(|rest| matches!(rest, [] | [b'/', ..]))
         };
-        while open.last().is_some_and(|(path, _)| !leads(path)) {
+        while open.last().is_some_and(|(path, _)| !leads_to_parent(path)) {
             open.pop();
         }
 
+        // Opens the remaining components of `parent`, one in each turn.
         loop {
-            let (done, dir) = match open.last() {
+            let (start, dir) = match open.last() {
                 Some((path, dir)) => (path.len() + 1, dir),
                 None => (0, &self.top),
             };
-            if done > parent.len() {
+            if start > parent.len() {
                 return Ok((Arc::clone(dir), name));
             }
-            let rest = &parent[done..];
-            let end = done + rest.find_byte(b'/').unwrap_or(rest.len());
+            let rest = &parent[start..];
+            let end = start + rest.find_byte(b'/').unwrap_or(rest.len());
             let is_followed = self.followed.iter().any(|link| *link == parent[..end]);
             let enter = if is_followed { Dir::dir_following } else { Dir::dir };
-            let inner = enter(dir, parent[done..end].as_bstr())?;
+            let inner = enter(dir, parent[start..end].as_bstr())?;
             open.push((parent[..end].into(), Arc::new(inner)));
         }
     }
@@ -128,11 +131,12 @@ pub(super) struct EarlyTop {
 /// Metadata of the destination, read ahead of the comparison; if possible while the source still checks its own tree.
 #[derive(Default)]
 pub(super) struct PrefetchedMetadata {
-    /// For each object: the length of its path (2 bytes) and of its metadata (1), the path, and the packed metadata if it exists.
+    /// For each object: the length of its path (2 bytes), the length of its metadata (1 byte), the path, and the packed metadata.
+    /// The metadata of a missing object is empty.
     bytes: Vec<u8>,
     top: Option<Meta>,
-    /// Where the next object begins.
-    at: Cell<usize>,
+    /// The offset in `bytes` of the next object.
+    next: Cell<usize>,
 }
 
 impl EarlyTop {
@@ -153,15 +157,15 @@ impl EarlyTop {
 fn read_part<'p>(top: &Dir, paths: impl Iterator<Item = &'p BStr>) -> io::Result<Vec<u8>> {
     let dirs = OpenDirs::new(top.try_clone()?);
     let mut bytes = Vec::new();
-    let mut closed = None;
+    let mut unreadable_dir = None;
     for path in paths.filter(|path| !path.is_empty()) {
         let parent = Some(split_name(path).0);
-        if parent == closed {
+        if parent == unreadable_dir {
             continue;
         }
 
         let Ok(meta) = dirs.parent_of(path).and_then(|(dir, name)| dir.look(name)) else {
-            closed = parent;
+            unreadable_dir = parent;
             continue;
         };
 
@@ -170,7 +174,10 @@ fn read_part<'p>(top: &Dir, paths: impl Iterator<Item = &'p BStr>) -> io::Result
         bytes.extend_from_slice(&[low, high, 0]);
         bytes.extend_from_slice(path);
         let packed = bytes.len();
-        meta.inspect(|meta| meta.pack(&mut bytes));
+        if let Some(meta) = meta {
+            meta.pack(&mut bytes);
+        }
+        // The third byte of the record is the length of the metadata.
         match u8::try_from(bytes.len() - packed) {
             Ok(size) => bytes[start + 2] = size,
             Err(_) => bytes.truncate(start),
@@ -181,7 +188,7 @@ fn read_part<'p>(top: &Dir, paths: impl Iterator<Item = &'p BStr>) -> io::Result
 }
 
 impl PrefetchedMetadata {
-    /// Reads that of `count` objects below a directory, on several threads.
+    /// Reads the metadata of `count` objects below a directory, on several threads.
     pub fn read<'p>(top: &Dir, count: usize, path_of: impl Fn(usize) -> &'p BStr + Sync) -> Self {
         let parts = map_parts((0..count).step_by(FILES_PER_PART), |first| {
             read_part(top, (*first..count).take(FILES_PER_PART).map(&path_of))
@@ -189,7 +196,7 @@ impl PrefetchedMetadata {
         PrefetchedMetadata {
             bytes: parts.unwrap_or_default().concat(),
             top: top.self_meta().ok(),
-            at: Cell::new(0),
+            next: Cell::new(0),
         }
     }
 
@@ -197,18 +204,19 @@ impl PrefetchedMetadata {
         self.bytes.is_empty()
     }
 
-    /// The metadata of an object. Objects must be asked for in the order of the manifest. `None`: it was not read.
+    /// The metadata of an object. Objects must be asked for in the order of the manifest.
+    /// `None` if it was not prefetched, and `Some(None)` if it does not exist.
     pub fn of(&self, rel: &BStr) -> Option<Option<Meta>> {
         /// The manifest may have changed meanwhile, so a few objects are skipped to find one.
         const MAX_SKIPPED: usize = 256;
-        let mut rest = self.bytes.get(self.at.get()..)?;
+        let mut rest = self.bytes.get(self.next.get()..)?;
         for _ in 0..MAX_SKIPPED {
             let (&[low, high, size], body) = rest.split_first_chunk()?;
             let (path, body) = body.split_at_checked(u16::from_le_bytes([low, high]).into())?;
-            let packed;
-            (packed, rest) = body.split_at_checked(size.into())?;
+            let (packed, following) = body.split_at_checked(size.into())?;
+            rest = following;
             if path == rel {
-                self.at.set(self.bytes.len() - rest.len());
+                self.next.set(self.bytes.len() - rest.len());
                 let top = self.top?;
                 return Some((size > 0).then(|| top.unpacked(packed)));
             }

@@ -7,13 +7,15 @@ use bstr::{BStr, BString, ByteSlice};
 
 use dsau_transfer::fsx::split_name;
 
-/// By the path below the destination, without the links that are followed.
+/// An object has two paths below the destination. Its golden path (`rel`) is the one in the class directory. Its `real` path is
+/// where it ends up, after the host's links to directories are followed. The keys here are real paths.
 #[derive(Debug, Default)]
 pub struct TakenPaths {
+    /// For each taken path: whether it is a directory, in which less specific classes may still have files.
     is_dir: HashMap<BString, bool>,
-    /// The golden paths that lead through such a link.
+    /// The golden paths that differ from their real paths.
     aliases: HashMap<BString, BString>,
-    /// The directory of the last path that was not covered. Most paths are in the same one.
+    /// The last directory that was found not to be covered. This saves checks, because the next path is usually in it too.
     uncovered: BString,
 }
 
@@ -22,7 +24,7 @@ impl TakenPaths {
         self.is_dir.reserve(paths);
     }
 
-    /// The golden path that provides a path.
+    /// The golden path of the object that has taken a real path.
     pub fn provider<'a>(&'a self, real: &'a BStr) -> Option<&'a BStr> {
         let golden = self.aliases.get(real).map_or(real, |rel| rel.as_bstr());
         self.is_dir.contains_key(real).then_some(golden)
@@ -49,7 +51,7 @@ impl TakenPaths {
     /// Whether the object with the golden path `rel` is to be copied. If so, its path is taken from then on.
     pub fn take(&mut self, rel: &BStr, real: &BStr, is_dir: bool) -> bool {
         let parent = split_name(real).0;
-        if parent != self.uncovered && self.is_covered(real) || rel != real && self.is_covered(rel) {
+        if (parent != self.uncovered && self.is_covered(real)) || (rel != real && self.is_covered(rel)) {
             return false;
         }
         self.uncovered.clear();

@@ -1,10 +1,12 @@
-//! Fetches the files that are wanted, stages each, and has them installed in batches.
+//! Fetches the files that `compare` has chosen. Each is staged: written under a temporary name, with its final owner and mode. An
+//! [`InstallBatch`] then syncs many staged files together and renames them into place.
 
 mod overlay;
 mod validate;
 
 use std::fs::File;
 use std::io::{self, Read};
+use std::path::Path;
 
 use bstr::ByteSlice;
 
@@ -31,18 +33,18 @@ use dsau_transfer::sync::is_disconnect;
 /// Files up to this many bytes are written by another thread while the next ones arrive.
 const BACKGROUND_LIMIT: u64 = 64 * 1024;
 
-/// Fetches everything that is wanted, in one stream for each root, and installs it.
+/// Fetches the files in one stream for each root, and installs them. Hard links are made last.
 pub(super) fn install(
     run: &mut Run<'_>,
     copy: &CopyContext<'_>,
     source: &mut dyn Source,
     items: &Items,
-    wanted: &[Fetch],
+    all: &[Fetch],
 ) -> Result<(), SourceError> {
     let mut batch = InstallBatch::for_copy(run, &copy.target_path("".into()));
     let item_of = |fetch: &Fetch| items.at(fetch.item as usize);
     for (root, path) in copy.roots.iter().enumerate() {
-        let fetches: Vec<&Fetch> = wanted
+        let fetches: Vec<&Fetch> = all
             .iter()
             .filter(|fetch| fetch.link_to.is_none() && item_of(fetch).root == root)
             .collect();
@@ -52,21 +54,22 @@ pub(super) fn install(
 
         let entry = |number: usize| item_of(fetches[number]).entry;
         let entries = FileList::new(fetches.len(), &entry);
-        let mut at = 0;
+        let mut next = 0;
         let mut basis = |number: usize| match fetches.get(number) {
             Some(fetch) => basis_files(copy, &item_of(fetch), fetch.is_update),
             None => Vec::new(),
         };
         let fetched = source.fetch_over(path, entries, &mut basis, &mut |_, content| {
             // Files come in the order they were asked for.
-            let Some(fetch) = fetches.get(at) else {
+            let Some(fetch) = fetches.get(next) else {
                 return Err(io::Error::new(
                     io::ErrorKind::InvalidData,
                     "received more files than were requested",
                 ));
             };
-            if receive(run, copy, &item_of(fetch), fetch.is_update, content, &mut batch) {
-                at += 1;
+            let is_done = receive(run, copy, &item_of(fetch), fetch.is_update, content, &mut batch);
+            if is_done {
+                next += 1;
             }
 
             if batch.is_full() {
@@ -85,7 +88,7 @@ pub(super) fn install(
     }
 
     batch.commit(run, copy.job)?;
-    for fetch in wanted {
+    for fetch in all {
         if let Some(first) = fetch.link_to
             && let Err(error) = hard_link(run, copy, &item_of(fetch), &items.at(first as usize))
         {
@@ -104,16 +107,12 @@ fn basis_files(copy: &CopyContext<'_>, item: &Item<'_>, is_update: bool) -> Vec<
     let Ok(Some((dir, name))) = copy.parent_of(item.rel) else {
         return Vec::new();
     };
-    is_update
-        .then(|| dir.read(name).ok())
-        .flatten()
-        .into_iter()
-        .chain(fsx::parts(&dir, name))
-        .collect()
+    let old = if is_update { dir.read(name).ok() } else { None };
+    old.into_iter().chain(fsx::parts(&dir, name)).collect()
 }
 
-/// Receives the content of one file. An error is reported, and the stream continues. False if the same file is sent again as a
-/// whole.
+/// Receives the content of one file. An error is reported, and the stream continues. Returns false if the source will send
+/// the same file again, as a whole.
 fn receive(
     run: &mut Run<'_>,
     copy: &CopyContext<'_>,
@@ -195,44 +194,24 @@ fn stage(
     // A name that was free when the copy was planned is not looked up again. A file that has it by now is backed up when
     // the batch is installed.
     let old = if is_update { dir.look(name)? } else { None };
-    let wanted = wanted(run, copy, item, is_update, &place, old)?;
-    let mode = wanted.mode;
-    let is_verified = copy.is_verified && item.entry.digest.is_some() && !copy.reports_digests(run, item);
-    let is_large = copy.is_verified && item.entry.size >= LARGE;
-    let in_background = is_verified
-        && old.is_none_or(|old| old.is_file())
-        && wanted.attribute.is_none()
-        && item.entry.size <= BACKGROUND_LIMIT;
-    let received =
-        if in_background && copy.options.validate.is_none() && !copy.shows_diff(run, item) && !batch.is_policy() {
-            let mut content = Vec::with_capacity(item.entry.size as usize + 1);
-            reader.read_to_end(&mut content)?;
-            Received::InMemory(content)
-        } else {
-            let mut staged = if is_large {
-                StagedFile::in_parts(dir, name)?
-            } else {
-                StagedFile::new(dir)?
-            };
-            if is_verified {
-                staged = staged.vouched();
-            }
+    let attributes = new_attributes(run, copy, item, is_update, &place, old)?;
+    let mode = attributes.mode;
 
-            if copy.shows_diff(run, item) && item.entry.size <= diff::MAX_SIZE {
-                let mut new = Vec::new();
-                reader.take(diff::MAX_SIZE + 1).read_to_end(&mut new)?;
-                diff_with_old(run, copy, item, Some(&place), &new);
-                staged.fill(&mut new.as_slice())?;
-            }
-            if let Err(error) = staged.fill_verified(reader) {
-                if is_large && error.kind() == io::ErrorKind::StorageFull {
-                    // The disk may be full because of parts that earlier runs left.
-                    fsx::drop_parts(dir, name, None);
-                }
-                return Err(error);
-            }
-            Received::Written(Box::new(staged))
-        };
+    let is_vouched = copy.is_verified && item.entry.digest.is_some() && !copy.reports_digests(run, item);
+    let in_background = is_vouched
+        && old.is_none_or(|old| old.is_file())
+        && attributes.attribute.is_none()
+        && item.entry.size <= BACKGROUND_LIMIT
+        && copy.options.validate.is_none()
+        && !copy.shows_diff(run, item)
+        && !batch.is_policy();
+    let received = if in_background {
+        let mut content = Vec::with_capacity(item.entry.size as usize + 1);
+        reader.read_to_end(&mut content)?;
+        Received::InMemory(content)
+    } else {
+        Received::Written(Box::new(write_temporary(run, copy, item, &place, reader, is_vouched)?))
+    };
     let digest = match &received {
         Received::Written(staged) => staged.digest(),
         Received::InMemory(_) => None,
@@ -242,9 +221,10 @@ fn stage(
         run.effects.state.trial.note_secret(&place.path);
     }
 
-    let digests = digest
-        .filter(|_| copy.reports_digests(run, item))
-        .map(|digest| (old_digest(Some(&place)), Digest(digest)));
+    let digests = match digest {
+        Some(digest) if copy.reports_digests(run, item) => Some((old_digest(Some(&place)), Digest(digest))),
+        _ => None,
+    };
     match old.filter(Meta::is_file) {
         Some(old) => run.effects.show(&shown, diff::mode(old.mode(), mode)),
         None => run.effects.show(&shown, [format!("new file mode {mode:o}")]),
@@ -252,71 +232,123 @@ fn stage(
 
     let is_dir = old.is_some_and(|old| old.is_dir());
     let temp = match received {
-        Received::InMemory(content) => batch.write(&place, content, wanted.clone())?,
+        Received::InMemory(content) => batch.write(&place, content, attributes.clone())?,
         Received::Written(staged) => staged.stage(
             name,
             &FileAttributes {
-                fresh: wanted.fresh || is_dir,
-                ..wanted.clone()
+                fresh: attributes.fresh || is_dir,
+                ..attributes.clone()
             },
         )?,
     };
-    if is_large {
+    if is_large(copy, item) {
         fsx::drop_parts(dir, name, Some(temp.as_bstr()));
     }
     if copy.options.validate.is_some() && !validate::staged(run, copy, &place, temp.as_bstr()) {
         return Ok(());
     }
     if is_dir {
+        // If the directory cannot be moved away, the staged file is removed.
         type_change::make_way(run, copy, item, &place).inspect_err(|_| drop(dir.unlink(temp.as_bstr())))?;
     }
 
-    let backup = copy
-        .backup_of(run, &shown)
-        .filter(|_| !is_update || old.is_some_and(|old| !old.is_dir()));
+    let mut backup = copy.backup_of(run, &shown);
+    // There is nothing to back up if the old object has disappeared, or is a directory that has made way.
+    if is_update && (old.is_none() || is_dir) {
+        backup = None;
+    }
     let source = copy.source_path(item);
     let from = format!("{}:{}", copy.host, source.display());
-    let mut messages = Vec::new();
-    if run.effects.report.tells(Level::Inform) {
-        messages.push(if is_update {
-            format!(
-                "Updated image {} from master {} on {}",
-                shown.display(),
-                source.display(),
-                copy.host
-            )
-        } else {
-            format!("Copying from {from}")
-        });
-
-        // cfengine 2 writes a file with mode 600 and then corrects the mode. Here no file ever has the wrong mode, but tools
-        // look for the message. It is omitted in runs that cfrun(8) started, because cfengine 2 did not print it there.
-        if mode != 0o600 && !run.query.options.pushed {
-            let text = format!("Object {} had permission 600, changed it to {mode:o}", shown.display());
-            messages.push(text);
-        }
-    }
-
+    let messages = if run.effects.report.tells(Level::Inform) {
+        messages(run, copy, (&source, &shown), is_update, mode)
+    } else {
+        Vec::new()
+    };
     let new_digest = item.entry.digest.or(digest);
     let report = InstallReport {
         source: from,
-        old: is_update
-            .then(|| run.effects.object_at(At::of(&place)))
-            .flatten()
-            .map(Box::new),
+        old: if is_update {
+            run.effects.object_at(At::of(&place)).map(Box::new)
+        } else {
+            None
+        },
         messages,
-        golden_path: copy.options.class_dirs.then(|| shown.to_path_buf()),
+        golden_path: copy.options.is_class_dirs().then(|| shown.to_path_buf()),
         restores: matches!(copy.compare, Compare::Content | Compare::Any),
         digests,
         digest: new_digest,
-        expected: new_digest.map(|digest| ExpectedFile::of(&wanted, &digest)),
+        expected: new_digest.map(|digest| ExpectedFile::of(&attributes, &digest)),
     };
     batch.add(temp, item.entry.size, place.clone(), backup, report);
     Ok(())
 }
 
+/// Whether a file is received in a way that lets a later run use its parts, should this one be interrupted.
+fn is_large(copy: &CopyContext<'_>, item: &Item<'_>) -> bool {
+    copy.is_verified && item.entry.size >= LARGE
+}
+
+/// Writes the content to a temporary file beside its destination. With `is_vouched`, the source verifies the digest itself.
+fn write_temporary<'p>(
+    run: &mut Run<'_>,
+    copy: &CopyContext<'_>,
+    item: &Item<'_>,
+    place: &'p Place,
+    reader: &mut dyn ContentReader,
+    is_vouched: bool,
+) -> io::Result<StagedFile<'p>> {
+    let mut staged = if is_large(copy, item) {
+        StagedFile::in_parts(&place.dir, place.name())?
+    } else {
+        StagedFile::new(&place.dir)?
+    };
+    if is_vouched {
+        staged = staged.vouched();
+    }
+
+    if copy.shows_diff(run, item) && item.entry.size <= diff::MAX_SIZE {
+        let mut new = Vec::new();
+        reader.take(diff::MAX_SIZE + 1).read_to_end(&mut new)?;
+        diff_with_old(run, copy, item, Some(place), &new);
+        staged.fill(&mut new.as_slice())?;
+    }
+    if let Err(error) = staged.fill_verified(reader) {
+        if is_large(copy, item) && error.kind() == io::ErrorKind::StorageFull {
+            // The disk may be full because of parts that earlier runs left.
+            fsx::drop_parts(&place.dir, place.name(), None);
+        }
+        return Err(error);
+    }
+    Ok(staged)
+}
+
+/// The lines that `-I` prints when a file is installed.
+fn messages(
+    run: &Run<'_>,
+    copy: &CopyContext<'_>,
+    (from, to): (&Path, &Path),
+    is_update: bool,
+    mode: u32,
+) -> Vec<String> {
+    let from = from.display();
+    let to = to.display();
+    let host = &copy.host;
+    let mut messages = vec![if is_update {
+        format!("Updated image {to} from master {from} on {host}")
+    } else {
+        format!("Copying from {host}:{from}")
+    }];
+
+    // cfengine 2 writes a file with mode 600 and then corrects the mode. Here no file ever has the wrong mode, but tools
+    // look for the message. It is omitted in runs that cfrun(8) started, because cfengine 2 did not print it there.
+    if mode != 0o600 && !run.query.options.pushed {
+        messages.push(format!("Object {to} had permission 600, changed it to {mode:o}"));
+    }
+    messages
+}
+
 /// The metadata of the new file.
-fn wanted(
+fn new_attributes(
     run: &Run<'_>,
     copy: &CopyContext<'_>,
     item: &Item<'_>,
@@ -328,9 +360,10 @@ fn wanted(
     let mode = desired.mode_for(item.entry.mode, false);
     let acl = match &desired.acl {
         Some(acl) => {
-            let old = old
-                .filter(Meta::is_file)
-                .and_then(|_| place.dir.object(place.name()).ok());
+            let old = match old {
+                Some(old) if old.is_file() => place.dir.object(place.name()).ok(),
+                _ => None,
+            };
             Some((acl::ACCESS, acl::for_new(acl, old.as_ref(), mode)?))
         }
         None => None,
@@ -344,7 +377,7 @@ fn wanted(
         times: (copy.options.preserve_times || is_in_future(&item.entry))
             .then_some((item.entry.mtime, item.entry.mtime)),
         size: None,
-        digest: item.entry.digest.filter(|_| !is_verified),
+        digest: if is_verified { None } else { item.entry.digest },
         carry: true,
         fresh: !is_update,
         attribute: acl,
@@ -357,7 +390,8 @@ fn hard_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, first: 
         copy.report_missing(run, item, &copy.target_path(item.rel));
         return Ok(());
     };
-    let Some(first) = copy.files.look_at(&from)? else {
+    let Some(original) = copy.files.look_at(&from)? else {
+        // If the original is held, its service must learn of this name too.
         if run.effects.awaits_held(&from.path) {
             held::is_held(run, copy, item);
         }
@@ -365,7 +399,7 @@ fn hard_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, first: 
     };
 
     let old = copy.files.look_at(&to)?;
-    if old.is_some_and(|old| old.is_same_file(&first)) {
+    if old.is_some_and(|old| old.is_same_file(&original)) {
         if run.effects.awaits_held(&from.path) {
             held::is_held(run, copy, item);
         }

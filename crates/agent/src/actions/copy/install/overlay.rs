@@ -1,4 +1,5 @@
-//! Shows a command a file that is not on the disk, by an overlay in a private mount namespace. Needs root.
+//! Lets a command see a file that is not on the disk, through an overlay in a private mount namespace. A dry run validates new files
+//! in this way. It needs root.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read};
@@ -25,7 +26,7 @@ pub fn with_file<T: Send>(
     })
 }
 
-/// The namespace belongs to the calling thread and ends with it.
+/// Moves the calling thread into a mount namespace in which `path` has this content. The namespace ends with the thread.
 fn enter(path: &Path, content: &mut impl Read) -> io::Result<()> {
     let existing = path
         .ancestors()
@@ -61,7 +62,7 @@ fn enter(path: &Path, content: &mut impl Read) -> io::Result<()> {
     chown(&upper, Some(meta.uid()), Some(meta.gid()))?;
     fs::set_permissions(&upper, meta.permissions())?;
 
-    // By descriptor, because commas and colons of a name would be syntax in the options.
+    // The directory is named by its descriptor, because commas and colons of a name would be syntax in the options.
     let target = format!("/proc/self/fd/{}", lower.as_raw_fd());
     let options = format!("lowerdir={target},upperdir={SCRATCH}/upper,workdir={SCRATCH}/work");
     let overlay = Some("overlay");
@@ -73,6 +74,6 @@ fn enter(path: &Path, content: &mut impl Read) -> io::Result<()> {
         Some(options.as_str()),
     )?;
     umount2(SCRATCH, MntFlags::MNT_DETACH)?;
-    // A mount on the root directory stays invisible.
+    // This fails if the overlay lies on the root directory, where a mount stays invisible.
     fs::metadata(path).map(drop)
 }

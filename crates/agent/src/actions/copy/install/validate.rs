@@ -55,10 +55,11 @@ pub fn preview(
             return Err(failed);
         }
         let file = shown.with_file_name(temp.as_path());
-        let second = dir
+        let in_place = dir
             .read(temp.as_bstr())
             .and_then(|mut content| overlay::with_file(&file, &mut content, || check(command, &file, shown)));
-        match second {
+        // The second result counts only if the overlay worked and the validator ran to its end.
+        match in_place {
             Ok(result) if result.as_ref().err().is_none_or(is_verdict) => result,
             _ => Err(failed),
         }
@@ -66,17 +67,15 @@ pub fn preview(
 
     let file = dir.read(temp.as_bstr());
     dir.unlink(temp.as_bstr())?;
-    match result {
+    if let Err(failed) = result {
         // The real run may install the validator first.
-        Err(failed)
-            if !(failed.exit == Exit::Status(quiet_command::NOT_FOUND)
-                && run.effects.may_follow(shown.display(), "validate")) =>
-        {
+        let is_missing = failed.exit == Exit::Status(quiet_command::NOT_FOUND);
+        if !is_missing || !run.effects.may_follow(shown.display(), "validate") {
             report(run, copy, shown, &failed);
-            Ok(None)
+            return Ok(None);
         }
-        _ => file.map(Some),
     }
+    file.map(Some)
 }
 
 /// Whether the validator ran to its end.
@@ -88,7 +87,7 @@ fn validator<'a>(copy: &'a CopyContext<'_>) -> Option<&'a BStr> {
     copy.options.validate.as_ref().map(|command| command.as_bstr())
 }
 
-/// The output names the destination instead of the temporary file, so that it is the same on all hosts.
+/// Runs the validator on `file`. In its output, that temporary name is replaced by `shown`, so that it is the same on all hosts.
 fn check(command: Option<&BStr>, file: &Path, shown: &Path) -> Result<(), Failed> {
     let Some(command) = command else {
         return Ok(());
@@ -102,6 +101,7 @@ fn check(command: Option<&BStr>, file: &Path, shown: &Path) -> Result<(), Failed
     })
 }
 
+/// Quotes a text for the shell, unless it needs no quotes.
 fn shell_word(text: &[u8]) -> BString {
     if text
         .iter()

@@ -1,5 +1,5 @@
-//! The difference between the ledger and what the class directories of a rule provide now. A file that a later revision lacks is
-//! removed here. One of a class that the host has left is noted for `actions/former`.
+//! Compares the ledger, which records what copies have installed, with what the class directories of a rule provide. A file that a
+//! later revision lacks is removed here. A file of a class that the host has left is only noted, for `actions/former`.
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -40,7 +40,7 @@ fn look_up(source: &mut dyn Source, path: &Path) -> Result<AtSource, SourceError
     }
 }
 
-/// Whether the source has neither this path nor a template for it. One that the server refuses to list may exist.
+/// Whether the source has neither this path nor a template for it. A path that the server refuses to list may exist.
 fn is_missing(source: &mut dyn Source, path: &Path) -> Result<bool, SourceError> {
     let template = BString::from([path.as_os_str().as_bytes(), TEMPLATE_SUFFIX].concat());
     Ok(look_up(source, path)? == AtSource::Missing && look_up(source, template.as_path())? == AtSource::Missing)
@@ -60,13 +60,11 @@ impl Answers {
         let dir = path.parent().unwrap_or(path);
         let name = path.file_name().unwrap_or_default();
         if !self.names.contains_key(dir) {
-            let names = match source.manifest(
-                dir,
-                &Select {
-                    recurse: 1,
-                    ..Select::default()
-                },
-            ) {
+            let select = Select {
+                recurse: 1,
+                ..Select::default()
+            };
+            let names = match source.manifest(dir, &select) {
                 Ok(entries) if source.unread().is_empty() => {
                     Some(entries.into_iter().map(|entry| entry.path).collect())
                 }
@@ -91,9 +89,8 @@ enum Fate {
     Unwanted,
     /// The source still has it. The rule may exclude it now.
     Excluded,
-    Dropped {
-        is_covered: bool,
-    },
+    /// The source has lost it. With `is_covered`, a file or link has taken the place of a directory above it.
+    Dropped { is_covered: bool },
 }
 
 /// The class directories of a rule, listed without errors.
@@ -102,6 +99,7 @@ pub struct Listed<'a> {
     pub options: &'a CopyOptions,
     pub provider: &'a Provider,
     pub taken: &'a TakenPaths,
+    /// The paths of the downloads below the destination.
     pub downloads: &'a [BString],
     /// The members of downloads that have given way to another class.
     pub replaced: &'a HashSet<BString>,
@@ -109,7 +107,7 @@ pub struct Listed<'a> {
 }
 
 impl Listed<'_> {
-    /// The source is asked about all entries before any is changed.
+    /// Removes the files that the ledger has for this rule, and the source has lost. The source is asked about all before any is removed.
     pub fn remove_dropped(mut self, run: &mut Run<'_>, source: &mut dyn Source) -> Result<(), SourceError> {
         let provider = self.provider;
         let ledger = run.effects.ledger.clone();
@@ -148,10 +146,13 @@ impl Listed<'_> {
                     ledger.set(&path, None)?;
                     ledger.set(&new_path, Some(moved))?;
                 }
-                Fate::Unwanted => _ = ledger.observed.borrow_mut().unwanted.insert(path),
+                Fate::Unwanted => {
+                    ledger.observed.borrow_mut().unwanted.insert(path);
+                }
                 Fate::Excluded => {}
                 Fate::Dropped { is_covered } => {
-                    // A tree that a download has taken over follows its releases, but stays if the download itself goes.
+                    // A member that a new release lacks is removed, even if it existed before the download.
+                    // It stays if the whole download is gone.
                     let rel = self.relative(&path).as_path();
                     entry.created |= entry.is_member && self.downloads.iter().any(|top| rel.starts_with(top.as_path()));
                     let place = self.open(&run.effects.files, &path);
@@ -182,6 +183,7 @@ impl Listed<'_> {
             .as_bstr()
     }
 
+    /// Whether this pass of the rule covers a path of the ledger, but no class directory has provided it.
     fn lacks(&self, path: &Path) -> bool {
         let rel = self.relative(path);
         self.taken.provider(&self.links.resolve(rel)) != Some(rel) && self.options.has_turn(self.top(), rel)
@@ -213,8 +215,8 @@ impl Listed<'_> {
                 None => look_up(source, &directory)?,
             };
             answers.classes.insert(class, found);
-            // A class that the master cannot decide, such as one of time, may hold again.
-            if found == AtSource::Refused || found == AtSource::Missing && query.site_rules().removes_former {
+            // The master still serves a class that it cannot decide, such as one of time. That class may hold again.
+            if found == AtSource::Refused || (found == AtSource::Missing && query.site_rules().removes_former) {
                 return Ok(Fate::Unwanted);
             }
         }
@@ -231,10 +233,11 @@ impl Listed<'_> {
         Ok(Fate::Excluded)
     }
 
-    /// Follows only the links that the copy follows. An object behind another one counts as gone.
+    /// Opens the directory of a path. Only the links that the copy follows are followed; an object behind any other link counts as gone.
     fn open(&self, files: &Planned, path: &Path) -> io::Result<Place> {
         let rel = self.relative(path);
-        if self.links.is_behind_other_link(rel) || !files.is_empty() && !matches!(files.node(path), Ok(Some(_))) {
+        let is_gone_in_dry_run = || !files.is_empty() && !matches!(files.node(path), Ok(Some(_)));
+        if self.links.is_behind_other_link(rel) || is_gone_in_dry_run() {
             return Err(io::ErrorKind::NotFound.into());
         }
         let (dir, name) = OpenDirs::following(Dir::open(self.top())?, self.links.followed()).parent_of(rel)?;

@@ -1,4 +1,5 @@
-//! A copy with a destination for each element of a list of values. A file that it created is removed with its element.
+//! A copy rule may have a destination for each element of a list of values. When an element leaves the list, the file that was created
+//! for it is removed here.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -12,21 +13,25 @@ use crate::{BytesPath, Job, Run};
 use dsau_policy::Section;
 use dsau_transfer::fsx::Place;
 
-/// Removes the files of the set that no rule has any more. An entry outlasts its file, which a rollback may bring back.
+/// Removes the files of the job's list that are not the destination of any rule. Their entries stay in the ledger, because a rollback
+/// may bring the files back.
 pub fn remove_dropped(run: &mut Run<'_>, job: &Job) {
-    let Some(provider) = name_of_set(&job.rule).filter(|_| run.effects.state.store().is_some()) else {
+    let Some(provider) = name_of_set(&job.rule) else {
         return;
     };
+    if run.effects.state.store().is_none() {
+        return;
+    }
 
     let rules = run.query.rules(Section::Copy);
-    let wanted: HashSet<_> = rules
+    let destinations: HashSet<_> = rules
         .iter()
         .filter(|rule| run.query.could_hold(&rule.class))
         .filter_map(|rule| rule.attrs.get("destination"))
         .flat_map(|attr| run.query.iterate(attr.value.as_bstr()))
         .map(|path| path.as_path().to_path_buf())
         .collect();
-    let is_dropped = |path: &Path, entry: &Copied| entry.provider == provider && !wanted.contains(path);
+    let is_dropped = |path: &Path, entry: &Copied| entry.provider == provider && !destinations.contains(path);
     let dropped = removal::select(&run.effects.ledger, is_dropped);
     let mut remover = Remover::default();
     for (path, entry) in dropped.unwrap_or_default() {

@@ -1,5 +1,5 @@
-//! What a copy provides, as the ledger records it (`provider`), and what it no longer does: files that a class directory has lost
-//! (`dropped`), and those of former elements of a list (`elements`).
+//! Keeps the ledger, the host's record of which copy has put a file at each path. `provider` records what a copy provides. `dropped`
+//! removes the files that a class directory has lost, and `elements` those of elements that have left a list.
 
 pub(super) mod dropped;
 pub(super) mod elements;

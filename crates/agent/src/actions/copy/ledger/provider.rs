@@ -1,4 +1,5 @@
-//! Records in the ledger what one copy provides.
+//! Records in the ledger which paths one copy provides, so that their files can be removed when it stops providing them. The ledger
+//! calls such a copy a provider, and knows it by a name that stays the same from run to run.
 
 use std::io;
 
@@ -16,32 +17,36 @@ pub struct Provider {
     pub name: String,
     /// The ID of the revision that it copies from. Without one, only the files of elements are ever removed.
     pub revision: Option<String>,
-    /// This revision has left nothing to record or remove.
+    /// An earlier run has dealt with this revision, and has left nothing to record or remove.
     pub is_current: bool,
 }
 
-/// The provider of all elements of a list.
+/// The name of the provider for a rule that is repeated for each element of a list. All elements share it.
 pub fn name_of_set(rule: &Rule) -> Option<String> {
     let set = rule.origin.as_ref()?.set.as_ref()?;
     Some(provider_of(&[set]) + OF_ELEMENTS)
 }
 
-/// Other copies go by their destination alone, so that a new source does not make the old files former ones.
+/// The name of the provider for a job. A copy of class directories is named after its source and destination. Others are named
+/// after their list or their destination alone, so that a change of the source does not make the old files count as former ones.
 pub fn name_of(job: &Job, is_class_dirs: bool) -> String {
     if is_class_dirs {
         return provider_of(&[&job.object, &job.other]);
     }
-    name_of_set(&job.rule)
-        .filter(|_| job.other.is_empty() || job.rule.attrs.get("recurse").is_none())
-        .unwrap_or_else(|| provider_of(&[&job.other]))
+    match name_of_set(&job.rule) {
+        Some(name) if job.other.is_empty() || job.rule.attrs.get("recurse").is_none() => name,
+        _ => provider_of(&[&job.other]),
+    }
 }
 
 impl Provider {
     pub fn of(run: &Run<'_>, job: &Job, is_class_dirs: bool, revision: Option<&Revision>) -> Provider {
-        // The sweep sees only the rules of the main phase of the host's own policy.
+        // The sweep of `actions/former` sees only the rules of the main phase of the host's own policy.
         let is_swept =
             run.query.phase == Phase::Main && !run.query.options.is_named() && run.query.options.method.is_none();
-        let revision = revision.filter(|_| (is_class_dirs || is_swept) && run.effects.state.store().is_some());
+        let is_tracked = (is_class_dirs || is_swept) && run.effects.state.store().is_some();
+        let revision = if is_tracked { revision } else { None };
+
         let name = name_of(job, is_class_dirs);
         let is_current = |revision: &Revision| run.effects.ledger.progress().of(&revision.id).is_current(&name);
         Provider {
@@ -51,18 +56,21 @@ impl Provider {
         }
     }
 
-    /// Before the items are installed. `has_work`: some of them are.
+    /// Records the items of a copy, before they are installed. `has_work` says whether any file is about to be installed.
     pub fn record(&self, run: &Run<'_>, copy: &CopyContext<'_>, items: &Items, has_work: bool) -> io::Result<()> {
         let ledger = &run.effects.ledger;
         let created = copy.created.borrow();
         let refused = copy.refused.borrow();
-        let is_class_dirs = copy.options.class_dirs;
+        let is_class_dirs = copy.options.is_class_dirs();
         let is_set = self.name.ends_with(OF_ELEMENTS);
-        let is_kept = self.revision.is_some() || is_class_dirs || is_set;
-        if copy.options.warn
-            || run.effects.state.store().is_none()
-            || self.is_current && !has_work && created.is_empty()
-            || !is_kept && (copy.options.is_values || run.query.phase != Phase::Main || !ledger.dir().exists())
+        let owns_entries = self.revision.is_some() || is_class_dirs || is_set;
+        let has_nothing_new = self.is_current && !has_work && created.is_empty();
+        if copy.options.warn || run.effects.state.store().is_none() || has_nothing_new {
+            return Ok(());
+        }
+        // Any other copy can only take over existing entries.
+        if !owns_entries
+            && (copy.options.is_beside_policy() || run.query.phase != Phase::Main || !ledger.dir().exists())
         {
             return Ok(());
         }
@@ -85,9 +93,12 @@ impl Provider {
         let mut has_changed = false;
         for item in items.iter().filter(is_recorded) {
             let path = copy.target_path(item.rel);
-            let is_new = created.get(item.number) == Some(&true);
+            let is_new = copy.is_created(&item);
             let is_as_recorded = |old: &Copied| {
-                (&old.provider, &old.from, old.is_dir, old.is_member) == (&self.name, &from, false, item.is_member())
+                old.provider == self.name
+                    && old.from == from
+                    && !old.is_dir
+                    && old.is_member == item.is_member()
                     && item.entry.digest.is_some_and(|digest| old.is_newest(&digest))
             };
             // Most files of a new revision are those of the one before.
@@ -108,17 +119,18 @@ impl Provider {
                 _ => continue,
             };
 
-            // Without staging, a link is recorded to tell it from those of the host, and any path to take it from its provider.
-            let is_wanted = self.revision.is_some()
-                || is_set && item.rel.is_empty()
-                || is_class_dirs && item.entry.kind == Kind::Link;
-            if is_wanted
-                || old
-                    .as_ref()
-                    .is_some_and(|old| is_class_dirs || old.provider.ends_with(OF_ELEMENTS))
-            {
+            // Without a revision, few items need an entry: the file of an element, and a golden link, to tell it from the host's links.
+            let needs_entry = self.revision.is_some()
+                || (is_set && item.rel.is_empty())
+                || (is_class_dirs && item.entry.kind == Kind::Link);
+            // An existing entry passes to this copy, so that its old provider does not remove the file.
+            let takes_over = old
+                .as_ref()
+                .is_some_and(|old| is_class_dirs || old.provider.ends_with(OF_ELEMENTS));
+            if needs_entry || takes_over {
                 let mut entry = old.unwrap_or_default();
-                (entry.provider, entry.from) = (self.name.clone(), from.clone());
+                entry.provider = self.name.clone();
+                entry.from = from.clone();
                 entry.note(is_new, digest);
                 entry.is_dir = item.entry.kind == Kind::Dir;
                 entry.is_member = item.is_member();
@@ -137,7 +149,8 @@ impl Provider {
             ledger.progress().of(revision).set_settled(&self.name, true);
         }
 
-        // After a crash, a file of another copy would only be listed instead of removed.
+        // These entries are saved before their files are installed. Those of other copies can wait: if a crash loses one, its file
+        // is later listed instead of removed.
         if has_changed && (has_work || !created.is_empty()) && (is_class_dirs || is_set) && !run.effects.dry {
             // Outside of a trial the copy goes on. The end of the phase tries again, and reports an error.
             let saved = ledger.save_entries();

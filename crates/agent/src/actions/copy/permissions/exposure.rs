@@ -15,6 +15,7 @@ use dsau_transfer::fsx::Kind;
 
 /// A strict site refuses these files. Other sites get a warning when one is new, and in every push.
 pub fn check(run: &mut Run<'_>, copy: &CopyContext<'_>, rules: &FileRules, items: &Items, refusals: &mut Refusals) {
+    // Whether every user can reach a directory on this host, after the rules of `files:` and `directories:`.
     let is_open_here = |dir: &Path| {
         let is_open = |dir: &Path| {
             copy.files
@@ -23,14 +24,15 @@ pub fn check(run: &mut Run<'_>, copy: &CopyContext<'_>, rules: &FileRules, items
         };
         dir.ancestors().all(is_open)
     };
-    let is_open: HashMap<&BStr, bool> = items
+    // The directories that are closed to others on the master, and whether each is open here.
+    let private_dirs: HashMap<&BStr, bool> = items
         .iter()
         .skip(1)
         .filter(|item| item.entry.kind == Kind::Dir && item.entry.mode & 0o001 == 0)
         .map(|item| item.rel)
         .map(|rel| (rel, is_open_here(&copy.target_path(rel))))
         .collect();
-    if !is_open.values().any(|is_open| *is_open) {
+    if !private_dirs.values().any(|is_open| *is_open) {
         return;
     }
 
@@ -42,13 +44,23 @@ pub fn check(run: &mut Run<'_>, copy: &CopyContext<'_>, rules: &FileRules, items
         let innermost = item
             .rel
             .rfind_iter("/")
-            .find_map(|end| is_open.get_key_value(item.rel[..end].as_bstr()));
+            .find_map(|end| private_dirs.get_key_value(item.rel[..end].as_bstr()));
 
-        // A rule such as `mode=go-w` neither closes the file nor says that all may read it.
-        let is_readable = |mode| copy.options.desired.mode_for(rules.mode_for(&path, mode, false), false) & 0o004 != 0;
-        let Some((dir, true)) = innermost.filter(|_| is_readable(item.entry.mode) && !is_readable(0o600)) else {
-            continue;
+        let Some((dir, true)) = innermost else { continue };
+
+        // The file is safe if the rules close it, and is meant to be public if they would open even a private file. A rule such as
+        // `mode=go-w` does neither.
+        let is_readable = |mode| {
+            copy.options
+                .perms
+                .desired
+                .mode_for(rules.mode_for(&path, mode, false), false)
+                & 0o004
+                != 0
         };
+        if !is_readable(item.entry.mode) || is_readable(0o600) {
+            continue;
+        }
 
         let why = format!(
             "readable by every user, because {} is private only on the master; set a mode in 'files:' or 'directories:'",

@@ -1,5 +1,8 @@
 //! The owners and modes that copies get on this host. Owners travel by name: a file of the user `app` belongs to `app` here, whatever
-//! the numbers are. Without such a user a strict site refuses the file; elsewhere the number counts, but a secret belongs to root.
+//! the numbers are. If this host lacks that user, a strict site refuses the file. Other sites use the number, or root for a secret.
+//!
+//! A strict revision gives the files of persons on the master the ID [`PERSON`]. Here they belong to the person in whose home directory
+//! they lie, or else to root.
 
 use std::collections::{BTreeSet, HashMap};
 use std::os::unix::fs::MetadataExt;
@@ -21,9 +24,10 @@ use dsau_transfer::fsx::{EntryRef, Kind, OwnerNames, PERSON, Source, SourceError
 /// Why objects must not be installed, by their paths below the destination.
 pub type Refusals = HashMap<BString, String>;
 
-/// A copy applies these at once, so that a file never has the mode and owner of its source in between.
+/// The rules of `files:` and `directories:`. A copy applies them itself, so that a file
+/// never has the mode and owner of its source in between.
 pub fn file_rules(run: &Run<'_>, options: &CopyOptions) -> FileRules {
-    if options.is_values || !run.query.has_files {
+    if options.is_beside_policy() || !run.query.has_files {
         return FileRules::default();
     }
     FileRules::of(
@@ -34,17 +38,22 @@ pub fn file_rules(run: &Run<'_>, options: &CopyOptions) -> FileRules {
 
 /// The users or the groups of a source.
 struct Accounts {
-    /// The attribute that sets one.
+    /// `owner` or `group`.
     attribute: &'static str,
-    /// The copy rule has it.
-    is_given: bool,
+    /// The ID at the source is not copied: the rule has the attribute, or the agent is not root.
+    is_overridden: bool,
+    /// The names of the source's IDs.
     names: HashMap<u32, BString>,
+    /// For each ID of the source, the ID that has the same name on this host.
     local_ids: HashMap<u32, u32>,
+    /// Finds the local ID of a name.
     lookup: fn(&BStr) -> Result<u32, String>,
+    /// Reads the attribute from a rule of `files:`.
     of_rule: fn(&FileRule) -> &BString,
 }
 
 impl Accounts {
+    /// Asks the source for the names of the IDs that the items have. Returns the users, then the groups.
     fn of(source: &mut dyn Source, options: &CopyOptions, items: &Items) -> Result<[Accounts; 2], SourceError> {
         let is_root = nix::unistd::geteuid().is_root();
         let ids = |of: fn(&EntryRef<'_>) -> u32| -> Vec<u32> {
@@ -56,53 +65,49 @@ impl Accounts {
         };
         let users = ids(|entry| entry.uid);
         let groups = ids(|entry| entry.gid);
-        let is_needless =
-            !is_root || options.owners_given && options.groups_given || users.is_empty() && groups.is_empty();
+        let perms = &options.perms;
+        let is_needless = !is_root || (perms.has_owner && perms.has_group) || (users.is_empty() && groups.is_empty());
         let names = if is_needless {
             OwnerNames::default()
         } else {
             source.owner_names(&users, &groups)?
         };
-        let new = |attribute,
-                   is_given: bool,
-                   names: Vec<(u32, BString)>,
-                   lookup: fn(&BStr) -> Result<u32, String>,
-                   of_rule| Accounts {
-            attribute,
-            is_given: is_given || !is_root,
-            local_ids: names
-                .iter()
-                .filter_map(|(id, name)| Some((*id, lookup(name.as_bstr()).ok()?)))
-                .collect(),
-            names: names.into_iter().collect(),
-            lookup,
-            of_rule,
+
+        let users = Accounts {
+            attribute: "owner",
+            is_overridden: perms.has_owner || !is_root,
+            local_ids: local_ids(&names.users, owner::uid),
+            names: names.users.into_iter().collect(),
+            lookup: owner::uid,
+            of_rule: |rule| &rule.owner,
         };
-        Ok([
-            new("owner", options.owners_given, names.users, owner::uid, |rule| {
-                &rule.owner
-            }),
-            new("group", options.groups_given, names.groups, owner::gid, |rule| {
-                &rule.group
-            }),
-        ])
+        let groups = Accounts {
+            attribute: "group",
+            is_overridden: perms.has_group || !is_root,
+            local_ids: local_ids(&names.groups, owner::gid),
+            names: names.groups.into_iter().collect(),
+            lookup: owner::gid,
+            of_rule: |rule| &rule.group,
+        };
+        Ok([users, groups])
     }
 
     /// The ID after the rules of `files:`. Those report an account that does not exist; until it does, the file is root's.
     fn apply(&self, rules: &[&FileRule], id: u32) -> u32 {
         rules.iter().fold(id, |id, rule| {
             match owner::known((self.of_rule)(rule).as_bstr(), self.lookup) {
-                (allowed, unknown) if allowed.contains(&id) || allowed.is_empty() && unknown.is_empty() => id,
+                (allowed, unknown) if allowed.contains(&id) || (allowed.is_empty() && unknown.is_empty()) => id,
                 (allowed, _) => allowed.first().copied().unwrap_or(0),
             }
         })
     }
 
+    /// Whether the copy rule or a rule of `files:` replaces the ID of the source.
     fn is_set(&self, rules: &[&FileRule]) -> bool {
-        self.is_given || rules.iter().any(|rule| !(self.of_rule)(rule).is_empty())
+        self.is_overridden || rules.iter().any(|rule| !(self.of_rule)(rule).is_empty())
     }
 
-    /// For an ID that has no account here. `None` if a rule replaces it.
+    /// Why an object is refused whose ID has no account here. `None` if a rule replaces the ID anyway.
     fn refusal(&self, rules: &[&FileRule], id: u32) -> Option<String> {
         if self.is_set(rules) {
             return None;
@@ -117,6 +122,17 @@ impl Accounts {
     }
 }
 
+/// Maps the IDs of the source to those with the same names on this host.
+fn local_ids(names: &[(u32, BString)], lookup: fn(&BStr) -> Result<u32, String>) -> HashMap<u32, u32> {
+    names
+        .iter()
+        .filter_map(|(id, name)| Some((*id, lookup(name.as_bstr()).ok()?)))
+        .collect()
+}
+
+/// The set-user-ID and set-group-ID bits of a mode.
+const SET_ID_BITS: u32 = 0o6000;
+
 /// Gives the entries the owners and modes that they are to have here.
 pub fn assign(
     run: &mut Run<'_>,
@@ -125,7 +141,7 @@ pub fn assign(
     file_rules: &FileRules,
     items: &mut Items,
 ) -> Result<Refusals, SourceError> {
-    let accounts = Accounts::of(source, copy.options, items)?;
+    let [users, groups] = Accounts::of(source, copy.options, items)?;
     let owners_by_name = run.query.site_rules().owners_by_name;
     let needs_names = owners_by_name && !is_local(copy.host.as_str().into());
     let mut refusals = Refusals::new();
@@ -134,52 +150,61 @@ pub fn assign(
         let Item { rel, mut entry, .. } = items.at(number);
         let is_dir = entry.kind == Kind::Dir;
         let is_private = entry.mode & 0o004 == 0;
-        let is_roots = (entry.uid, entry.gid) == (0, 0);
-        // In a home directory, these would keep its user out.
-        let may_obstruct = owners_by_name && copy.options.class_dirs && is_roots && (is_dir || is_private);
-        if is_roots && !may_obstruct && file_rules.is_empty() {
+        let belongs_to_root = (entry.uid, entry.gid) == (0, 0);
+        // In a home directory, a directory or private file of root would keep the user out.
+        let may_obstruct = owners_by_name && copy.options.is_class_dirs() && belongs_to_root && (is_dir || is_private);
+        if belongs_to_root && !may_obstruct && file_rules.is_empty() {
             continue;
         }
 
         let path = copy.target_path(rel);
-        let has_rules = is_dir || entry.kind == Kind::File;
-        let rules = Vec::from_iter(file_rules.naming(&path, is_dir).filter(|_| has_rules));
-        let mut resident = [0; 2];
-        if entry.uid == PERSON || may_obstruct && copy.files.meta(&path).is_err() {
-            let dir = path.parent().filter(|_| !is_dir).unwrap_or(&path);
-            resident = homes.get_or_insert_with(|| Homes::new(run)).owner_of(dir);
-        }
+        let rules: Vec<_> = match entry.kind {
+            Kind::Dir | Kind::File => file_rules.naming(&path, is_dir).collect(),
+            _ => Vec::new(),
+        };
 
-        if is_roots && resident[0] != 0 && !is_private {
-            (entry.uid, entry.gid) = (PERSON, PERSON);
-        } else if is_roots && resident[0] != 0 && !accounts[0].is_set(&rules) {
+        // The resident is the person in whose home directory the object lies, or else root.
+        let needs_resident = entry.uid == PERSON || (may_obstruct && copy.files.meta(&path).is_err());
+        let [resident_uid, resident_gid] = if needs_resident {
+            let dir = if is_dir { &path } else { path.parent().unwrap_or(&path) };
+            homes.get_or_insert_with(|| Homes::new(run)).owner_of(dir)
+        } else {
+            [0, 0]
+        };
+
+        if belongs_to_root && resident_uid != 0 && !is_private {
+            entry.uid = PERSON;
+            entry.gid = PERSON;
+        } else if belongs_to_root && resident_uid != 0 && !users.is_set(&rules) {
             let path = path.display();
-            let user = owner::user_name(resident[0]);
+            let user = owner::user_name(resident_uid);
             let text = format_args!(
                 "Warning: {path} is private and belongs to root, so {user} cannot read it; set owner= in 'files:'"
             );
             run.effects.report.say(Level::Silent, text);
         } else if entry.uid == PERSON {
-            if entry.mode & 0o6000 != 0 && copy.options.desired.mode.is_none() && !file_rules.sets_mode(&path) {
+            if entry.mode & SET_ID_BITS != 0
+                && copy.options.perms.desired.mode.is_none()
+                && !file_rules.sets_mode(&path)
+            {
                 let why = "it has a set-ID bit and belongs to a person on the master; set mode= in 'files:'";
                 refusals.insert(rel.into(), why.into());
             }
-            entry.mode &= !0o6000;
+            entry.mode &= !SET_ID_BITS;
         }
 
         // The owner of a link means nothing, and a class directory does not change an existing directory.
-        let is_kept = || {
+        let is_unchanged_dir = || {
             is_dir
-                && (copy.options.class_dirs || rel.is_empty() && !copy.options.checkroot)
+                && (copy.options.is_class_dirs() || (rel.is_empty() && !copy.options.perms.checkroot))
                 && copy.files.meta(&path).is_ok()
         };
         let is_link = entry.kind == Kind::Link;
         let is_secret = entry.is_secret();
-        for ((id, accounts), resident) in [&mut entry.uid, &mut entry.gid]
-            .into_iter()
-            .zip(&accounts)
-            .zip(resident)
-        {
+        for (id, accounts, resident) in [
+            (&mut entry.uid, &users, resident_uid),
+            (&mut entry.gid, &groups, resident_gid),
+        ] {
             let local = match (*id, accounts.local_ids.get(id)) {
                 (0, _) => 0,
                 (PERSON, _) => resident,
@@ -187,7 +212,7 @@ pub fn assign(
                 (id, None) if needs_names => {
                     if let Some(why) = accounts.refusal(&rules, id)
                         && !is_link
-                        && !is_kept()
+                        && !is_unchanged_dir()
                         && !run
                             .effects
                             .may_follow(path.display(), format_args!("{} changed", accounts.attribute))

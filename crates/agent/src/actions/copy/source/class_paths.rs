@@ -1,4 +1,5 @@
-//! The name of a class directory, and its path at the source. That of a role is named by its path below the top of the site.
+//! Converts between the name of a class directory and its path at the source. The name is usually the class. For a class directory of
+//! a role, it is the path below the top of the site.
 
 use std::path::{Path, PathBuf};
 
@@ -7,7 +8,7 @@ use bstr::BString;
 use crate::BytesPath;
 use dsau_policy::role_paths::RolePath;
 
-/// `from` is the source of the rule.
+/// The path of the class directory `name`. `from` is the source of the rule.
 pub fn directory(from: &Path, name: &BString) -> PathBuf {
     match RolePath::of(name) {
         Some(_) => from.with_file_name(name.as_path()),

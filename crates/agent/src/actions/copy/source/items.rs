@@ -27,7 +27,7 @@ impl Item<'_> {
     }
 }
 
-/// Parents come before their children.
+/// The items of a copy. Parents come before their children.
 pub struct Items {
     /// The rule's source, then the targets of links that are followed.
     roots: Vec<Root>,
@@ -37,7 +37,7 @@ pub struct Items {
 
 struct Root {
     entries: Manifest,
-    /// The paths below the destination; none if they are those of the entries.
+    /// For each entry, its path below the destination. The list is empty if those are the paths of the entries themselves.
     rels: Vec<BString>,
 }
 
@@ -97,7 +97,7 @@ impl Items {
         (0..self.len()).map(|number| self.at(number))
     }
 
-    /// The items that follow one.
+    /// The items that come after `item`.
     pub fn after(&self, item: &Item<'_>) -> impl Iterator<Item = Item<'_>> {
         (item.number + 1..self.len()).map(|number| self.at(number))
     }
@@ -121,8 +121,8 @@ impl Items {
             .set_perms(index as usize, mode, uid, gid);
     }
 
-    /// Replaces links, by their ascending numbers, with what they lead to. Each manifest becomes the next root; a link without one is
-    /// dropped.
+    /// Replaces links with what they lead to. `links` has their numbers in ascending order, each with the manifest of its target, which
+    /// becomes the next root. A link without a manifest is dropped.
     pub fn replace_links(&mut self, links: Vec<(usize, Option<Manifest>)>) {
         let tops: Vec<_> = links
             .iter()

@@ -23,11 +23,11 @@ pub struct Rendered<'s> {
     source: &'s mut dyn Source,
     context: Context,
     origin: Option<Arc<Origin>>,
-    /// The root is the only template.
+    /// The rule names one template. Otherwise, each file of the tree with the suffix is one.
     is_single: bool,
-    /// Other templates are left out.
+    /// Whether the template at a path is needed. The others are left out of the manifest.
     pub is_needed: &'s dyn Fn(&[u8]) -> bool,
-    /// By the path at the source, without the suffix.
+    /// The rendered files, by their paths at the source without the suffix.
     contents: HashMap<PathBuf, Vec<u8>>,
     unread: Vec<(BString, String)>,
 }
@@ -55,7 +55,7 @@ impl<'s> Rendered<'s> {
         }
     }
 
-    /// For a rule that names a template. A list in its paths has only the current element.
+    /// For a rule that names a template. If its paths contain a list variable, the template sees only the element of this job.
     pub fn of_rule(source: &'s mut dyn Source, mut context: Context, job: &Job) -> Self {
         let from = job.rule.promiser.as_bstr();
         let to = job
@@ -67,9 +67,14 @@ impl<'s> Rendered<'s> {
         let pair = (job.object.clone(), job.other.clone());
         for reference in [variables_in(to), variables_in(from)].concat() {
             let elements = context.iterate(reference);
-            for element in elements.iter().filter(|_| elements.len() > 1) {
+            if elements.len() <= 1 {
+                continue;
+            }
+            // The reference has the form `$(name)`. The element of this job is the one that gives its source and destination.
+            let name = &reference[2..reference.len() - 1];
+            for element in &elements {
                 let mut bound = context.clone();
-                bound.set(&reference[2..reference.len() - 1], inert(element, true));
+                bound.set(name, inert(element, true));
                 if bound.iterate_tied(from, to).contains(&pair) {
                     context = bound;
                     break;
@@ -84,6 +89,7 @@ impl<'s> Rendered<'s> {
         }
     }
 
+    /// The rendered content of an entry. `None` if it does not come from a template.
     fn content(&self, root: &Path, entry: &EntryRef<'_>) -> Option<&Vec<u8>> {
         if self.contents.is_empty() {
             None
@@ -104,6 +110,18 @@ impl<'s> Rendered<'s> {
     }
 }
 
+fn read_template(reader: &mut dyn ContentReader) -> Result<Vec<u8>, String> {
+    let mut text = Vec::new();
+    let size = reader
+        .take(template::MAX_BYTES + 1)
+        .read_to_end(&mut text)
+        .map_err(|error| error.to_string())?;
+    if size as u64 > template::MAX_BYTES {
+        return Err(format!("template exceeds {} MiB", template::MAX_BYTES >> 20));
+    }
+    Ok(text)
+}
+
 impl Source for Rendered<'_> {
     dsau_transfer::forward_source!(self, self.source);
 
@@ -120,14 +138,14 @@ impl Source for Rendered<'_> {
         let mut entries = self.source.manifest_while(root, select, meanwhile)?;
         self.unread = self.source.unread().to_vec();
         let is_single = self.is_single;
-        let is_template = |entry: &EntryRef<'_>| {
-            entry.kind == Kind::File
-                && if is_single {
-                    entry.path.is_empty()
-                } else {
-                    entry.path.ends_with(TEMPLATE_SUFFIX)
-                }
+        let has_template_path = |path: &[u8]| {
+            if is_single {
+                path.is_empty()
+            } else {
+                path.ends_with(TEMPLATE_SUFFIX)
+            }
         };
+        let is_template = |entry: &EntryRef<'_>| entry.kind == Kind::File && has_template_path(entry.path);
 
         let mut templates = Vec::new();
         entries.retain(|entry| {
@@ -140,6 +158,7 @@ impl Source for Rendered<'_> {
             return Ok(entries);
         }
 
+        // A template wins over a plain file for the same path.
         let rendered: HashSet<_> = templates
             .iter()
             .filter_map(|entry| entry.path.strip_suffix(TEMPLATE_SUFFIX))
@@ -149,19 +168,12 @@ impl Source for Rendered<'_> {
         let mut texts: Vec<(Entry, Result<Vec<u8>, String>)> = Vec::new();
         let wanted: Vec<&Entry> = templates.iter().collect();
         self.source.fetch(root, &wanted, &mut |entry, content| {
-            let text = content.map_err(|error| error.to_string()).and_then(|reader| {
-                let mut text = Vec::new();
-                let read = reader.take(template::MAX_BYTES + 1).read_to_end(&mut text);
-                if read.map_err(|error| error.to_string())? as u64 > template::MAX_BYTES {
-                    Err(format!("template exceeds {} MiB", template::MAX_BYTES >> 20))
-                } else {
-                    Ok(text)
-                }
-            });
+            let text = content.map_err(|error| error.to_string()).and_then(read_template);
             texts.push((entry.clone(), text));
             Ok(())
         })?;
 
+        // Each template becomes the entry of a plain file, without the suffix.
         let mut files = Vec::new();
         for (mut entry, text) in texts {
             let name = join(root, entry.path.as_bstr()).display().to_string();
@@ -205,6 +217,7 @@ impl Source for Rendered<'_> {
         basis: &mut BasisFiles<'_>,
         deliver: &mut Deliver<'_>,
     ) -> Result<(), SourceError> {
+        // Rendered files come from memory. Each run of other files between them is fetched with one request.
         let mut at = 0;
         while let Some(entry) = wanted.get(at) {
             if let Some(content) = self.content(root, &entry) {
