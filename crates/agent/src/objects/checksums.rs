@@ -15,7 +15,7 @@ use dsau_transfer::state::{Classes, Digests, key_of};
 /// Minutes for which the class `checksum_alerts` holds after a change.
 const ALERT_MINUTES: i64 = 60;
 
-/// The names of `checksum=`. They separate the records and appear in messages; the digest is always blake3, because md5 and
+/// Parses `checksum=`. The names only separate the records and appear in messages; the digest is always blake3, because md5 and
 /// sha1 can be forged.
 pub fn algorithms(word: &BStr) -> Result<Vec<&'static str>, BadAttr> {
     Ok(match word.to_ascii_lowercase().as_slice() {
@@ -58,7 +58,7 @@ pub fn check(run: &mut Run<'_>, dir: &Dir, name: &BStr, path: &Path, algorithms:
     let known = known(run)?.files.get(&key).cloned().unwrap_or_default();
     let update = run.query.is_on("ChecksumUpdates");
     let shown = path.display();
-    let mut news = known.clone();
+    let mut updated = known.clone();
     for algorithm in algorithms {
         match known.get(*algorithm) {
             None => {
@@ -66,7 +66,7 @@ pub fn check(run: &mut Run<'_>, dir: &Dir, name: &BStr, path: &Path, algorithms:
                     Level::Silent,
                     format_args!("File {shown} was not in {algorithm} database - new file found"),
                 );
-                news.insert((*algorithm).to_string(), digest.clone());
+                updated.insert((*algorithm).to_string(), digest.clone());
             }
             Some(old) if *old == digest => {}
             Some(_) => {
@@ -84,18 +84,18 @@ pub fn check(run: &mut Run<'_>, dir: &Dir, name: &BStr, path: &Path, algorithms:
                 run.effects.report.error(&line);
                 alert(run)?;
                 if update {
-                    news.insert((*algorithm).to_string(), digest.clone());
+                    updated.insert((*algorithm).to_string(), digest.clone());
                 }
             }
         }
     }
 
-    if news != known && !run.effects.dry {
+    if updated != known && !run.effects.dry {
         let watched = &mut run.effects.state.watched;
         if let Some(known) = &mut watched.known {
-            known.files.insert(key.clone(), news.clone());
+            known.files.insert(key.clone(), updated.clone());
         }
-        watched.fresh.insert(key, news);
+        watched.fresh.insert(key, updated);
     }
     Ok(())
 }
@@ -111,20 +111,20 @@ pub fn purge(run: &mut Run<'_>) {
     };
 
     let path_of = |key: &str| BString::from(Vec::unescape_bytes(key));
-    let gone = |key: &str| {
+    let is_gone = |key: &str| {
         let found = std::fs::symlink_metadata(path_of(key).as_path());
         found.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
     };
-    let any = store
+    let has_stale_record = store
         .read::<Digests>(Digests::FILE)
-        .is_ok_and(|(known, _)| known.files.keys().any(|key| gone(key)));
-    if !any {
+        .is_ok_and(|(known, _)| known.files.keys().any(|key| is_gone(key)));
+    if !has_stale_record {
         return;
     }
 
     let mut forgotten = Vec::new();
     let written = store.update(Digests::FILE, |known: &mut Digests| {
-        forgotten.extend(known.files.keys().filter(|key| gone(key)).cloned());
+        forgotten.extend(known.files.keys().filter(|key| is_gone(key)).cloned());
         known.files.retain(|key, _| !forgotten.contains(key));
     });
     match written {
@@ -153,6 +153,7 @@ fn alert(run: &mut Run<'_>) -> io::Result<()> {
     Ok(())
 }
 
+/// Reports a set-uid program of root, unless an earlier run has recorded it.
 pub fn note_setuid(run: &mut Run<'_>, path: &Path) {
     let Some(store) = run.effects.state.store().cloned() else {
         return;

@@ -92,7 +92,7 @@ impl Query<'_> {
     }
 }
 
-/// Without links and `lost+found`.
+/// The directories in a directory, without links and `lost+found`.
 fn subdirectories(path: &Path) -> Vec<PathBuf> {
     let Ok(dir) = Dir::open(path) else {
         return Vec::new();
@@ -130,12 +130,12 @@ pub fn expand(files: &Planned, path: &BStr) -> Vec<PathBuf> {
                 continue;
             };
 
-            next.extend(
-                names
-                    .iter()
-                    .filter(|name| matches(part, name) && (part.starts_with(b".") || !name.starts_with(b".")))
-                    .map(|name| base.join(name.as_path())),
-            );
+            for name in names {
+                let is_hidden = name.starts_with(b".") && !part.starts_with(b".");
+                if matches(part, &name) && !is_hidden {
+                    next.push(base.join(name.as_path()));
+                }
+            }
         }
         found = next;
     }
@@ -149,6 +149,13 @@ pub fn name_argument(path: &Path) -> BString {
     [b"./", name].concat().into()
 }
 
+/// Whether a name ends like that of a compressed file.
+pub fn is_compressed(name: &[u8]) -> bool {
+    [".gz", ".Z", ".bz2", ".xz", ".zst"]
+        .iter()
+        .any(|suffix| name.ends_with_str(suffix))
+}
+
 /// The existing home directories of root and of users with IDs from 1000 on.
 pub fn home_directories() -> Vec<PathBuf> {
     let content = std::fs::read("/etc/passwd").unwrap_or_default();
@@ -157,9 +164,9 @@ pub fn home_directories() -> Vec<PathBuf> {
         .filter_map(|line| {
             let fields: Vec<&[u8]> = line.split(|byte| *byte == b':').collect();
             let uid: u32 = std::str::from_utf8(fields.get(2)?).ok()?.parse().ok()?;
-            let person = uid == 0 || (1000..65534).contains(&uid);
+            let is_person = uid == 0 || (1000..65534).contains(&uid);
             let home = fields.get(5)?.as_bstr().as_path();
-            (person && home.is_absolute() && home.is_dir()).then(|| home.to_path_buf())
+            (is_person && home.is_absolute() && home.is_dir()).then(|| home.to_path_buf())
         })
         .collect();
     homes.sort();

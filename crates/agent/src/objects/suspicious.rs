@@ -13,6 +13,7 @@ use dsau_transfer::fsx::any_matches;
 pub struct Suspicion {
     names: Vec<BString>,
     extensions: Vec<BString>,
+    /// `NonAlphaNumFiles`: a name without a letter or digit is suspicious.
     symbols: bool,
 }
 
@@ -25,6 +26,7 @@ impl Suspicion {
         }
     }
 
+    /// Reports an object if its name is suspicious.
     pub fn look(&self, run: &mut Run<'_>, path: &Path, name: &BStr, is_dir: bool) {
         if let Some(why) = self.why(name, is_dir) {
             let shown = path.display();
@@ -35,14 +37,14 @@ impl Suspicion {
     }
 
     fn why(&self, name: &BStr, is_dir: bool) -> Option<&'static str> {
-        let ends = |extension: &BString| {
+        let has_extension = |extension: &BString| {
             let extension = extension.strip_prefix(b".").unwrap_or(extension);
             name.strip_suffix(extension).is_some_and(|stem| stem.ends_with(b"."))
         };
         if any_matches(&self.names, name) {
             return Some("name");
         }
-        if is_dir && self.extensions.iter().any(ends) {
+        if is_dir && self.extensions.iter().any(has_extension) {
             return Some("directory with a file name extension");
         }
         let plain = |byte: &u8| byte.is_ascii_alphanumeric() || *byte >= 0x80;

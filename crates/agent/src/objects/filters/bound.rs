@@ -4,7 +4,7 @@ use bstr::{BStr, ByteSlice};
 use jiff::ToSpan;
 use jiff::civil::DateTime;
 
-/// Bytes, nanoseconds since the epoch, or seconds of processor time.
+/// Parses one end of the range `name`. The result is in bytes, nanoseconds since the epoch, or seconds of processor time.
 pub(crate) fn read(name: &str, value: &BStr, now: &jiff::Zoned) -> Result<i128, String> {
     let text = value.to_str_lossy();
     let text = text.trim();
@@ -33,17 +33,17 @@ pub(crate) fn read(name: &str, value: &BStr, now: &jiff::Zoned) -> Result<i128, 
     }
 
     let [years, months, days, hours, minutes, seconds] = parts;
-    let small = |n: i64| i8::try_from(n).map_err(|_| wrong());
+    let to_i8 = |n: i64| i8::try_from(n).map_err(|_| wrong());
     match function.to_ascii_lowercase().as_str() {
         "date" if count == 6 => {
             let year = i16::try_from(years).map_err(|_| wrong())?;
             let date = DateTime::new(
                 year,
-                small(months)?,
-                small(days)?,
-                small(hours)?,
-                small(minutes)?,
-                small(seconds)?,
+                to_i8(months)?,
+                to_i8(days)?,
+                to_i8(hours)?,
+                to_i8(minutes)?,
+                to_i8(seconds)?,
                 0,
             );
             let zoned = date

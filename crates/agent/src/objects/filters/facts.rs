@@ -4,7 +4,7 @@ use std::path::Path;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::Test;
+use super::{Condition, Test};
 use dsau_base::sys::process::{self, Argv, Command};
 use dsau_transfer::fsx::Kind;
 
@@ -21,56 +21,119 @@ pub struct Facts<'a> {
     pub name: &'a BStr,
     /// None for a file of another machine.
     pub path: Option<&'a Path>,
+    /// Reads the target of a symbolic link.
     pub target: &'a dyn Fn() -> Option<BString>,
 }
 
-fn is_kind(kind: Kind, word: &[u8]) -> bool {
-    match word {
-        b"reg" => kind == Kind::File,
-        b"file" => kind != Kind::Dir,
-        b"link" => kind == Kind::Link,
-        b"dir" => kind == Kind::Dir,
-        b"socket" => kind == Kind::Socket,
-        b"fifo" => kind == Kind::Fifo,
-        b"char" => matches!(kind, Kind::Char(_)),
-        b"block" => matches!(kind, Kind::Block(_)),
-        _ => false,
+/// The property of a file that a list of IDs, a range or a regular expression is compared with.
+#[derive(Clone, Copy, Debug)]
+pub enum Property {
+    Owner,
+    Group,
+    Size,
+    Ctime,
+    Mtime,
+    Atime,
+    Name,
+    LinkTarget,
+}
+
+impl Property {
+    /// `None` for a criterion of processes, and for one whose test says what it looks at, such as `Mode`.
+    pub fn of_criterion(name: &str) -> Option<Property> {
+        Some(match name {
+            "Owner" => Property::Owner,
+            "Group" => Property::Group,
+            "Size" => Property::Size,
+            "Ctime" => Property::Ctime,
+            "Mtime" => Property::Mtime,
+            "Atime" => Property::Atime,
+            "NameRegex" => Property::Name,
+            "IsSymLinkTo" => Property::LinkTarget,
+            _ => return None,
+        })
     }
 }
 
-pub fn file(test: &Test, criterion: &str, facts: &Facts<'_>) -> bool {
-    let has = |ids: &[Option<u32>], id: u32, known: bool| {
-        ids.iter().any(|wanted| wanted.map_or(!known, |wanted| wanted == id))
-    };
-    match (criterion, test) {
-        ("Owner", Test::Ids(ids)) => {
-            let user = nix::unistd::User::from_uid(nix::unistd::Uid::from_raw(facts.uid));
-            has(ids, facts.uid, !matches!(user, Ok(None)))
+/// A word of the criterion `Type`.
+#[derive(Clone, Copy, Debug)]
+pub enum FileType {
+    Regular,
+    /// `file`: anything but a directory.
+    NotDirectory,
+    Link,
+    Directory,
+    Socket,
+    Fifo,
+    Char,
+    Block,
+}
+
+impl FileType {
+    /// `None` for an unknown word. That is no error; it matches no file.
+    pub fn parse(word: &[u8]) -> Option<FileType> {
+        Some(match word.trim().to_ascii_lowercase().as_slice() {
+            b"reg" => FileType::Regular,
+            b"file" => FileType::NotDirectory,
+            b"link" => FileType::Link,
+            b"dir" => FileType::Directory,
+            b"socket" => FileType::Socket,
+            b"fifo" => FileType::Fifo,
+            b"char" => FileType::Char,
+            b"block" => FileType::Block,
+            _ => return None,
+        })
+    }
+
+    fn includes(self, kind: Kind) -> bool {
+        match self {
+            FileType::Regular => kind == Kind::File,
+            FileType::NotDirectory => kind != Kind::Dir,
+            FileType::Link => kind == Kind::Link,
+            FileType::Directory => kind == Kind::Dir,
+            FileType::Socket => kind == Kind::Socket,
+            FileType::Fifo => kind == Kind::Fifo,
+            FileType::Char => matches!(kind, Kind::Char(_)),
+            FileType::Block => matches!(kind, Kind::Block(_)),
         }
-        ("Group", Test::Ids(ids)) => {
-            let group = nix::unistd::Group::from_gid(nix::unistd::Gid::from_raw(facts.gid));
-            has(ids, facts.gid, !matches!(group, Ok(None)))
+    }
+}
+
+/// Whether a file meets a condition. No file meets a condition on processes.
+pub fn file_fits(condition: &Condition, facts: &Facts<'_>) -> bool {
+    match (&condition.test, condition.property) {
+        (Test::Ids(ids), Some(Property::Owner)) => {
+            let user = nix::unistd::User::from_uid(facts.uid.into());
+            ids.contains(&Some(facts.uid)) || (ids.contains(&None) && matches!(user, Ok(None)))
         }
-        ("Mode", Test::Mode(change)) => facts.mode & change.set == change.set && facts.mode & change.clear == 0,
-        ("Type", Test::Kinds(kinds)) => kinds.iter().any(|word| is_kind(facts.kind, word)),
-        ("Size", Test::Range(low, high)) => (*low..=*high).contains(&i128::from(facts.size)),
-        ("Ctime", Test::Range(low, high)) => (*low..=*high).contains(&facts.ctime),
-        ("Mtime", Test::Range(low, high)) => (*low..=*high).contains(&facts.mtime),
-        ("Atime", Test::Range(low, high)) => facts.atime.is_some_and(|atime| (*low..=*high).contains(&atime)),
-        ("NameRegex", Test::Regex(ere)) => ere.matches(facts.name),
-        ("IsSymLinkTo", Test::Regex(ere)) => {
+        (Test::Ids(ids), Some(Property::Group)) => {
+            let group = nix::unistd::Group::from_gid(facts.gid.into());
+            ids.contains(&Some(facts.gid)) || (ids.contains(&None) && matches!(group, Ok(None)))
+        }
+        (Test::Mode(change), _) => facts.mode & change.set == change.set && facts.mode & change.clear == 0,
+        (Test::Types(types), _) => types.iter().any(|file_type| file_type.includes(facts.kind)),
+        (Test::Range(low, high), Some(property)) => {
+            let value = match property {
+                Property::Size => Some(i128::from(facts.size)),
+                Property::Ctime => Some(facts.ctime),
+                Property::Mtime => Some(facts.mtime),
+                Property::Atime => facts.atime,
+                _ => None,
+            };
+            value.is_some_and(|value| (*low..=*high).contains(&value))
+        }
+        (Test::Regex(ere), Some(Property::Name)) => ere.matches(facts.name),
+        (Test::Regex(ere), Some(Property::LinkTarget)) => {
             facts.kind == Kind::Link && (facts.target)().is_some_and(|target| ere.matches(&target))
         }
-        ("ExecProgram", Test::Program(command)) => facts.path.is_some_and(|path| {
+        (Test::Program(command), _) => facts.path.is_some_and(|path| {
             process::run(&command_for(command.as_bstr(), path), &mut |_| ()).is_ok_and(|outcome| outcome.success())
         }),
-        ("ExecRegex", Test::Output(command, ere)) => facts.path.is_some_and(|path| {
+        (Test::Output(command, ere), _) => facts.path.is_some_and(|path| {
+            let command = command_for(command.as_bstr(), path);
             let mut found = false;
-            process::run(&command_for(command.as_bstr(), path), &mut |line| {
-                found |= ere.matches(line)
-            })
-            .is_ok()
-                && found
+            let result = process::run(&command, &mut |line| found |= ere.matches(line));
+            result.is_ok() && found
         }),
         _ => false,
     }

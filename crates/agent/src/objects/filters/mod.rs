@@ -15,7 +15,7 @@ use crate::rules::owner;
 use crate::{Job, Query, Run};
 use dsau_policy::{Body, ClassExpr, Criterion, Ere, Section};
 use dsau_transfer::fsx::{Dir, EntryRef, Kind, Meta};
-use facts::{Facts, file};
+use facts::{Facts, FileType, Property, file_fits};
 
 /// The filters of a rule. An object must match all of them.
 #[derive(Debug, Default)]
@@ -23,29 +23,48 @@ pub struct Filters(Vec<Filter>);
 
 #[derive(Debug)]
 struct Filter {
-    criteria: Vec<(&'static str, Test)>,
+    criteria: Vec<Condition>,
     result: ClassExpr,
     define: Vec<BString>,
     else_define: Vec<BString>,
 }
 
-/// One criterion.
+/// One criterion of a filter.
+#[derive(Debug)]
+struct Condition {
+    /// The name by which `Result` refers to it.
+    name: &'static str,
+    property: Option<Property>,
+    test: Test,
+}
+
+impl Condition {
+    fn new(name: &'static str, test: Test) -> Condition {
+        let property = Property::of_criterion(name);
+        Condition { name, property, test }
+    }
+}
+
+/// What a criterion demands.
 #[derive(Debug)]
 enum Test {
     /// IDs of users or groups; `None`: those without a name.
     Ids(Vec<Option<u32>>),
     Mode(ModeChange),
-    Kinds(Vec<BString>),
+    Types(Vec<FileType>),
     /// From and to, inclusive.
     Range(i128, i128),
     Regex(Ere),
+    /// `ExecProgram`: the command must succeed.
     Program(BString),
+    /// `ExecRegex`: a line of the command's output must match.
     Output(BString, Ere),
 }
 
 /// The columns of ps for one process, by criterion.
 pub type Columns<'a> = dyn Fn(&str) -> Option<BString> + 'a;
 
+/// The filters that a rule names with `filter=`.
 pub(crate) fn named(query: &Query<'_>, job: &Job) -> Result<Filters, String> {
     by_name(query, &query.values(job, "filter"))
 }
@@ -86,36 +105,36 @@ pub(crate) fn by_name(query: &Query<'_>, names: &[BString]) -> Result<Filters, S
 }
 
 fn read<'a>(pairs: impl Iterator<Item = (&'a BStr, BString)>, now: &jiff::Zoned) -> Result<Filter, String> {
-    let mut criteria: Vec<(&'static str, Test)> = Vec::new();
+    let mut criteria: Vec<Condition> = Vec::new();
     let mut result = None;
     let mut define = Vec::new();
     let mut else_define = Vec::new();
     for (key, value) in pairs {
         let key = key.trim_end_with(|c| c == ':');
         let (name, criterion) = Criterion::find(key).ok_or_else(|| format!("unknown criterion {}", key.as_bstr()))?;
+        let mut add = |test| criteria.push(Condition::new(name, test));
         match criterion {
-            Criterion::From(range) | Criterion::To(range) => {
-                let bound = bound::read(range, value.as_bstr(), now)?;
-                let at = criteria
-                    .iter()
-                    .position(|(known, _)| *known == range)
-                    .unwrap_or_else(|| {
-                        criteria.push((range, Test::Range(i128::MIN, i128::MAX)));
-                        criteria.len() - 1
-                    });
-                if let Some((_, Test::Range(low, high))) = criteria.get_mut(at) {
-                    *(if criterion == Criterion::From(range) { low } else { high }) = bound;
-                }
-            }
-            Criterion::Regex => criteria.push((name, Test::Regex(Ere::new(&value).map_err(|e| e.to_string())?))),
-            Criterion::Owner => criteria.push((name, Test::Ids(ids(&value, owner::uid)?))),
-            Criterion::Group => criteria.push((name, Test::Ids(ids(&value, owner::gid)?))),
-            Criterion::Mode => criteria.push((name, Test::Mode(ModeChange::parse(&value)?))),
-            Criterion::Type => criteria.push((name, Test::Kinds(words(&value)))),
-            Criterion::ExecProgram => criteria.push((name, Test::Program(value))),
+            Criterion::From(range) => set_bounds(
+                &mut criteria,
+                range,
+                Some(bound::read(range, value.as_bstr(), now)?),
+                None,
+            ),
+            Criterion::To(range) => set_bounds(
+                &mut criteria,
+                range,
+                None,
+                Some(bound::read(range, value.as_bstr(), now)?),
+            ),
+            Criterion::Regex => add(Test::Regex(Ere::new(&value).map_err(|e| e.to_string())?)),
+            Criterion::Owner => add(Test::Ids(ids(&value, owner::uid)?)),
+            Criterion::Group => add(Test::Ids(ids(&value, owner::gid)?)),
+            Criterion::Mode => add(Test::Mode(ModeChange::parse(&value)?)),
+            Criterion::Type => add(Test::Types(file_types(&value))),
+            Criterion::ExecProgram => add(Test::Program(value)),
             Criterion::ExecRegex => {
                 let (command, regex) = exec_regex(&value)?;
-                criteria.push((name, Test::Output(command, regex)));
+                add(Test::Output(command, regex));
             }
             Criterion::Result => result = Some(ClassExpr::parse(&value).map_err(|e| e.to_string())?),
             Criterion::DefineClasses => define = classes(&value),
@@ -131,11 +150,24 @@ fn read<'a>(pairs: impl Iterator<Item = (&'a BStr, BString)>, now: &jiff::Zoned)
     })
 }
 
-fn words(value: &[u8]) -> Vec<BString> {
-    value
-        .split(|byte| *byte == b'|')
-        .map(|word| BString::from(word.trim().to_ascii_lowercase()))
-        .collect()
+/// Sets ends of the range `name`. Two criteria, such as `FromSize` and `ToSize`, make one range; an end that neither sets is open.
+fn set_bounds(criteria: &mut Vec<Condition>, name: &'static str, from: Option<i128>, to: Option<i128>) {
+    let known = criteria.iter_mut().find(|known| known.name == name);
+    if let Some(Condition {
+        test: Test::Range(low, high),
+        ..
+    }) = known
+    {
+        *low = from.unwrap_or(*low);
+        *high = to.unwrap_or(*high);
+    } else {
+        let range = Test::Range(from.unwrap_or(i128::MIN), to.unwrap_or(i128::MAX));
+        criteria.push(Condition::new(name, range));
+    }
+}
+
+fn file_types(value: &[u8]) -> Vec<FileType> {
+    value.split(|byte| *byte == b'|').filter_map(FileType::parse).collect()
 }
 
 fn classes(value: &[u8]) -> Vec<BString> {
@@ -160,17 +192,17 @@ fn ids(value: &[u8], find: fn(&BStr) -> Result<u32, String>) -> Result<Vec<Optio
         .collect()
 }
 
-/// `"/cmd $(this) (regex)"`
+/// Splits the value of `ExecRegex`, which has the form `/command $(this) (regex)`.
 fn exec_regex(value: &[u8]) -> Result<(BString, Ere), String> {
     let wrong = || "ExecRegex requires a command and a regular expression in parentheses".to_string();
     let text = value.trim_end().strip_suffix(b")").ok_or_else(wrong)?;
-    // The last one: `$(this)` has a bracket, too.
+    // The search starts at the end, because the command may have parentheses too.
     let at = text.rfind(b" (").ok_or_else(wrong)?;
     Ok((text[..at].into(), Ere::new(&text[at + 2..]).map_err(|e| e.to_string())?))
 }
 
 impl Filters {
-    /// Runs the programs of filters and sets their classes.
+    /// Whether a file of this machine matches. This runs the programs of the filters and sets their classes.
     pub fn pass(&self, run: &mut Run<'_>, dir: &Dir, name: &BStr, path: &Path, meta: &Meta) -> bool {
         let target = || dir.read_link(name).ok();
         let facts = Facts {
@@ -189,7 +221,7 @@ impl Filters {
         self.pass_facts(run, &facts)
     }
 
-    /// For an object of a copy source. What the source does not tell, such as access times, does not match.
+    /// As [`Filters::pass`], for an object in a manifest. What the source does not tell, such as access times, does not match.
     pub fn pass_entry(&self, run: &mut Run<'_>, entry: &EntryRef<'_>, path: &Path, local: bool) -> bool {
         let target = || Some(entry.target.to_owned());
         let facts = Facts {
@@ -212,20 +244,18 @@ impl Filters {
 
     fn pass_facts(&self, run: &mut Run<'_>, facts: &Facts<'_>) -> bool {
         self.0.iter().all(|filter| {
-            let holds = filter.result.eval(&|criterion: &BStr| {
-                filter.passes(criterion, |test, name_of_test| file(test, name_of_test, facts))
-            });
+            let holds = filter
+                .result
+                .eval(&|criterion: &BStr| filter.passes(criterion, |condition| file_fits(condition, facts)));
             filter.define_classes(run, holds)
         })
     }
 
     pub fn pass_process(&self, run: &mut Run<'_>, columns: &Columns<'_>) -> bool {
         self.0.iter().all(|filter| {
-            let holds = filter.result.eval(&|criterion: &BStr| {
-                filter.passes(criterion, |test, name_of_test| {
-                    process_fits(test, name_of_test, columns)
-                })
-            });
+            let holds = filter
+                .result
+                .eval(&|criterion: &BStr| filter.passes(criterion, |condition| process_fits(condition, columns)));
             filter.define_classes(run, holds)
         })
     }
@@ -236,16 +266,17 @@ impl Filters {
 }
 
 impl Filter {
-    /// A name in `Result` without a criterion is false.
-    fn passes(&self, criterion: &BStr, answer: impl Fn(&Test, &str) -> bool) -> bool {
-        let mut tests = self
+    /// Whether all criteria with a name from `Result` are met. A name without any criterion is false.
+    fn passes(&self, name: &BStr, is_met: impl Fn(&Condition) -> bool) -> bool {
+        let mut conditions = self
             .criteria
             .iter()
-            .filter(|(name, _)| name.as_bytes().eq_ignore_ascii_case(criterion))
+            .filter(|condition| condition.name.as_bytes().eq_ignore_ascii_case(name))
             .peekable();
-        tests.peek().is_some() && tests.all(|(name, test)| answer(test, name))
+        conditions.peek().is_some() && conditions.all(is_met)
     }
 
+    /// Defines the classes for the result `holds`, and passes that result on.
     fn define_classes(&self, run: &mut Run<'_>, holds: bool) -> bool {
         for class in if holds { &self.define } else { &self.else_define } {
             run.define(class.as_bstr());
@@ -254,9 +285,11 @@ impl Filter {
     }
 }
 
-fn process_fits(test: &Test, criterion: &str, columns: &Columns<'_>) -> bool {
-    let Some(value) = columns(criterion) else { return false };
-    match test {
+fn process_fits(condition: &Condition, columns: &Columns<'_>) -> bool {
+    let Some(value) = columns(condition.name) else {
+        return false;
+    };
+    match &condition.test {
         Test::Ids(ids) => ids.iter().any(|id| *id == owner::uid(value.as_bstr()).ok()),
         Test::Regex(ere) => ere.matches(&value),
         Test::Range(low, high) => {
@@ -318,9 +351,9 @@ mod tests {
                 path: Some(&path),
                 target: &target,
             };
-            filter.result.eval(&|criterion: &BStr| {
-                filter.passes(criterion, |test, name_of_test| file(test, name_of_test, &facts))
-            })
+            filter
+                .result
+                .eval(&|criterion: &BStr| filter.passes(criterion, |condition| file_fits(condition, &facts)))
         };
 
         let sized = [

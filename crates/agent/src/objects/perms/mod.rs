@@ -21,6 +21,10 @@ use crate::run::{Effects, FileChange, Run};
 use acl::DesiredAcl;
 use dsau_transfer::fsx::{Meta, Object};
 
+const SET_UID: u32 = 0o4000;
+const SET_GID: u32 = 0o2000;
+
+/// The mode, owner, group and access list that a rule asks for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DesiredPerms {
     pub mode: Option<ModeChange>,
@@ -63,17 +67,22 @@ impl DesiredPerms {
 
     /// The owner to set; none if the current one fits.
     pub fn uid_for(&self, uid: u32) -> Option<u32> {
-        wrong(&self.owners, uid)
+        replacement(&self.owners, uid)
     }
 
     /// As [`DesiredPerms::uid_for`], of the group.
     pub fn gid_for(&self, gid: u32) -> Option<u32> {
-        wrong(&self.groups, gid)
+        replacement(&self.groups, gid)
     }
 }
 
-fn wrong(wanted: &[u32], is: u32) -> Option<u32> {
-    wanted.first().copied().filter(|_| !wanted.contains(&is))
+/// The ID to set in place of `current`. `None` if that is allowed, or if any ID is.
+fn replacement(allowed: &[u32], current: u32) -> Option<u32> {
+    if allowed.contains(&current) {
+        None
+    } else {
+        allowed.first().copied()
+    }
 }
 
 impl Run<'_> {
@@ -89,9 +98,10 @@ impl Run<'_> {
         })
     }
 
-    fn known_ids(&mut self, job: &Job, attribute: &str, one: fn(&BStr) -> Result<u32, String>) -> Vec<u32> {
+    fn known_ids(&mut self, job: &Job, attribute: &str, lookup: fn(&BStr) -> Result<u32, String>) -> Vec<u32> {
         let names = self.query.value(job, attribute).unwrap_or_default();
-        let (ids, unknown) = owner::known(names.as_bstr(), one);
+        let (ids, unknown) = owner::known(names.as_bstr(), lookup);
+        // In the early pass of a rule, the accounts may not have been created yet.
         if self.effects.part_of(job).is_some() {
             return ids;
         }
@@ -112,7 +122,7 @@ impl Run<'_> {
     }
 }
 
-/// Checks an object and repairs it. True: it differed.
+/// Checks the permissions of an object, and repairs or reports them. Returns whether they differed.
 pub fn check_object(
     effects: &mut Effects<'_>,
     At { dir, name, path }: At<'_>,
@@ -144,7 +154,7 @@ pub fn check_object(
     check(effects, Some(&held), &meta, path, desired, enforcement)
 }
 
-/// As [`check_object`], of a directory that is held.
+/// As [`check_object`], for a directory whose descriptor the caller holds.
 pub fn check_held(
     effects: &mut Effects<'_>,
     held: &Object,
@@ -158,11 +168,12 @@ pub fn check_held(
     } else {
         effects.files.meta(path)?
     };
-    let held = Some(held).filter(|_| meta.inode() == on_disk.inode());
+    // A dry run may have planned another directory for the path.
+    let held = (meta.inode() == on_disk.inode()).then_some(held);
     check(effects, held, &meta, path, desired, enforcement)
 }
 
-/// Nothing is held of an object that a dry run only plans.
+/// `held` is the descriptor of the object, or `None` for an object that a dry run only plans.
 fn check(
     effects: &mut Effects<'_>,
     held: Option<&Object>,
@@ -171,11 +182,9 @@ fn check(
     desired: &DesiredPerms,
     enforcement: Enforcement,
 ) -> io::Result<bool> {
-    // `/dir/.` in messages is `/dir` everywhere else.
-    let whole: PathBuf = path.components().collect();
-    let written = path;
+    // Messages name the path as the rule has it, such as `/dir/.`. Everything else gets `/dir`.
+    let normalized: PathBuf = path.components().collect();
     let shown = path.display();
-    let path = whole.as_path();
     let uid = desired.uid_for(meta.uid());
     let gid = desired.gid_for(meta.gid());
     let new_uid = uid.unwrap_or(meta.uid());
@@ -184,10 +193,10 @@ fn check(
     // A set-id program of one user must not become one of another, unless the rule says so.
     let mut lost_bits = 0;
     if meta.is_file() && uid.is_some() {
-        lost_bits |= 0o4000;
+        lost_bits |= SET_UID;
     }
     if meta.is_file() && gid.is_some() {
-        lost_bits |= 0o2000;
+        lost_bits |= SET_GID;
     }
 
     let wanted = desired.mode_for(meta.mode() & !lost_bits, meta.is_dir());
@@ -199,20 +208,20 @@ fn check(
     let mut differs = perms != Perms::of(meta);
     match enforcement {
         _ if !differs => {}
-        Enforcement::Warn => warn(effects, written, meta, perms),
+        Enforcement::Warn => warn(effects, path, meta, perms),
         Enforcement::Fix(what) => {
             let operation = Operation::Permissions {
                 object: held,
-                path,
+                path: &normalized,
                 old: meta,
                 new: perms,
             };
-            let mut change = with_notices(FileChange::new(operation), path, meta, perms);
+            let mut change = with_notices(FileChange::new(operation), &normalized, meta, perms);
             let mode = meta.mode();
             if perms.mode != mode {
                 // A dry run says the same in cfengine 2, and scripts look for it.
                 let text = format!("{what} {shown} had permission {mode:o}, changed it to {wanted:o}");
-                let lines = diff::about(path, diff::mode(mode, wanted));
+                let lines = diff::about(&normalized, diff::mode(mode, wanted));
                 change = change.after(Notice::Either(text)).after(Notice::Diff(lines));
             }
 
@@ -258,7 +267,7 @@ fn with_notices<'a>(mut change: FileChange<'a>, path: &Path, old: &Meta, new: Pe
     }
 
     change = change.showing(lines);
-    for (flag, id, bit) in [("setuid", old.uid(), 0o4000), ("setgid", old.gid(), 0o2000)] {
+    for (flag, id, bit) in [("setuid", old.uid(), SET_UID), ("setgid", old.gid(), SET_GID)] {
         if old.is_file() && id == 0 && old.mode() & !new.mode & bit != 0 {
             change = change.before(Notice::Done(format!("Removing {flag} (root) flag from {shown}...")));
         }

@@ -10,8 +10,8 @@ const GROUP_OBJ: u16 = 0x04;
 const GROUP: u16 = 0x08;
 const MASK: u16 = 0x10;
 const OTHER: u16 = 0x20;
-/// The ID of entries that have none.
-const NOBODY: u32 = u32::MAX;
+/// The ID field of entries that name no user or group.
+const NO_ID: u32 = u32::MAX;
 
 /// An access list. Permissions are `rwx` as 4, 2, 1.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,7 +32,7 @@ impl Acl {
         acl
     }
 
-    /// The group bits are those of the mask.
+    /// The permission bits that stand for this list. If it has a mask, that gives the group bits.
     pub fn mode(&self) -> u32 {
         let group = self.mask.unwrap_or(self.group);
         u32::from(self.user) << 6 | u32::from(group) << 3 | u32::from(self.other)
@@ -69,18 +69,18 @@ impl Acl {
             out.extend_from_slice(&u16::from(perms).to_le_bytes());
             out.extend_from_slice(&id.to_le_bytes());
         };
-        entry(USER_OBJ, self.user, NOBODY);
+        entry(USER_OBJ, self.user, NO_ID);
         for (id, perms) in &self.users {
             entry(USER, *perms, *id);
         }
-        entry(GROUP_OBJ, self.group, NOBODY);
+        entry(GROUP_OBJ, self.group, NO_ID);
         for (id, perms) in &self.groups {
             entry(GROUP, *perms, *id);
         }
         if let Some(mask) = self.mask {
-            entry(MASK, mask, NOBODY);
+            entry(MASK, mask, NO_ID);
         }
-        entry(OTHER, self.other, NOBODY);
+        entry(OTHER, self.other, NO_ID);
         out
     }
 
@@ -107,12 +107,14 @@ impl Acl {
                 .ok()
                 .filter(|perms| *perms <= 7)
                 .ok_or("invalid permissions in access list")?;
-            let named = matches!(tag, USER | GROUP);
-            let place = (tag, if named { id } else { 0 });
-            if place <= last || named == (id == NOBODY) {
+            // Entries are sorted by tag and ID, and only those for named users and groups have an ID.
+            let is_named = matches!(tag, USER | GROUP);
+            let has_id = id != NO_ID;
+            let position = (tag, if is_named { id } else { 0 });
+            if position <= last || is_named != has_id {
                 return Err("access list entries are out of order");
             }
-            last = place;
+            last = position;
             tags |= tag;
 
             match tag {
@@ -126,7 +128,8 @@ impl Acl {
             }
         }
 
-        if tags & (USER_OBJ | GROUP_OBJ | OTHER) != USER_OBJ | GROUP_OBJ | OTHER {
+        let required = USER_OBJ | GROUP_OBJ | OTHER;
+        if tags & required != required {
             return Err("the access list is missing a required entry");
         }
         if acl.is_extended() && acl.mask.is_none() {
@@ -179,7 +182,7 @@ mod tests {
         let entry =
             |tag: u16, perms: u16, id: u32| [&tag.to_le_bytes()[..], &perms.to_le_bytes(), &id.to_le_bytes()].concat();
         let list = |entries: &[Vec<u8>]| [&2u32.to_le_bytes()[..], &entries.concat()].concat();
-        let [user, group, other] = [USER_OBJ, GROUP_OBJ, OTHER].map(|tag| entry(tag, 6, NOBODY));
+        let [user, group, other] = [USER_OBJ, GROUP_OBJ, OTHER].map(|tag| entry(tag, 6, NO_ID));
         assert!(Acl::decode(&list(&[user.clone(), group.clone(), other.clone()])).is_ok());
         for (bytes, why) in [
             (vec![], "truncated"),
@@ -195,13 +198,10 @@ mod tests {
                 "has no mask",
             ),
             (
-                list(&[entry(USER_OBJ, 8, NOBODY), group.clone(), other.clone()]),
+                list(&[entry(USER_OBJ, 8, NO_ID), group.clone(), other.clone()]),
                 "permissions",
             ),
-            (
-                list(&[user, group, other, entry(0x40, 4, NOBODY)]),
-                "unknown entry type",
-            ),
+            (list(&[user, group, other, entry(0x40, 4, NO_ID)]), "unknown entry type"),
         ] {
             let error = Acl::decode(&bytes).unwrap_err();
             assert!(error.contains(why), "{error}: {why}");

@@ -36,14 +36,14 @@ enum PermChange {
     /// Bits to set and to clear.
     Bits { set: u8, clear: u8 },
     /// `default`: remove the entry.
-    Gone,
+    Remove,
 }
 
 impl DesiredAcl {
     /// `None`: the list is for another system (`fstype:`).
     pub(super) fn parse<'a>(words: impl Iterator<Item = &'a BStr>) -> Result<Option<DesiredAcl>, String> {
         let mut desired = DesiredAcl::default();
-        let mut ours = true;
+        let mut is_posix = true;
         for word in words {
             let lower = word.to_ascii_lowercase();
             match lower.as_slice() {
@@ -55,19 +55,20 @@ impl DesiredAcl {
                     if !known.contains(&text.strip_prefix(b"fstype:").unwrap_or_default()) {
                         return Err(format!("{word}: fstype must be posix, solaris, dfs, afs, hpux or nt"));
                     }
-                    ours = false;
+                    is_posix = false;
                 }
                 text if text.starts_with(b"method:") => {
                     return Err(format!("{word}: method must be append or overwrite"));
                 }
-                // Their syntax may be another one.
-                _ if !ours => {}
+                // The entries for other systems may have another syntax.
+                _ if !is_posix => {}
                 _ => desired.entry(word)?,
             }
         }
-        Ok(ours.then_some(desired))
+        Ok(is_posix.then_some(desired))
     }
 
+    /// Parses and adds an entry of the form `[default:]TYPE:NAME:PERMISSIONS`.
     fn entry(&mut self, word: &BStr) -> Result<(), String> {
         let form = || format!("{word}: an entry must have the form TYPE:NAME:PERMISSIONS, such as user:mark:rw");
         let lower = word.to_ascii_lowercase();
@@ -80,14 +81,14 @@ impl DesiredAcl {
         };
 
         let name = name.as_bstr();
-        let nobody = name.is_empty() || name == "*";
+        let is_unnamed = name.is_empty() || name == "*";
         let tag = match kind.to_ascii_lowercase().as_slice() {
-            b"user" if nobody => AclTag::Owner,
+            b"user" if is_unnamed => AclTag::Owner,
             b"user" => AclTag::User(owner::uid(name)?),
-            b"group" if nobody => AclTag::OwningGroup,
+            b"group" if is_unnamed => AclTag::OwningGroup,
             b"group" => AclTag::Group(owner::gid(name)?),
-            b"mask" if nobody => AclTag::Mask,
-            b"other" if nobody => AclTag::Other,
+            b"mask" if is_unnamed => AclTag::Mask,
+            b"other" if is_unnamed => AclTag::Other,
             b"mask" | b"other" => return Err(format!("{word}: this type of entry takes no name; use *")),
             _ => return Err(form()),
         };
@@ -95,7 +96,7 @@ impl DesiredAcl {
         let change = change(perms).ok_or_else(|| {
             format!("{word}: permissions must be a combination of r, w and x (with an optional +, - or =), 'noaccess', or 'default'")
         })?;
-        if change == PermChange::Gone && !matches!(tag, AclTag::User(_) | AclTag::Group(_)) {
+        if change == PermChange::Remove && !matches!(tag, AclTag::User(_) | AclTag::Group(_)) {
             return Err(format!("{word}: only entries for named users or groups can be removed"));
         }
         match prefix {
@@ -105,29 +106,30 @@ impl DesiredAcl {
         Ok(())
     }
 
-    /// The list for an object that has `now`. `mode` applies the mode of the rule: it wins over the list, and its group bits
-    /// are the mask, so that the two never undo each other.
-    pub fn access(&self, now: &Acl, mode: &dyn Fn(u32) -> u32) -> Acl {
-        let mut acl = now.clone();
+    /// The access list for an object whose list is `current`. `mode` applies the mode of the rule. That mode wins over the list, and
+    /// its group bits are the mask, so that the two never undo each other.
+    pub fn access(&self, current: &Acl, mode: &dyn Fn(u32) -> u32) -> Acl {
+        let mut acl = current.clone();
         if self.overwrite {
             acl.users.clear();
             acl.groups.clear();
             acl.mask = None;
         }
         let mask = apply(&self.access, &mut acl);
-        finish(&mut acl, mask);
+        set_mask(&mut acl, mask);
         acl.set_mode(mode(acl.mode()));
         acl
     }
 
     /// The default list for a directory. A new one starts with the permissions of the directory.
-    pub fn inherited(&self, now: Option<&Acl>, access: &Acl) -> Option<Acl> {
+    pub fn inherited(&self, current: Option<&Acl>, access: &Acl) -> Option<Acl> {
+        let kept = if self.overwrite { None } else { current };
         if self.default.is_empty() {
-            return now.filter(|_| !self.overwrite).cloned();
+            return kept.cloned();
         }
 
-        let mut acl = match now.filter(|_| !self.overwrite) {
-            Some(now) => now.clone(),
+        let mut acl = match kept {
+            Some(kept) => kept.clone(),
             None => Acl {
                 user: access.user,
                 group: access.group,
@@ -136,12 +138,12 @@ impl DesiredAcl {
             },
         };
         let mask = apply(&self.default, &mut acl);
-        finish(&mut acl, mask);
+        set_mask(&mut acl, mask);
         Some(acl)
     }
 }
 
-/// Changes the entries; gives the mask if the rule names it.
+/// Applies the entries of a rule to a list. Returns the new mask if the rule names it.
 fn apply(entries: &[AclEntry], acl: &mut Acl) -> Option<u8> {
     let mut named = None;
     for entry in entries {
@@ -171,8 +173,8 @@ fn apply(entries: &[AclEntry], acl: &mut Acl) -> Option<u8> {
     named
 }
 
-/// Sets the mask: as the rule names it, otherwise so that it limits nothing; none where it is not required.
-fn finish(acl: &mut Acl, named: Option<u8>) {
+/// Sets the mask that the rule names. Otherwise an extended list gets one that limits nothing, and other lists get none.
+fn set_mask(acl: &mut Acl, named: Option<u8>) {
     acl.mask = match named {
         Some(mask) => Some(mask),
         None => acl.is_extended().then(|| acl.union()),
@@ -183,7 +185,7 @@ fn finish(acl: &mut Acl, named: Option<u8>) {
 fn change(text: &[u8]) -> Option<PermChange> {
     match text.to_ascii_lowercase().as_slice() {
         b"noaccess" => return Some(PermChange::Bits { set: 0, clear: 7 }),
-        b"default" => return Some(PermChange::Gone),
+        b"default" => return Some(PermChange::Remove),
         b"" => return None,
         _ => {}
     }
@@ -191,7 +193,7 @@ fn change(text: &[u8]) -> Option<PermChange> {
     let mut set = 0;
     let mut clear = 0;
     for part in text.split(|byte| *byte == b',') {
-        // A dash alone, or one of those in `r--`, means nothing.
+        // A leading dash takes permissions away, unless it stands alone or is a placeholder, as in `-w-` or `--x`.
         let (sign, letters) = match part {
             [sign @ (b'+' | b'='), letters @ ..] => (*sign, letters),
             [b'-', letters @ ..] if letters.first().is_some_and(|byte| *byte != b'-') && part.len() != 3 => {
@@ -211,9 +213,18 @@ fn change(text: &[u8]) -> Option<PermChange> {
         }
 
         match sign {
-            b'+' => (set, clear) = (set | bits, clear & !bits),
-            b'-' => (set, clear) = (set & !bits, clear | bits),
-            _ => (set, clear) = (bits, 7 & !bits),
+            b'+' => {
+                set |= bits;
+                clear &= !bits;
+            }
+            b'-' => {
+                set &= !bits;
+                clear |= bits;
+            }
+            _ => {
+                set = bits;
+                clear = 7 & !bits;
+            }
         }
     }
     Some(PermChange::Bits { set, clear })
@@ -246,7 +257,7 @@ mod tests {
             ("---", bits(0, 7)),
             ("-", bits(0, 7)),
             ("noaccess", bits(0, 7)),
-            ("default", Some(PermChange::Gone)),
+            ("default", Some(PermChange::Remove)),
             ("", None),
             ("rq", None),
             ("*", None),

@@ -56,7 +56,8 @@ pub fn note_foreign(run: &mut Run<'_>) {
             let word = word.to_ascii_lowercase();
             word.starts_with(b"fstype:") && word != b"fstype:posix"
         });
-        if let (Some((word, pos)), true) = (foreign, run.query.holds(&rule.class)) {
+        let holds = run.query.holds(&rule.class);
+        if holds && let Some((word, pos)) = foreign {
             run.effects.report.inform(format_args!(
                 "{}:{}: acl {}: {word} has no effect on Linux",
                 pos.file, pos.line, rule.promiser
@@ -65,7 +66,8 @@ pub fn note_foreign(run: &mut Run<'_>) {
     }
 }
 
-/// Compares the lists of an object that has or will have this mode, and repairs them.
+/// Compares the lists of an object that has or will have this mode, and repairs them. Returns whether any differed. `held` is the
+/// open object, or `None` for one that a dry run only plans.
 pub(super) fn check_acl(
     effects: &mut Effects<'_>,
     (held, meta): (Option<&Object>, &Meta),
@@ -77,11 +79,11 @@ pub(super) fn check_acl(
     let Some(acl) = &desired.acl else { return Ok(false) };
     let is_dir = meta.is_dir();
     let list = |attribute| held.map_or(Ok(None), |held| read(held, attribute));
-    let mut now = list(ACCESS)?.unwrap_or_else(|| Acl::from_mode(mode));
-    now.set_mode(mode);
+    let mut current = list(ACCESS)?.unwrap_or_else(|| Acl::from_mode(mode));
+    current.set_mode(mode);
 
-    let wanted = acl.access(&now, &|mode| desired.mode_for(mode, is_dir));
-    let mut differs = acl_differs(effects, path, "access list", Some(&now), Some(&wanted), enforcement);
+    let wanted = acl.access(&current, &|mode| desired.mode_for(mode, is_dir));
+    let mut differs = report_difference(effects, path, "access list", Some(&current), Some(&wanted), enforcement);
     let repair = |effects: &mut Effects<'_>, name, list: Option<&Acl>| {
         if enforcement == Enforcement::Warn {
             return Ok(false);
@@ -100,16 +102,10 @@ pub(super) fn check_acl(
     }
 
     if is_dir {
-        let now = list(DEFAULT)?;
-        let wanted = acl.inherited(now.as_ref(), &wanted);
-        if acl_differs(
-            effects,
-            path,
-            "default access list",
-            now.as_ref(),
-            wanted.as_ref(),
-            enforcement,
-        ) {
+        let current = list(DEFAULT)?;
+        let wanted = acl.inherited(current.as_ref(), &wanted);
+        let what = "default access list";
+        if report_difference(effects, path, what, current.as_ref(), wanted.as_ref(), enforcement) {
             differs = true;
             repair(effects, DEFAULT, wanted.as_ref())?;
         }
@@ -117,31 +113,32 @@ pub(super) fn check_acl(
     Ok(differs)
 }
 
-fn acl_differs(
+/// Reports that a list is not the wanted one, and returns whether that is so.
+fn report_difference(
     effects: &mut Effects<'_>,
     path: &Path,
     what: &str,
-    now: Option<&Acl>,
+    current: Option<&Acl>,
     wanted: Option<&Acl>,
     enforcement: Enforcement,
 ) -> bool {
-    if now == wanted {
+    if current == wanted {
         return false;
     }
 
     let text = |acl: Option<&Acl>| acl.map_or("none".into(), shown);
     let path = path.display();
-    let now = text(now);
+    let current = text(current);
     let wanted = text(wanted);
     match enforcement {
         Enforcement::Warn => {
-            effects.report.inform(format_args!("{path} has {what} {now}"));
+            effects.report.inform(format_args!("{path} has {what} {current}"));
             effects.report.inform(format_args!("[should be {wanted}]"));
         }
         Enforcement::Fix(kind) => {
-            effects
-                .report
-                .inform(format_args!("{kind} {path} had {what} {now}, changed it to {wanted}"));
+            effects.report.inform(format_args!(
+                "{kind} {path} had {what} {current}, changed it to {wanted}"
+            ));
             effects.changed(path, ChangeKind::Changed, format_args!("{what} changed to {wanted}"));
         }
     }
@@ -150,18 +147,18 @@ fn acl_differs(
 
 /// The attribute for a new file with this mode that replaces `old`.
 pub fn for_new(acl: &DesiredAcl, old: Option<&Object>, mode: u32) -> io::Result<Vec<u8>> {
-    let now = match old {
+    let current = match old {
         Some(old) => read(old, ACCESS)?,
         None => None,
     };
-    let mut now = now.unwrap_or_else(|| Acl::from_mode(mode));
-    now.set_mode(mode);
-    let mut wanted = acl.access(&now, &|_| mode);
+    let mut current = current.unwrap_or_else(|| Acl::from_mode(mode));
+    current.set_mode(mode);
+    let mut wanted = acl.access(&current, &|_| mode);
     wanted.set_mode(mode);
     Ok(wanted.encode())
 }
 
-/// `None`: the permission bits say it all.
+/// Reads a list of an object. `None` if it has only its permission bits.
 fn read(held: &Object, attribute: &str) -> io::Result<Option<Acl>> {
     let bytes = held.attribute(attribute).map_err(unsupported)?;
     bytes
