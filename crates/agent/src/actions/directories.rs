@@ -36,21 +36,7 @@ fn run(run: &mut Run<'_>, job: &Job) {
             Ok(desired) => match ensure_directory(run, &path, &desired) {
                 Ok(outcome) => outcome,
                 Err(error) => {
-                    match in_the_way(&run.effects.files, &path) {
-                        Some(other) if other == path.as_path() => run.effects.report.error(format_args!(
-                            "A non-directory object prevents directory {} from being created",
-                            path.display()
-                        )),
-                        Some(other) => run.effects.report.error(format_args!(
-                            "Cannot make {} - {} is not a directory!",
-                            path.display(),
-                            other.display()
-                        )),
-                        None => run.effects.report.error(format_args!(
-                            "Cannot create or update directory {}: {error}",
-                            path.display()
-                        )),
-                    }
+                    report_failure(run, &path, &error);
                     Outcome::Failed
                 }
             },
@@ -63,6 +49,17 @@ fn run(run: &mut Run<'_>, job: &Job) {
     }
 }
 
+/// Reports why a directory cannot be made, and names the object that is in its way, if there is one.
+fn report_failure(run: &mut Run<'_>, path: &Path, error: &io::Error) {
+    let shown = path.display();
+    let text = match in_the_way(&run.effects.files, path) {
+        Some(other) if other == path => format!("A non-directory object prevents directory {shown} from being created"),
+        Some(other) => format!("Cannot make {shown} - {} is not a directory!", other.display()),
+        None => format!("Cannot create or update directory {shown}: {error}"),
+    };
+    run.effects.report.error(text);
+}
+
 /// Whether the directory is there with another mode or owner.
 fn is_changed(files: &Planned, path: &Path, desired: &DesiredPerms) -> bool {
     files.meta(path).is_ok_and(|meta| !desired.is_met_by(&meta))
@@ -70,10 +67,10 @@ fn is_changed(files: &Planned, path: &Path, desired: &DesiredPerms) -> bool {
 
 /// The path or a parent of it that is something else than a directory.
 fn in_the_way<'p>(files: &Planned, path: &'p Path) -> Option<&'p Path> {
-    let there = path
+    let existing = path
         .ancestors()
         .find(|path| files.node(path).is_ok_and(|node| node.is_some()))?;
-    (!files.meta(there).is_ok_and(|meta| meta.is_dir())).then_some(there)
+    (!files.meta(existing).is_ok_and(|meta| meta.is_dir())).then_some(existing)
 }
 
 /// What the rule asks for. With `owner=LastNode` the last component of the path names the owner.
@@ -86,11 +83,11 @@ fn desired(run: &mut Run<'_>, job: &Job, path: &Path) -> Result<DesiredPerms, Ba
         return run.desired_perms(job);
     }
 
-    let mut bare = job.clone();
+    let mut without_owner = job.clone();
     let mut rule = (*job.rule).clone();
     rule.attrs.0.retain(|attr| attr.name != "owner");
-    bare.rule = rule.into();
-    let mut desired = run.desired_perms(&bare)?;
+    without_owner.rule = rule.into();
+    let mut desired = run.desired_perms(&without_owner)?;
     let last: BString = path
         .file_name()
         .map(|name| name.as_encoded_bytes().into())
@@ -109,6 +106,7 @@ fn ensure_directory(run: &mut Run<'_>, path: &Path, desired: &DesiredPerms) -> i
         Err(error) if error.kind() == io::ErrorKind::NotFound => return create_directory(run, path, desired),
         Err(error) => return Err(error),
     };
+    // The root directory is never changed.
     if dir.self_meta()?.inode() == Dir::open(Path::new("/"))?.self_meta()?.inode() {
         return Ok(Outcome::Kept);
     }
@@ -125,22 +123,22 @@ fn ensure_directory(run: &mut Run<'_>, path: &Path, desired: &DesiredPerms) -> i
 
 fn create_directory(run: &mut Run<'_>, path: &Path, desired: &DesiredPerms) -> io::Result<Outcome> {
     let shown = path.display();
-    let wanted = desired.mode_for(0o755, true);
-    let tidy: PathBuf = path.components().collect();
-    if run.effects.is_held(&tidy, Intent::Create(S_IFDIR | wanted)) {
+    let mode = desired.mode_for(0o755, true);
+    let normalized: PathBuf = path.components().collect();
+    if run.effects.is_held(&normalized, Intent::Create(S_IFDIR | mode)) {
         return Ok(Outcome::Kept);
     }
 
-    let place = run.effects.place_with_parents(&tidy)?;
+    let place = run.effects.place_with_parents(&normalized)?;
     run.effects.remove_stale_temporaries(&place.dir);
-    let needed = format!("Directory {shown} is to be made, permission {wanted:o}");
-    let change = FileChange::step(Operation::directory(At::of(&place), wanted));
+    let needed = format!("Directory {shown} is to be made, permission {mode:o}");
+    let change = FileChange::step(Operation::directory(At::of(&place), mode));
     run.effects.change(change.after(Notice::Needed(needed)))?;
-    run.effects.show(path, [format!("new directory mode {wanted:o}")]);
+    run.effects.show(path, [format!("new directory mode {mode:o}")]);
 
     let meta = run.effects.files.look_at(&place)?.ok_or(io::ErrorKind::NotFound)?;
     let owners = DesiredPerms {
-        mode: Some(ModeChange::exactly(wanted)),
+        mode: Some(ModeChange::exactly(mode)),
         rxdirs: false,
         ..desired.clone()
     };
@@ -155,10 +153,10 @@ fn create_directory(run: &mut Run<'_>, path: &Path, desired: &DesiredPerms) -> i
         &owners,
         Enforcement::Fix("Directory"),
     )?;
-    run.effects.say(Notice::Done(if wanted == 0o755 {
+    run.effects.say(Notice::Done(if mode == 0o755 {
         format!("Directory {shown} was made, permission 755")
     } else {
-        format!("Directory {shown} had permission 755, changed it to {wanted:o}")
+        format!("Directory {shown} had permission 755, changed it to {mode:o}")
     }));
     run.effects.sync_directory(&place.dir)?;
     Ok(Outcome::Repaired)

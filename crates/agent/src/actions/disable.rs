@@ -32,6 +32,7 @@ const fn named(name: &'static str) -> Action {
 /// The highest number of `rotate=`.
 const MAX_ROTATED: u32 = 1000;
 
+/// What happens to the file, according to `rotate=`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Disposal {
     Rename,
@@ -64,38 +65,34 @@ fn only_warns(query: &Query<'_>, job: &Job) -> bool {
 }
 
 fn disable(run: &mut Run<'_>, job: &Job) -> Result<Outcome, String> {
-    let wrong = |what: &str| format!("{}: {what}", job.rule.pos);
+    let at_rule = |what: &str| format!("{}: {what}", job.rule.pos);
     let shown = job.path().display().to_string();
-    let sys = |error: io::Error| format!("Cannot disable {shown}: {error}");
-    let way = match run.query.value(job, "rotate") {
+    let cannot_disable = |error: io::Error| format!("Cannot disable {shown}: {error}");
+    let disposal = match run.query.value(job, "rotate") {
         None => Disposal::Rename,
         Some(word) => match word.to_ascii_lowercase().as_slice() {
             b"empty" | b"truncate" => Disposal::Empty,
-            number => Disposal::Rotate(
-                number
-                    .to_str()
-                    .ok()
-                    .and_then(|text| text.parse().ok())
-                    .filter(|n| (1..=MAX_ROTATED).contains(n))
-                    .ok_or_else(|| wrong(&format!("invalid value for rotate: {word}")))?,
-            ),
+            number => match number.to_str().ok().and_then(|text| text.parse().ok()) {
+                Some(count @ 1..=MAX_ROTATED) => Disposal::Rotate(count),
+                _ => return Err(at_rule(&format!("invalid value for rotate: {word}"))),
+            },
         },
     };
 
     let place = match run.effects.files.place(job.path()) {
         Ok(place) => place,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Outcome::Kept),
-        Err(error) => return Err(sys(error)),
+        Err(error) => return Err(cannot_disable(error)),
     };
-    let Some(meta) = run.effects.files.look_at(&place).map_err(sys)? else {
+    let Some(meta) = run.effects.files.look_at(&place).map_err(cannot_disable)? else {
         run.effects
             .report
             .verbose(format_args!("Filename {shown} is not there"));
         return Ok(Outcome::Kept);
     };
 
-    let filters = filters::named(&run.query, job).map_err(|why| wrong(&why))?;
-    if !fits(&run.query, job, &meta).map_err(|why| wrong(&why))?
+    let filters = filters::named(&run.query, job).map_err(|why| at_rule(&why))?;
+    if !fits(&run.query, job, &meta).map_err(|why| at_rule(&why))?
         || !filters.pass(run, &place.dir, place.name(), &place.path, &meta)
     {
         return Ok(Outcome::Kept);
@@ -121,9 +118,9 @@ fn disable(run: &mut Run<'_>, job: &Job) -> Result<Outcome, String> {
         })
     };
     let emptied = diff::old_and_new("size", Some((meta.size().to_string(), "0".into())));
-    let change = match way {
+    let change = match disposal {
         Disposal::Rename if meta.is_link() && dest.is_none() => {
-            let target = run.effects.files.read_link(&place).map_err(sys)?;
+            let target = run.effects.files.read_link(&place).map_err(cannot_disable)?;
             let link = format!("link {shown} -> {target}");
             FileChange::new(Operation::unlink(At::of(&place)))
                 .saying(format!("Deleting {link}"), format!("delete {link}"))
@@ -145,20 +142,20 @@ fn disable(run: &mut Run<'_>, job: &Job) -> Result<Outcome, String> {
             )
             .showing([format!("copy to {shown}.1")].into_iter().chain(emptied)),
     };
-    let is_changed = run.effects.change(change).map_err(sys)?;
+    let is_changed = run.effects.change(change).map_err(cannot_disable)?;
     Ok(if is_changed { Outcome::Repaired } else { Outcome::Kept })
 }
 
-/// `type=` and `size=`
+/// Whether a file has the `type=` and `size=` of the rule.
 fn fits(query: &Query<'_>, job: &Job, meta: &Meta) -> Result<bool, String> {
     if let Some(kind) = query.value(job, "type") {
-        let right = match kind.to_ascii_lowercase().as_slice() {
+        let has_type = match kind.to_ascii_lowercase().as_slice() {
             b"file" | b"plain" => meta.is_file(),
             b"link" => meta.is_link(),
             b"dir" | b"directory" => meta.is_dir(),
             _ => return Err(format!("invalid value for type: {kind}")),
         };
-        if !right {
+        if !has_type {
             return Ok(false);
         }
     }
@@ -181,7 +178,7 @@ fn fits(query: &Query<'_>, job: &Job, meta: &Meta) -> Result<bool, String> {
 
 fn rename(run: &mut Run<'_>, job: &Job, place: &Place, meta: &Meta, dest: Option<BString>) -> Result<Outcome, String> {
     let shown = place.path.display().to_string();
-    let sys = |error: io::Error| format!("Cannot disable {shown}: {error}");
+    let cannot_disable = |error: io::Error| format!("Cannot disable {shown}: {error}");
     let target = match &dest {
         Some(dest) if dest.starts_with(b"/") => dest.as_path().to_path_buf(),
         Some(dest) => place.path.with_file_name(dest.as_path()),
@@ -202,12 +199,12 @@ fn rename(run: &mut Run<'_>, job: &Job, place: &Place, meta: &Meta, dest: Option
     }
 
     let to = &match run.effects.files.place(&target) {
-        // A held change would have created its directory.
+        // The directory of the target is missing because a service has rejected its creation. The rename is held with it.
         Err(_) if run.effects.awaits_held(&target) => {
             run.effects.is_held(&place.path, Intent::Remove);
             return Ok(Outcome::Kept);
         }
-        to => to.map_err(sys)?,
+        to => to.map_err(cannot_disable)?,
     };
 
     let to_name = target.display();
@@ -224,12 +221,12 @@ fn rename(run: &mut Run<'_>, job: &Job, place: &Place, meta: &Meta, dest: Option
         )
         .showing([format!("rename to {to_name}")])
         .after(Notice::Done(format!("Renamed {shown} to {to_name}")));
-    if !run.effects.change(change.syncing(&to.dir)).map_err(sys)? {
+    if !run.effects.change(change.syncing(&to.dir)).map_err(cannot_disable)? {
         return Ok(Outcome::Kept);
     }
     run.effects.conflicts.removed_file(&mut run.effects.report, &place.path);
     if meta.is_file() {
-        to_repository(run, job, to).map_err(sys)?;
+        to_repository(run, job, to).map_err(cannot_disable)?;
     }
     Ok(Outcome::Repaired)
 }
@@ -243,7 +240,7 @@ fn to_repository(run: &mut Run<'_>, job: &Job, original: &Place) -> io::Result<(
 
     let target = repository.join(dsau_transfer::fsx::canonical(&original.path, rep_char).as_path());
     let place = run.effects.place_in_repository(&target)?;
-    // Always a copy, so that the undo log has both places.
+    // The file is copied and removed instead of renamed, so that the undo log has both places.
     let at = At::of(&place);
     run.effects
         .change(FileChange::step(Operation::Duplicate { at, original }))?;

@@ -33,61 +33,53 @@ pub static ACTION: Action = Action {
 /// Levels of directories that are entered; each holds a descriptor.
 const MAX_DEPTH: u32 = 250;
 
-/// `action=`
+/// `action=`: what a rule does with the objects that it selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Act {
-    plain: bool,
-    dirs: bool,
-    fix: bool,
-    create: bool,
-    /// Set the time stamps.
-    touch: bool,
-    compress: bool,
-    /// Only report that the object exists.
-    alert: bool,
+enum Task {
+    /// Reports wrong permissions.
+    Warn,
+    /// Only reports that the object exists.
+    Alert,
+    /// Repairs permissions.
+    Fix,
+    /// As `Fix`, and creates a missing object.
+    Create,
+    /// As `Create`, and sets the time stamps of files.
+    Touch,
+    Compress,
 }
 
-fn act(word: &BStr) -> Result<Act, BadAttr> {
-    let both = Act {
-        plain: true,
-        dirs: true,
-        fix: true,
-        create: false,
-        touch: false,
-        compress: false,
-        alert: false,
-    };
+impl Task {
+    fn changes(self) -> bool {
+        !matches!(self, Task::Warn | Task::Alert)
+    }
+
+    fn creates(self) -> bool {
+        matches!(self, Task::Create | Task::Touch)
+    }
+}
+
+/// `action=`: the types of objects that a rule concerns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Types {
+    All,
+    /// Everything but directories.
+    Plain,
+    Directories,
+}
+
+fn parse_action(word: &BStr) -> Result<(Task, Types), BadAttr> {
     Ok(match word.to_ascii_lowercase().as_slice() {
-        b"" | b"warnall" => Act { fix: false, ..both },
-        b"alert" => Act {
-            fix: false,
-            alert: true,
-            ..both
-        },
-        b"warnplain" => Act {
-            fix: false,
-            dirs: false,
-            ..both
-        },
-        b"warndirs" => Act {
-            fix: false,
-            plain: false,
-            ..both
-        },
-        b"fixall" => both,
-        b"fixplain" => Act { dirs: false, ..both },
-        b"fixdirs" => Act { plain: false, ..both },
-        b"touch" => Act {
-            create: true,
-            touch: true,
-            ..both
-        },
-        b"create" => Act { create: true, ..both },
-        b"compress" => Act {
-            compress: true,
-            dirs: false,
-            ..both
-        },
+        b"" | b"warnall" => (Task::Warn, Types::All),
+        b"alert" => (Task::Alert, Types::All),
+        b"warnplain" => (Task::Warn, Types::Plain),
+        b"warndirs" => (Task::Warn, Types::Directories),
+        b"fixall" => (Task::Fix, Types::All),
+        b"fixplain" => (Task::Fix, Types::Plain),
+        b"fixdirs" => (Task::Fix, Types::Directories),
+        b"touch" => (Task::Touch, Types::All),
+        b"create" => (Task::Create, Types::All),
+        b"compress" => (Task::Compress, Types::Plain),
         _ => return Err(BadAttr(format!("Unknown action type {word}"))),
     })
 }
@@ -95,7 +87,9 @@ fn act(word: &BStr) -> Result<Act, BadAttr> {
 /// One rule while its objects are checked.
 struct FileCheck<'j> {
     job: &'j Job,
-    act: Act,
+    task: Task,
+    types: Types,
+    /// The value of `action=`, for messages.
     word: BString,
     desired: DesiredPerms,
     recurse: u32,
@@ -123,16 +117,28 @@ impl FileCheck<'_> {
         run.effects.mark(self.job, Outcome::Repaired);
     }
 
+    /// How wrong permissions are treated, and what messages call the object.
+    fn enforcement(&self) -> Enforcement {
+        if !self.task.changes() {
+            return Enforcement::Warn;
+        }
+        Enforcement::Fix(match self.types {
+            Types::All => "Object",
+            Types::Plain => "Plain file",
+            Types::Directories => "Directory",
+        })
+    }
+
     /// Records the result of checking mode and owner.
     fn checked(&mut self, run: &mut Run<'_>, differs: bool) {
-        match (differs, self.act.fix) {
+        match (differs, self.task.changes()) {
             (true, true) => self.repaired(run),
             (true, false) => run.effects.left(self.job),
             (false, _) => run.effects.mark(self.job, Outcome::Kept),
         }
     }
 
-    fn trouble(&mut self, run: &mut Run<'_>, path: &Path, error: &io::Error) {
+    fn fail(&mut self, run: &mut Run<'_>, path: &Path, error: &io::Error) {
         run.effects
             .report
             .error(format_args!("Cannot check {}: {error}", path.display()));
@@ -164,13 +170,13 @@ fn run(run: &mut Run<'_>, job: &Job) {
     };
     let mut missing = false;
     for path in places(run, &job.object) {
-        match top(run, job, &path, &mut check) {
+        match check_top(run, job, &path, &mut check) {
             Ok(true) => {}
             Ok(false) => {
                 missing = true;
                 run.effects.mark(job, Outcome::Failed);
             }
-            Err(error) => check.trouble(run, &path, &error),
+            Err(error) => check.fail(run, &path, &error),
         }
     }
 
@@ -183,7 +189,7 @@ fn run(run: &mut Run<'_>, job: &Job) {
     };
     // [`Run::mark`] has counted each object. A rule that only warns sets no classes.
     match outcome {
-        Outcome::Kept if !check.act.fix => run.effects.report.tally.add(outcome),
+        Outcome::Kept if !check.task.changes() => run.effects.report.tally.add(outcome),
         _ => run.record_classes(job, outcome),
     }
 }
@@ -212,14 +218,15 @@ fn read_rule<'j>(run: &mut Run<'_>, job: &'j Job) -> Result<FileCheck<'j>, BadAt
     let word = run.query.value(job, "action").unwrap_or_default();
     let links = run.query.value(job, "links").unwrap_or_default().to_ascii_lowercase();
     let desired = run.desired_perms(job)?;
-    let act = act(word.as_bstr())?;
+    let (task, types) = parse_action(word.as_bstr())?;
     if let Some(pattern) = run.query.empty_pattern(job, &["include"]) {
         return Err(BadAttr(format!("{pattern} is empty; skipping {}", job.object)));
     }
 
     Ok(FileCheck {
         job,
-        act,
+        task,
+        types,
         word: if word.is_empty() { "warnall".into() } else { word },
         desired,
         recurse: run.query.recurse(job)?,
@@ -238,14 +245,14 @@ fn read_rule<'j>(run: &mut Run<'_>, job: &'j Job) -> Result<FileCheck<'j>, BadAt
     })
 }
 
-/// Checks the object of a rule and what is below it. False: it does not exist.
-fn top(run: &mut Run<'_>, job: &Job, path: &Path, check: &mut FileCheck<'_>) -> io::Result<bool> {
+/// Checks the object of a rule and what is below it. Returns false if it is missing and the rule fails for that.
+fn check_top(run: &mut Run<'_>, job: &Job, path: &Path, check: &mut FileCheck<'_>) -> io::Result<bool> {
     let bytes = path.as_os_str().as_bytes();
     let as_dir = bytes.ends_with(b"/.") || bytes.ends_with(b"/");
     let clean: PathBuf = path.components().collect();
     if clean == Path::new("/") {
         let dir = Dir::open(&clean)?;
-        inside(run, &dir, &clean, check, 0);
+        check_children(run, &dir, &clean, check, 0);
         return Ok(true);
     }
 
@@ -259,46 +266,52 @@ fn top(run: &mut Run<'_>, job: &Job, path: &Path, check: &mut FileCheck<'_>) -> 
         None => None,
     };
     let (Some(place), Some(meta)) = (place, meta) else {
-        return absent(run, job, &clean, as_dir, check);
+        return create_missing(run, job, &clean, as_dir, check);
     };
     if job.rule.attrs.get("xdev").is_some() && run.query.flag(job, "xdev", false) {
         check.device = Some(meta.inode().0);
     }
     if as_dir && meta.is_link() {
         let dir = run.effects.files.open(path)?;
-        inside(run, &dir, &clean, check, 0);
+        check_children(run, &dir, &clean, check, 0);
         return Ok(true);
     }
     check.named = bytes.ends_with(b"/.").then(|| path.to_path_buf());
-    object(run, &place.dir, place.name(), &clean, &meta, check, 0)?;
+    check_entry(run, &place.dir, place.name(), &clean, &meta, check, 0)?;
     check.named = None;
     Ok(true)
 }
 
-/// Makes an object that does not exist, if the rule says so.
-fn absent(run: &mut Run<'_>, job: &Job, path: &Path, as_dir: bool, check: &mut FileCheck<'_>) -> io::Result<bool> {
+/// Makes an object that does not exist, if the rule says so. Returns false if it stays missing and the rule fails for that.
+fn create_missing(
+    run: &mut Run<'_>,
+    job: &Job,
+    path: &Path,
+    as_dir: bool,
+    check: &mut FileCheck<'_>,
+) -> io::Result<bool> {
     let shown = path.display();
     let default = if as_dir { 0o755 } else { 0o644 };
     let change = run
         .query
         .value(job, "mode")
         .map_or(Ok(ModeChange::exactly(default)), |text| ModeChange::parse(&text));
-    // The old mode does not count, because there is none.
+    // There is no old mode. A change that only adds bits starts from the default, and any other from nothing.
     let mode = change.map_or(default, |change| {
         change.apply(if change.clear == 0 { default } else { 0 })
     });
     let intent = Intent::Create(mode | if as_dir { S_IFDIR } else { S_IFREG });
-    if run.effects.awaits_held(path) || (check.act.create && run.effects.is_held(path, intent)) {
+    if run.effects.awaits_held(path) || (check.task.creates() && run.effects.is_held(path, intent)) {
         return Ok(true);
     }
-    if !check.act.create && check.act.fix && run.may_follow(job, &shown, "mode or owner changed") {
+    if !check.task.creates() && check.task.changes() && run.may_follow(job, &shown, "mode or owner changed") {
         return Ok(true);
     }
     run.effects
         .report
         .inform(format_args!("Cannot access file/directory {shown}"));
 
-    if !check.act.create {
+    if !check.task.creates() {
         run.effects.report.inform(format_args!(
             "File/Dir {shown} did not exist and was marked ({})",
             check.word
@@ -319,7 +332,7 @@ fn absent(run: &mut Run<'_>, job: &Job, path: &Path, as_dir: bool, check: &mut F
     let gid = check.desired.groups.first().copied();
     let at = At::of(&place);
     let owner = Owner { uid, gid };
-    let wanted = FileAttributes {
+    let attributes = FileAttributes {
         mode,
         uid,
         gid,
@@ -331,14 +344,14 @@ fn absent(run: &mut Run<'_>, job: &Job, path: &Path, as_dir: bool, check: &mut F
     run.effects.change(if as_dir {
         FileChange::step(Operation::Directory { at, mode, owner }).syncing(at.dir)
     } else {
-        FileChange::step(Operation::write(at, b"", &wanted, None))
+        FileChange::step(Operation::write(at, b"", &attributes, None))
     })?;
-    listed(run, &place, path, check)?;
+    set_acl(run, &place, path, check)?;
     Ok(true)
 }
 
 /// Sets the access list of a new object.
-fn listed(run: &mut Run<'_>, place: &Place, path: &Path, check: &FileCheck) -> io::Result<()> {
+fn set_acl(run: &mut Run<'_>, place: &Place, path: &Path, check: &FileCheck) -> io::Result<()> {
     if check.desired.acl.is_some() {
         let meta = run.effects.files.look_at(place)?.ok_or(io::ErrorKind::NotFound)?;
         check_object(
@@ -356,7 +369,8 @@ fn listed(run: &mut Run<'_>, place: &Place, path: &Path, check: &FileCheck) -> i
     Ok(())
 }
 
-fn object(
+/// Checks one object, and what is below it if it is a directory. `depth` is 0 for the object that the rule names.
+fn check_entry(
     run: &mut Run<'_>,
     dir: &Dir,
     name: &BStr,
@@ -365,12 +379,12 @@ fn object(
     check: &mut FileCheck<'_>,
     depth: u32,
 ) -> io::Result<()> {
-    // Also for a link, whose mode is not checked: a filter may define classes.
+    // The filters also run for a link, whose mode is not checked, because they may define classes.
     let passes = check.filters.pass(run, dir, name, path, meta);
     if meta.is_link() {
-        return link(run, dir, name, path, check, depth);
+        return check_link(run, dir, name, path, check, depth);
     }
-    if check.act.alert && passes && selected(check, path) {
+    if check.task == Task::Alert && passes && is_selected(check, path) {
         let mode = meta.mode();
         let uid = meta.uid();
         let gid = meta.gid();
@@ -382,13 +396,9 @@ fn object(
     }
 
     if meta.is_dir() {
-        if check.act.dirs && !check.act.alert && passes {
-            // Before its content, so that messages come in the order of the tree.
-            let enforcement = if check.act.fix {
-                Enforcement::Fix(if check.act.plain { "Object" } else { "Directory" })
-            } else {
-                Enforcement::Warn
-            };
+        if check.types != Types::Plain && check.task != Task::Alert && passes {
+            // A directory is checked before its content, so that messages come in the order of the tree.
+            let enforcement = check.enforcement();
             let shown = check.named.take().unwrap_or_else(|| path.to_path_buf());
             let differs = check_object(
                 &mut run.effects,
@@ -410,18 +420,18 @@ fn object(
                 return Err(io::Error::other(format!("more than {MAX_DEPTH} levels of directories")));
             }
             let below = run.effects.files.enter(dir, name, path)?;
-            inside(run, &below, path, check, depth);
+            check_children(run, &below, path, check, depth);
         }
         return Ok(());
     }
 
-    if check.act.alert || !check.act.plain || !passes || !selected(check, path) {
+    if check.task == Task::Alert || check.types == Types::Directories || !passes || !is_selected(check, path) {
         return Ok(());
     }
-    if check.act.compress {
+    if check.task == Task::Compress {
         return compress(run, dir, path, check);
     }
-    if check.act.touch {
+    if check.task == Task::Touch {
         touch(run, dir, name, path, check)?;
     }
     if meta.is_file() && !check.algorithms.is_empty() && run.effects.files.changed(path).is_none() {
@@ -429,20 +439,12 @@ fn object(
         checksums::check(run, dir, name, path, &algorithms)?;
     }
 
-    if meta.is_file()
-        && depth > 0
-        && meta.uid() == 0
-        && check.desired.mode_for(meta.mode(), false) & 0o4000 != 0
-        && meta.mode() & 0o4000 != 0
-    {
+    let stays_setuid = meta.mode() & check.desired.mode_for(meta.mode(), false) & 0o4000 != 0;
+    if meta.is_file() && depth > 0 && meta.uid() == 0 && stays_setuid {
         checksums::note_setuid(run, path);
     }
 
-    let enforcement = match (check.act.fix, check.act.dirs) {
-        (false, _) => Enforcement::Warn,
-        (true, true) => Enforcement::Fix("Object"),
-        (true, false) => Enforcement::Fix("Plain file"),
-    };
+    let enforcement = check.enforcement();
     let differs = check_object(
         &mut run.effects,
         At { dir, name, path },
@@ -454,14 +456,14 @@ fn object(
     Ok(())
 }
 
-fn selected(check: &FileCheck<'_>, path: &Path) -> bool {
+fn is_selected(check: &FileCheck<'_>, path: &Path) -> bool {
     let name: BString = path.file_name().map(|name| name.as_bytes().into()).unwrap_or_default();
     (check.include.is_empty() || any_matches(&check.include, name.as_bstr()))
         && !any_matches(&check.exclude, name.as_bstr())
 }
 
 /// Checks everything in a directory. An error does not stop the others.
-fn inside(run: &mut Run<'_>, dir: &Dir, path: &Path, check: &mut FileCheck<'_>, depth: u32) {
+fn check_children(run: &mut Run<'_>, dir: &Dir, path: &Path, check: &mut FileCheck<'_>, depth: u32) {
     let names = match run.effects.files.names(dir, path) {
         Ok(names) => names,
         Err(error) => {
@@ -482,19 +484,19 @@ fn inside(run: &mut Run<'_>, dir: &Dir, path: &Path, check: &mut FileCheck<'_>, 
         let result = match run.effects.files.look(dir, name.as_bstr(), &below) {
             Ok(Some(meta)) => {
                 check.suspicion.look(run, &below, name.as_bstr(), meta.is_dir());
-                object(run, dir, name.as_bstr(), &below, &meta, check, depth + 1)
+                check_entry(run, dir, name.as_bstr(), &below, &meta, check, depth + 1)
             }
             Ok(None) => Ok(()),
             Err(error) => Err(error),
         };
         if let Err(error) = result {
-            check.trouble(run, &below, &error);
+            check.fail(run, &below, &error);
         }
     }
 }
 
 /// Removes a dead link if the rule says so, and follows one to a directory if root or the effective user made it.
-fn link(
+fn check_link(
     run: &mut Run<'_>,
     dir: &Dir,
     name: &BStr,
@@ -502,8 +504,8 @@ fn link(
     check: &mut FileCheck<'_>,
     depth: u32,
 ) -> io::Result<()> {
-    let behind = run.effects.files.look_through(dir, name, path)?;
-    if behind.is_none() && check.tidy {
+    let target_meta = run.effects.files.look_through(dir, name, path)?;
+    if target_meta.is_none() && check.tidy {
         if super::links::remove_dead(run, At { dir, name, path }, "deleted link".into())? {
             check.repaired(run);
         }
@@ -524,14 +526,14 @@ fn link(
         return Ok(());
     }
 
-    if behind.is_some_and(|behind| behind.is_dir()) {
+    if target_meta.is_some_and(|meta| meta.is_dir()) {
         let target = run.effects.files.follow(path)?.0;
         // A link to a parent directory is an endless loop.
         if path.starts_with(&target) {
             return Ok(());
         }
         let below = run.effects.files.enter_following(dir, name, path)?;
-        inside(run, &below, path, check, depth);
+        check_children(run, &below, path, check, depth);
     }
     Ok(())
 }
@@ -549,15 +551,12 @@ fn touch(run: &mut Run<'_>, dir: &Dir, name: &BStr, path: &Path, check: &mut Fil
 fn compress(run: &mut Run<'_>, dir: &Dir, path: &Path, check: &mut FileCheck<'_>) -> io::Result<()> {
     use dsau_base::sys::process::{Argv, Command};
     let bytes = path.as_os_str().as_bytes();
-    if [&b".gz"[..], b".Z", b".bz2", b".xz", b".zst"]
-        .iter()
-        .any(|end| bytes.ends_with(end))
-    {
+    if selection::is_compressed(bytes) {
         return Ok(());
     }
 
     let mut argv = dsau_base::sys::process::split(&run.query.compress_command());
-    // A name in the open directory, because the path may lead elsewhere by now.
+    // The program gets a name in the open directory, because the path may lead elsewhere by now.
     argv.push(selection::name_argument(path));
     let shown = path.display();
     run.effects.say_change(
@@ -566,12 +565,12 @@ fn compress(run: &mut Run<'_>, dir: &Dir, path: &Path, check: &mut FileCheck<'_>
     );
     check.repaired(run);
 
-    let mut said = Vec::new();
+    let mut output = Vec::new();
     let mut command = Command::new(Argv::Direct(argv));
     command.chdir = Some(dir.proc_path());
     let outcome = run
         .effects
-        .execute(&command, |_, line| said.push(BString::from(line)))?;
+        .execute(&command, |_, line| output.push(BString::from(line)))?;
     let Some(outcome) = outcome.filter(|outcome| !outcome.success()) else {
         run.effects.changed(shown, ChangeKind::Changed, "compressed");
         return Ok(());
@@ -580,6 +579,6 @@ fn compress(run: &mut Run<'_>, dir: &Dir, path: &Path, check: &mut FileCheck<'_>
     Err(io::Error::other(format!(
         "the compressor exited with status {}: {}",
         outcome.status,
-        bstr::join(" ", said).to_str_lossy()
+        bstr::join(" ", output).to_str_lossy()
     )))
 }

@@ -22,7 +22,11 @@ pub static ACTION: Action = Action {
     section: Section::Links,
     operator: "link",
     expand,
-    order: |rule| u8::from(!matches!(rule.body, Body::Link { children: true, .. })),
+    // Rules with `+>` run before those for single links.
+    order: |rule| match rule.body {
+        Body::Link { children: true, .. } => 0,
+        _ => 1,
+    },
     work: Work::Each(run),
     is_reversible: true,
     ..Action::DEFAULT
@@ -75,14 +79,9 @@ fn run(run: &mut Run<'_>, job: &Job) {
     };
 
     let nofile = run.query.value(job, "nofile").unwrap_or_default().to_ascii_lowercase();
+    let kind = run.query.value(job, "type").unwrap_or_default().to_ascii_lowercase();
     let options = LinkOptions {
-        kind: match run
-            .query
-            .value(job, "type")
-            .unwrap_or_default()
-            .to_ascii_lowercase()
-            .as_slice()
-        {
+        kind: match kind.as_slice() {
             b"hard" => LinkKind::Hard,
             b"relative" | b"rel" => LinkKind::Relative,
             b"absolute" | b"abs" => LinkKind::Absolute,
@@ -186,6 +185,7 @@ fn link_children(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path, options: 
     }
 }
 
+/// Which children of a directory get a link. Those that match `copy` are copied instead.
 struct ChildFilter {
     filters: filters::Filters,
     include: Vec<BString>,
@@ -262,12 +262,12 @@ fn link_tree(
     Ok(changed)
 }
 
-/// Makes one link; false: nothing was done.
+/// Makes one link at `from` that leads to `to`. Returns whether anything was changed.
 fn link_one(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path, options: &LinkOptions) -> io::Result<bool> {
     let files = run.effects.files.clone();
     let target = target(&files, from, to, options.kind);
     let arrow = format!("{} -> {}", from.display(), target.to_str_lossy());
-    let there = exists(&files, from, target.as_bstr());
+    let has_target = exists(&files, from, target.as_bstr());
     let place = match files.place(from) {
         Ok(place) => Some(place),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
@@ -278,27 +278,32 @@ fn link_one(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path, options: &Link
         None => None,
     };
 
-    if !there && !options.allow_dangling {
+    if !has_target && !options.allow_dangling {
         let behind = normalize(&from.parent().unwrap_or(Path::new("/")).join(target.as_path()));
         if run.effects.awaits_held(&behind) {
             run.effects.is_held(from, Intent::Link(target.as_bstr()));
             return Ok(false);
         }
-        let old_link = place.as_ref().filter(|_| old.is_some_and(|old| old.is_link()));
+        let old_link = match old {
+            Some(old) if old.is_link() => place.as_ref(),
+            _ => None,
+        };
         return no_target(run, job, old_link, (from, to, &target), options);
     }
 
+    let is_hard = options.kind == LinkKind::Hard;
     if let (Some(place), Some(old)) = (&place, &old) {
-        if options.kind == LinkKind::Hard {
-            let same = files.meta(to).is_ok_and(|target| target.is_same_file(old));
-            if same {
-                return Ok(false);
-            }
-        } else if old.is_link() && files.read_link(place)? == target {
+        let is_correct = if is_hard {
+            files.meta(to).is_ok_and(|target| target.is_same_file(old))
+        } else {
+            old.is_link() && files.read_link(place)? == target
+        };
+        if is_correct {
             return Ok(false);
         }
     }
 
+    // A link that a service has rejected before is not made again.
     if (old.is_none() || options.force) && run.effects.is_held(from, Intent::Link(target.as_bstr())) {
         return Ok(false);
     }
@@ -309,31 +314,25 @@ fn link_one(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path, options: &Link
     }
 
     if run.query.options.diff {
-        let old = match (&place, old) {
+        let old_target = match (&place, old) {
             (Some(place), Some(old)) if old.is_link() => Some(run.effects.files.read_link(place)?),
             _ => None,
         };
-        let kind = if options.kind == LinkKind::Hard {
-            "hard link"
-        } else {
-            "link"
-        };
-        let old = old.map(|old| format!("old {kind} {old}"));
+        let kind = if is_hard { "hard link" } else { "link" };
+        let old_line = old_target.map(|old| format!("old {kind} {old}"));
         run.effects
-            .show(from, old.into_iter().chain([format!("new {kind} {target}")]));
+            .show(from, old_line.into_iter().chain([format!("new {kind} {target}")]));
     }
 
     run.effects.say(Notice::NeededBare(format!("Need to link {arrow}")));
-    let hard = options.kind == LinkKind::Hard;
     // cfengine 2 prints no second message for a single link that replaces a file.
-    let moved = old.is_some_and(|old| !old.is_link()) && !options.of_children && !hard;
-    run.effects.say(Notice::DoneAt(
-        if moved { Level::Verbose } else { Level::Inform },
-        format!("{} files {arrow}", if hard { "Hardlinking" } else { "Linking" }),
-    ));
+    let replaces_file = old.is_some_and(|old| !old.is_link()) && !options.of_children && !is_hard;
+    let level = if replaces_file { Level::Verbose } else { Level::Inform };
+    let verb = if is_hard { "Hardlinking" } else { "Linking" };
+    run.effects.say(Notice::DoneAt(level, format!("{verb} files {arrow}")));
 
     let place = &run.effects.place_with_parents(from)?;
-    let operation = if hard {
+    let operation = if is_hard {
         Operation::HardLink {
             place,
             original: &files.place(to)?,
@@ -361,7 +360,9 @@ fn no_target(
         Some(place) => Some(run.effects.files.read_link(place)?),
         None => None,
     };
-    if let (true, Some(place), Some(old_target)) = (options.remove_dangling, old_link, &old_target) {
+    if options.remove_dangling
+        && let (Some(place), Some(old_target)) = (old_link, &old_target)
+    {
         return remove_dead(run, At::of(place), format!("deleted link {old_target}"));
     }
 
@@ -405,13 +406,13 @@ fn clear_name(
             if options.silent {
                 return Ok(false);
             }
-            let is = run.effects.files.read_link(place)?;
+            let old_target = run.effects.files.read_link(place)?;
             run.effects
                 .report
                 .inform(format_args!("Old link {shown} points somewhere else. Doing nothing!"));
             run.effects
                 .report
-                .inform(format_args!("(Link points to {is} not {target})"));
+                .inform(format_args!("(Link points to {old_target} not {target})"));
             run.effects.left(job);
             return Ok(false);
         }
@@ -442,7 +443,7 @@ fn clear_name(
         return Ok(false);
     }
 
-    // Each attempt would leave one more backup.
+    // A hard link to a directory always fails. That is checked first, because each attempt would leave one more backup.
     if options.kind == LinkKind::Hard
         && run
             .effects
@@ -485,7 +486,7 @@ fn exists(files: &Planned, from: &Path, target: &BStr) -> bool {
     files.meta(&whole).is_ok() || files.meta(&normalize(&whole)).is_ok()
 }
 
-/// Completes "the target" for one that [`exists`] does not find.
+/// Why [`exists`] does not find a target, as the end of a sentence that begins with "the target".
 fn why_missing(files: &Planned, from: &Path, target: &BStr) -> String {
     match files.meta(&from.parent().unwrap_or(Path::new("/")).join(target.as_path())) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => format!("cannot be reached: {error}"),

@@ -32,7 +32,7 @@ enum FreeSpace {
     Percent(u64),
 }
 
-/// Kilobytes, unless the value has `b`, `m` or `%`.
+/// Parses `freespace=`. The unit is kilobytes, unless the value has `b`, `m` or `%`.
 fn room(text: &[u8]) -> Option<FreeSpace> {
     let text = text.trim().to_ascii_lowercase();
     if let Some(digits) = text.strip_suffix(b"%") {
@@ -96,44 +96,46 @@ fn work(run: &mut Run<'_>, job: &Job) {
             .error(format_args!("The file {shown} does not exist or is suspicious."));
     }
 
-    let keep = |run: &mut Run<'_>| {
-        if suspicious {
-            run.record(job, Outcome::Failed);
-            run.define_all(job, "define");
-        } else {
-            run.record(job, Outcome::Kept);
-        }
-    };
-    let Some((room, text)) = wanted.filter(|_| path.exists()) else {
-        return keep(run);
-    };
-
-    match has_room(path, room) {
-        Ok(true) => keep(run),
-        Ok(false) => {
-            run.effects
-                .report
-                .inform(format_args!("Free disk space is under {text} for partition"));
-            run.effects.report.inform(format_args!("containing {shown}"));
-            let classes = run.query.class_list(job, "define");
-            let number = text.to_str_lossy();
-            let number = number.trim_end_matches(|c: char| !c.is_ascii_digit());
-
-            // cfengine 2 prints a percentage as a negative number.
-            let sign = if matches!(room, FreeSpace::Percent(_)) { "-" } else { "" };
-            run.effects.report.inform(format_args!(
-                "Free space below {sign}{number}, defining {}",
-                BString::from(bstr::join(",", &classes))
-            ));
-            run.record(job, Outcome::Repaired);
-        }
-        Err(error) => {
-            run.effects
-                .report
-                .error(format_args!("Cannot get the free space of {shown}: {error}"));
-            run.record(job, Outcome::Failed);
+    if let Some((room, text)) = wanted
+        && path.exists()
+    {
+        match has_room(path, room) {
+            Ok(true) => {}
+            Ok(false) => return report_low_space(run, job, &shown, room, &text),
+            Err(error) => {
+                run.effects
+                    .report
+                    .error(format_args!("Cannot get the free space of {shown}: {error}"));
+                return run.record(job, Outcome::Failed);
+            }
         }
     }
+
+    if suspicious {
+        run.record(job, Outcome::Failed);
+        run.define_all(job, "define");
+    } else {
+        run.record(job, Outcome::Kept);
+    }
+}
+
+/// Reports too little free space. That counts as a repair, which sets the classes of `define=`. `text` is the value of `freespace=`.
+fn report_low_space(run: &mut Run<'_>, job: &Job, shown: &str, room: FreeSpace, text: &BString) {
+    run.effects
+        .report
+        .inform(format_args!("Free disk space is under {text} for partition"));
+    run.effects.report.inform(format_args!("containing {shown}"));
+
+    let classes = run.query.class_list(job, "define");
+    let number = text.to_str_lossy();
+    let number = number.trim_end_matches(|c: char| !c.is_ascii_digit());
+    // cfengine 2 prints a percentage as a negative number.
+    let sign = if matches!(room, FreeSpace::Percent(_)) { "-" } else { "" };
+    run.effects.report.inform(format_args!(
+        "Free space below {sign}{number}, defining {}",
+        BString::from(bstr::join(",", &classes))
+    ));
+    run.record(job, Outcome::Repaired);
 }
 
 /// Whether the path exists and is not suspiciously small.
@@ -151,22 +153,22 @@ fn is_plausible(run: &mut Run<'_>, path: &Path) -> io::Result<bool> {
     };
 
     if meta.is_dir() {
-        let least = setting(run, "SensibleCount", 2);
-        let small = setting(run, "SensibleSize", 1000);
+        let min_count = setting(run, "SensibleCount", 2);
+        let min_bytes = setting(run, "SensibleSize", 1000);
         let mut count = 0;
         let mut bytes = 0;
         for entry in std::fs::read_dir(path)? {
             count += 1;
             bytes += entry?.metadata().map_or(0, |meta| meta.len());
-            if count >= least && bytes >= small {
+            if count >= min_count && bytes >= min_bytes {
                 return Ok(true);
             }
         }
 
-        if least == 0 && small == 0 {
+        if min_count == 0 && min_bytes == 0 {
             return Ok(true);
         }
-        if count < least {
+        if count < min_count {
             run.effects
                 .report
                 .error(format_args!("Filesystem {shown} has only {count} files/directories."));
@@ -177,10 +179,10 @@ fn is_plausible(run: &mut Run<'_>, path: &Path) -> io::Result<bool> {
         }
         return Ok(false);
     } else if meta.is_file() {
-        let least = setting(run, "SensibleSize", 1000);
-        if meta.len() < least {
+        let min_size = setting(run, "SensibleSize", 1000);
+        if meta.len() < min_size {
             run.effects.report.inform(format_args!(
-                "File {shown} is only {} bytes long (expected at least {least})",
+                "File {shown} is only {} bytes long (expected at least {min_size})",
                 meta.len()
             ));
             return Ok(false);
@@ -189,7 +191,7 @@ fn is_plausible(run: &mut Run<'_>, path: &Path) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Free for users other than root.
+/// Whether enough space is free for users other than root.
 fn has_room(path: &Path, room: FreeSpace) -> io::Result<bool> {
     let fs = nix::sys::statvfs::statvfs(path)?;
     let unit = u128::from(fs.fragment_size());
@@ -201,7 +203,7 @@ fn has_room(path: &Path, room: FreeSpace) -> io::Result<bool> {
     })
 }
 
-/// From the mount table: the file system itself may not answer.
+/// Whether a path is on a remote file system. Only the mount table is read, because that file system may not answer.
 fn is_remote(path: &Path) -> bool {
     Mounts::read().is_ok_and(|mounts| mounts.holding(path).is_some_and(Mount::is_remote))
 }

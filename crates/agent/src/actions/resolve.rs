@@ -68,23 +68,23 @@ fn rewrite(run: &mut Run<'_>, jobs: &[Job]) -> io::Result<Outcome> {
     let is_known = |domain: &BString| !domain.is_empty() && domain != "undefined.domain";
     let domain = run.query.get("domain").filter(is_known);
     let servers: Vec<BString> = jobs.iter().map(|job| job.object.clone()).collect();
-    let keep = !run.query.is_on("EmptyResolvConf");
+    let keeps_old_lines = !run.query.is_on("EmptyResolvConf");
     let new = content(
         old.as_deref().unwrap_or_default(),
         domain.as_ref().map(|d| d.as_bstr()),
         &servers,
-        keep,
+        keeps_old_lines,
     );
     if !generated && old.as_deref() == Some(new.as_slice()) {
         return Ok(Outcome::Kept);
     }
 
     let shown = path.display();
-    let wanted = FileAttributes {
+    let attributes = FileAttributes {
         mode: 0o644,
         ..FileAttributes::default()
     };
-    let change = FileChange::new(Operation::write(At::of(&place), &new, &wanted, None)).saying(
+    let change = FileChange::new(Operation::write(At::of(&place), &new, &attributes, None)).saying(
         format!("Saving edit changes to file {shown}"),
         format!("edit file {shown}"),
     );
@@ -125,17 +125,17 @@ fn read(files: &Planned, place: &Place) -> io::Result<Option<Vec<u8>>> {
 
 /// The new content: the domain, the servers in their order, then the other lines of the old file. A value that begins with a
 /// digit or is an IPv6 address is a server; others are lines of their own.
-fn content(old: &[u8], domain: Option<&BStr>, servers: &[BString], keep: bool) -> Vec<u8> {
+fn content(old: &[u8], domain: Option<&BStr>, servers: &[BString], keeps_old_lines: bool) -> Vec<u8> {
     let mut lines: Vec<BString> = Vec::new();
     if let Some(domain) = domain {
         lines.push(BString::from([b"domain ", domain.as_bytes()].concat()));
     }
     for server in servers {
-        let address = server.first().is_some_and(u8::is_ascii_digit)
+        let is_address = server.first().is_some_and(u8::is_ascii_digit)
             || server
                 .to_str()
                 .is_ok_and(|text| text.parse::<std::net::IpAddr>().is_ok());
-        let line = if address {
+        let line = if is_address {
             BString::from([b"nameserver ", server.as_bytes()].concat())
         } else {
             server.clone()
@@ -145,12 +145,12 @@ fn content(old: &[u8], domain: Option<&BStr>, servers: &[BString], keep: bool) -
         }
     }
 
-    if keep {
+    if keeps_old_lines {
         let sets_search = |line: &[u8]| matches!(line.fields().next(), Some(b"domain" | b"search"));
         let has_search = lines.iter().any(|line| sets_search(line));
         for line in old.lines() {
-            let ours = has_search && sets_search(line) || lines.iter().any(|known| known == line);
-            if !ours {
+            let is_replaced = has_search && sets_search(line);
+            if !is_replaced && !lines.iter().any(|known| known == line) {
                 lines.push(line.into());
             }
         }

@@ -1,6 +1,6 @@
-//! The action around the engine: which files are edited, and how they are saved.
+//! The action `editfiles`: finds the files that a rule names, reads each, runs the edit commands on it, and saves the result.
 //!
-//! All groups for one file become one edit, in text order, each with its class.
+//! All `{ file … }` groups for one file become one edit, in the order of the policy, each with its class.
 
 use std::collections::HashMap;
 use std::io::{self, Read};
@@ -53,7 +53,7 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
             continue;
         }
 
-        let outcome = group(run, &file, &jobs);
+        let outcome = edit_named(run, &file, &jobs);
         for job in &jobs {
             match outcome {
                 Some(outcome) => run.record(job, outcome),
@@ -69,8 +69,8 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
     }
 }
 
-/// Edits one file name with all its groups; `None`: there is nothing to count.
-fn group(run: &mut Run<'_>, file: &BString, jobs: &[Job]) -> Option<Outcome> {
+/// Edits what one name stands for, with all its groups. Returns the worst outcome, or `None` if no file was edited.
+fn edit_named(run: &mut Run<'_>, file: &BString, jobs: &[Job]) -> Option<Outcome> {
     let blocks: Vec<Block<'_>> = jobs
         .iter()
         .filter_map(|job| match &job.rule.body {
@@ -82,12 +82,12 @@ fn group(run: &mut Run<'_>, file: &BString, jobs: &[Job]) -> Option<Outcome> {
         })
         .collect();
 
-    let empty = |job: &Job| {
+    let has_empty_variable = |job: &&Job| {
         run.query
             .empty_name(job.rule.promiser.as_bstr(), file.as_bstr())
             .is_some()
     };
-    if let Some(job) = jobs.iter().find(|job| empty(job)) {
+    if let Some(job) = jobs.iter().find(has_empty_variable) {
         let pos = &job.rule.pos;
         let written = &job.rule.promiser;
         run.effects.report.error(format_args!(
@@ -214,6 +214,18 @@ fn edit_file(run: &mut Run<'_>, path: &Path, blocks: &[Block<'_>], options: &Edi
     }
 }
 
+/// Says that `AutoCreate` creates a file, and returns the mode of that file.
+fn announce_creation(run: &mut Run<'_>, path: &Path, options: &EditOptions) -> u32 {
+    let shown = path.display();
+    let mode = 0o644 & !options.umask;
+    run.effects.say_change(
+        format_args!("Creating file {shown}, mode {mode:o}"),
+        format_args!("create file {shown}, mode {mode:o}"),
+    );
+    mode
+}
+
+/// Finds or creates one file, and edits it. `None` if it is skipped: it is missing, is filtered out, or a service has rejected the edit.
 fn try_edit_file(
     run: &mut Run<'_>,
     path: &Path,
@@ -230,7 +242,9 @@ fn try_edit_file(
     let is_missing = || missing_dir.is_some() || (!options.auto_create && files.meta(path).is_err());
     if is_missing() && run.effects.may_follow(&shown, "content updated") {
         for list in options.define.iter().chain(&options.else_define) {
-            save::classes(list.as_bstr()).for_each(|class| run.may_define(class));
+            for class in save::classes(list.as_bstr()) {
+                run.may_define(class);
+            }
         }
         return Ok(Some(Outcome::Repaired));
     }
@@ -238,70 +252,68 @@ fn try_edit_file(
     if options.auto_create
         && let Some(dir) = missing_dir
     {
-        let mode = 0o644 & !options.umask;
-        run.effects.say_change(
-            format_args!("Creating file {shown}, mode {mode:o}"),
-            format_args!("create file {shown}, mode {mode:o}"),
-        );
+        announce_creation(run, path, options);
         run.effects.report.error(format_args!("Unable to create file {shown}"));
         return Err(format!("there is no directory {}", dir.display()));
     }
 
     let fail = |error: &dyn std::fmt::Display| format!("Cannot edit {}: {error}", path.display());
     let place = follow(&files, path).map_err(|why| fail(&why))?;
-    let look = files.look_at(&place).map_err(|error| fail(&error))?;
-    let shown = place.path.display().to_string();
-    let (meta, made) = match look {
-        Some(meta) => (Some(meta), false),
-        None => {
-            if !options.auto_create {
-                let name = save::name_of(&place.path);
-                warn_missing(name.as_bstr(), blocks, &mut save::Machine::asking(run));
-                run.effects
-                    .report
-                    .verbose(format_args!("File {shown} does not exist, and AutoCreate is not set"));
-                return Ok(None);
-            }
-
-            if held::is_held(run, &place.path, None, blocks, options) {
-                return Ok(None);
-            }
-
-            let mode = 0o644 & !options.umask;
-            run.effects.say_change(
-                format_args!("Creating file {shown}, mode {mode:o}"),
-                format_args!("create file {shown}, mode {mode:o}"),
-            );
-            run.effects.show(&place.path, [format!("new file mode {mode:o}")]);
-            save::create(run, &place, mode).map_err(|error| format!("Cannot create {shown}: {error}"))?;
-            (files.look_at(&place).map_err(|error| fail(&error))?, true)
-        }
-    };
-    if let Some(meta) = &meta {
-        let filters = filters::by_name(&run.query, &options.filters)?;
-        if !filters.pass(run, &place.dir, place.name(), &place.path, meta) {
+    let mut meta = files.look_at(&place).map_err(|error| fail(&error))?;
+    let made = meta.is_none();
+    if made {
+        let shown = place.path.display();
+        if !options.auto_create {
+            let name = save::name_of(&place.path);
+            warn_missing(name.as_bstr(), blocks, &mut save::Machine::asking(run));
+            run.effects
+                .report
+                .verbose(format_args!("File {shown} does not exist, and AutoCreate is not set"));
             return Ok(None);
         }
-    }
+        if held::is_held(run, &place.path, None, blocks, options) {
+            return Ok(None);
+        }
 
+        let mode = announce_creation(run, &place.path, options);
+        run.effects.show(&place.path, [format!("new file mode {mode:o}")]);
+        save::create(run, &place, mode).map_err(|error| format!("Cannot create {shown}: {error}"))?;
+        meta = files.look_at(&place).map_err(|error| fail(&error))?;
+    }
     let Some(meta) = meta else {
         return Err(fail(&io::Error::from(io::ErrorKind::NotFound)));
     };
 
+    let filters = filters::by_name(&run.query, &options.filters)?;
+    if !filters.pass(run, &place.dir, place.name(), &place.path, &meta) {
+        return Ok(None);
+    }
     let content = read(run, &place, &meta, options)?;
     if !made && held::is_held(run, &place.path, Some(&content), blocks, options) {
         return Ok(None);
     }
 
-    let name = save::name_of(&place.path);
-    let mut disk = OnDisk {
+    let disk = OnDisk {
         place: &place,
-        content: content.clone(),
+        content,
         made,
         meta,
         saved: false,
         secret_mode: None,
     };
+    edit_and_save(run, disk, blocks, options).map(Some)
+}
+
+/// Runs the commands, saves the result, and defines the classes of the edit. A file that was made for an edit that fails is removed.
+fn edit_and_save(
+    run: &mut Run<'_>,
+    mut disk: OnDisk<'_>,
+    blocks: &[Block<'_>],
+    options: &EditOptions,
+) -> Result<Outcome, String> {
+    let OnDisk { place, made, .. } = disk;
+    let name = save::name_of(&place.path);
+    let content = disk.content.clone();
     let edited = edit(
         name.as_bstr(),
         &content,
@@ -322,14 +334,14 @@ fn try_edit_file(
     };
     if let Err(why) = saved {
         if made {
-            save::take_back(run, &place);
+            save::take_back(run, place);
         }
         return Err(why);
     }
 
     if failed && made && !disk.saved {
-        save::take_back(run, &place);
-        return Ok(Some(Outcome::Failed));
+        save::take_back(run, place);
+        return Ok(Outcome::Failed);
     }
 
     let repaired = changed || by_script || made || disk.saved;
@@ -351,13 +363,13 @@ fn try_edit_file(
         save::define_list(run, list.as_bstr());
     }
 
-    Ok(Some(if failed {
+    Ok(if failed {
         Outcome::Failed
     } else if repaired {
         Outcome::Repaired
     } else {
         Outcome::Kept
-    }))
+    })
 }
 
 /// Resolves the links of the edited file. Only links of root and of the effective user are followed: any other owner could
@@ -374,8 +386,8 @@ fn follow(files: &Planned, path: &Path) -> Result<Place, String> {
             return Ok(place);
         };
 
-        let ours = nix::unistd::geteuid().as_raw();
-        if meta.uid() != 0 && meta.uid() != ours {
+        let our_uid = nix::unistd::geteuid().as_raw();
+        if meta.uid() != 0 && meta.uid() != our_uid {
             return Err(format!("refusing to follow a link that belongs to user {}", meta.uid()));
         }
 
@@ -386,6 +398,7 @@ fn follow(files: &Planned, path: &Path) -> Result<Place, String> {
     Err("too many links".into())
 }
 
+/// Reads the file that is to be edited, unless it exceeds the size limit of `control:`. A limit of 0 means none.
 fn read(run: &mut Run<'_>, place: &Place, meta: &Meta, options: &EditOptions) -> Result<Vec<u8>, String> {
     let shown = place.path.display();
     if !meta.is_file() {
@@ -423,13 +436,15 @@ fn read(run: &mut Run<'_>, place: &Place, meta: &Meta, options: &EditOptions) ->
         .ok_or_else(|| format!("Cannot preview the edit of {shown}: its new content is too large"))?;
     let mut content = Vec::with_capacity(usize::try_from(meta.size().min(1 << 20)).unwrap_or_default() + 1);
 
-    // The file may have grown since; without `EditFileSize` there is a limit, too.
-    let most = if limit > 0 { limit } else { save::MAX_BYTES };
-    file.take(most + 1)
+    // The file may have grown since its size was checked. If the policy sets no limit, our_uid applies.
+    let max_bytes = if limit > 0 { limit } else { save::MAX_BYTES };
+    file.take(max_bytes + 1)
         .read_to_end(&mut content)
         .map_err(|error: io::Error| format!("Cannot read {shown}: {error}"))?;
-    if content.len() as u64 > most {
-        return Err(format!("File {shown} is bigger than {most} bytes and was not edited"));
+    if content.len() as u64 > max_bytes {
+        return Err(format!(
+            "File {shown} is bigger than {max_bytes} bytes and was not edited"
+        ));
     }
     Ok(content)
 }

@@ -111,7 +111,7 @@ impl Text<'_> {
         };
 
         let found = if arg == "ThisLine" {
-            // If it cannot match itself, a second run would add it again.
+            // An equal line counts too. Otherwise a line that does not match itself would be added in every run.
             let bare = without_cr(&line);
             let ere = Ere::new(bare).ok();
             self.lines
@@ -124,7 +124,7 @@ impl Text<'_> {
         Ok((!found).then_some(line))
     }
 
-    /// After the current line, or at the end of an empty file.
+    /// Inserts lines after the current one, or into an empty file. With `follow`, the last new line becomes the current one.
     fn insert_after(&mut self, new: Vec<BString>, follow: bool) {
         let at = if self.lines.is_empty() { 0 } else { self.here + 1 };
         let count = new.len();

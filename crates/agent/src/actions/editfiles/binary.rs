@@ -18,34 +18,34 @@ pub fn edit(file: &BStr, content: &[u8], blocks: &[Block<'_>], padding: u8, worl
         }
         for command in block.commands {
             let arg = world.expand(command.arg.as_bstr());
-            let result =
-                match table::find(command.name) {
-                    Some(Op::Replace(Replace::All)) => {
-                        pattern = Some(arg);
-                        Ok(None)
+            // A command yields what to warn about, if anything.
+            let result = match table::find(command.name) {
+                Some(Op::Replace(Replace::All)) => {
+                    pattern = Some(arg);
+                    Ok(None)
+                }
+                Some(Op::Replace(Replace::With)) => match pattern.take() {
+                    Some(pattern) => replace(&mut bytes, pattern.as_bstr(), arg.as_bstr(), padding).map(|()| None),
+                    None => Ok(None),
+                },
+                Some(Op::Warn(Warn::ContainsString)) => {
+                    Ok(bytes.contains_str(&arg).then(|| format!("the string {arg}")))
+                }
+                Some(Op::Warn(Warn::ContainsFile)) => match world.read(arg.as_bstr()) {
+                    Ok(other) if !other.is_empty() && bytes.contains_str(&other) => {
+                        Ok(Some(format!("the content of file {arg}")))
                     }
-                    Some(Op::Replace(Replace::With)) => match pattern.take() {
-                        Some(pattern) => replace(&mut bytes, pattern.as_bstr(), arg.as_bstr(), padding).map(|()| None),
-                        None => Ok(None),
-                    },
-                    Some(Op::Warn(Warn::ContainsString)) => {
-                        Ok(bytes.contains_str(&arg).then(|| format!("the string {arg}")))
-                    }
-                    Some(Op::Warn(Warn::ContainsFile)) => world
-                        .read(arg.as_bstr())
-                        .map_err(|e| format!("{arg}: {e}"))
-                        .map(|other| {
-                            (!other.is_empty() && bytes.contains_str(&other))
-                                .then(|| format!("the content of file {arg}"))
-                        }),
-                    Some(Op::Setting(_)) => Ok(None),
-                    _ => Err(format!("{} cannot be used in binary mode", command.name)),
-                };
+                    Ok(_) => Ok(None),
+                    Err(error) => Err(format!("{arg}: {error}")),
+                },
+                Some(Op::Setting(_)) => Ok(None),
+                _ => Err(format!("{} cannot be used in binary mode", command.name)),
+            };
 
             match result {
                 Ok(None) => {}
-                Ok(Some(has)) => {
-                    let line = format!("Warning, file {file} has {has}");
+                Ok(Some(finding)) => {
+                    let line = format!("Warning, file {file} has {finding}");
                     world.say(MessageLevel::Warning, BStr::new(&line));
                 }
                 Err(why) => {

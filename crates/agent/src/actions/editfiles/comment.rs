@@ -16,7 +16,7 @@ struct Marks {
 }
 
 impl Marks {
-    fn on(&self, line: &[u8]) -> bool {
+    fn is_commented(&self, line: &[u8]) -> bool {
         let start = self.start.trim_end();
         if start.is_empty() && self.end.is_empty() {
             line.starts_with(&self.start)
@@ -27,8 +27,8 @@ impl Marks {
         }
     }
 
-    fn put(&self, line: &mut BString) {
-        if !self.on(line) {
+    fn comment(&self, line: &mut BString) {
+        if !self.is_commented(line) {
             line.splice(0..0, self.start.iter().copied());
             line.extend_from_slice(&self.end);
         }
@@ -47,7 +47,7 @@ impl Marks {
         Some([indent, bare].concat().into())
     }
 
-    fn take(&self, line: &mut BString) {
+    fn uncomment(&self, line: &mut BString) {
         if let Some(bare) = self.bare(line) {
             *line = bare;
         }
@@ -60,19 +60,19 @@ impl Text<'_> {
             Comment::Start => self.comment_start = arg.to_owned(),
             Comment::End => self.comment_end = arg.to_owned(),
             Comment::Lines(mark, test) => {
-                let chooser = LineMatcher::new(test, arg)?;
+                let matcher = LineMatcher::new(test, arg)?;
                 let marks = self.marks(mark);
                 let end = self.end_from(0);
-                for line in self.lines[..end].iter_mut().filter(|line| chooser.takes(line)) {
-                    marks.put(line);
+                for line in self.lines[..end].iter_mut().filter(|line| matcher.matches(line)) {
+                    marks.comment(line);
                 }
             }
             Comment::UnLines(test) => {
-                let chooser = LineMatcher::new(test, arg)?;
+                let matcher = LineMatcher::new(test, arg)?;
                 let marks = self.marks(Mark::Set);
                 let end = self.end_from(0);
-                for line in self.lines[..end].iter_mut().filter(|line| chooser.takes(line)) {
-                    marks.take(line);
+                for line in self.lines[..end].iter_mut().filter(|line| matcher.matches(line)) {
+                    marks.uncomment(line);
                 }
             }
             Comment::N | Comment::UnN => {
@@ -108,19 +108,18 @@ impl Text<'_> {
     }
 
     /// Comments or uncomments the lines from the current one to `end`.
-    fn mark(&mut self, end: usize, marks: &Marks, on: bool) {
+    fn mark(&mut self, end: usize, marks: &Marks, is_commenting: bool) {
         let here = self.here;
         for line in &mut self.lines[here..end] {
-            if on {
-                marks.put(line);
+            if is_commenting {
+                marks.comment(line);
             } else {
-                marks.take(line);
+                marks.uncomment(line);
             }
         }
     }
 
-    /// The end of the lines up to the matching one. A commented line matches, too, so that a second run ends at the same
-    /// line.
+    /// The index after the next line that matches. A commented line matches too, so that a second run ends at the same line.
     fn end_of_match(&self, name: &str, arg: &BStr, marks: &Marks) -> Result<usize, super::text::EditError> {
         let ere = Ere::new(arg)?;
         (self.here..self.end_from(self.here))

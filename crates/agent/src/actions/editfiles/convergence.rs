@@ -22,7 +22,7 @@ enum Effect {
     /// Adds missing lines.
     Adds,
     /// Deletes lines by their content.
-    Takes,
+    Deletes,
     /// Puts a comment sign where it is missing.
     Marks(Mark),
     /// Converges only if no other command changes the text.
@@ -46,52 +46,60 @@ pub fn converges(blocks: &[Block<'_>], world: &dyn EditWorld) -> bool {
         return false;
     }
 
-    let ops = |wanted: fn(&Op) -> bool| commands.iter().any(|(_, op)| wanted(op));
-    let split = ops(|op| *op == Op::Flow(Flow::EditSplit));
-    let mut whole = Effect::None;
+    // The effects of all commands must be the same.
+    let has_lists = commands.iter().any(|(_, op)| *op == Op::Flow(Flow::EditSplit));
+    let mut total = Effect::None;
     for at in 0..commands.len() {
-        let one = match pull(&commands, at) {
-            // A second line is searched from the first one on, and the next run searches from there.
-            Effect::Alone if split && commands[at].1 == Op::Delete(Delete::To) => Effect::Never,
-            Effect::Never if !split && closes_its_group(&commands, at) => Effect::Adds,
+        let effect = match effect_of(&commands, at) {
+            // With a list, the search for each line starts at the match before, and the next run starts from there.
+            Effect::Alone if has_lists && commands[at].1 == Op::Delete(Delete::To) => Effect::Never,
+            Effect::Never if !has_lists && closes_its_group(&commands, at) => Effect::Adds,
             other => other,
         };
-        whole = match (whole, one) {
-            (whole, Effect::None) => whole,
-            (Effect::None, one) => one,
+        total = match (total, effect) {
+            (total, Effect::None) => total,
+            (Effect::None, effect) => effect,
             (Effect::Alone, _) | (_, Effect::Alone) => return false,
-            (whole, one) if whole == one => whole,
+            (total, effect) if total == effect => total,
             _ => return false,
         };
     }
 
-    let adds = whole == Effect::Adds;
-    let takes = whole == Effect::Takes;
-    whole == Effect::None
-        || whole != Effect::Never
-            && commands.iter().enumerate().all(|(at, (_, op))| match op {
-                // An added line may open a group; a deleted one may open its opposite.
-                Op::Flow(Flow::Group {
-                    gate: Condition::Line(_),
-                    not,
-                }) => (adds && *not) || (takes && !*not),
-                // What a group sets may not be set in the next run.
-                Op::Flow(Flow::SetLine | Flow::EditSplit) => open_groups(&commands, at).is_empty(),
-                Op::Flow(Flow::DefineInGroup) => blocks.len() == 1,
-                // A class that a group defines depends on the text, and a saved file is newer.
-                Op::Flow(Flow::Group { gate, .. }) => *gate == Condition::FileExists,
-                Op::Flow(Flow::ForEach | Flow::EndLoop) => adds || takes,
-                Op::Flow(Flow::AbortAt | Flow::UnsetAbort | Flow::BreakIf | Flow::Catch) => false,
-                Op::Pointer(Pointer::Locate | Pointer::Increment | Pointer::Reset | Pointer::Last) => false,
-                // Another sign may only come after the first one is put.
-                Op::Comment(Comment::Start | Comment::End) => {
-                    matches!(whole, Effect::Marks(Mark::Set) | Effect::Alone) && marks_once(&commands)
-                }
-                _ => true,
-            })
+    match total {
+        Effect::None => true,
+        Effect::Never => false,
+        _ => (0..commands.len()).all(|at| is_repeatable(&commands, at, &total, blocks.len())),
+    }
 }
 
-fn pull(commands: &[Command], at: usize) -> Effect {
+/// Whether the command at `at` cannot steer a second run to new changes. `total` is the effect of the whole edit.
+fn is_repeatable(commands: &[Command], at: usize, total: &Effect, block_count: usize) -> bool {
+    let adds = *total == Effect::Adds;
+    let deletes = *total == Effect::Deletes;
+    match commands[at].1 {
+        // An added line may open a group that needs a line; a deleted one may open a group that needs its absence.
+        Op::Flow(Flow::Group {
+            gate: Condition::Line(_),
+            not,
+        }) => (adds && not) || (deletes && !not),
+        // What a group sets may not be set in the next run.
+        Op::Flow(Flow::SetLine | Flow::EditSplit) => open_groups(commands, at).is_empty(),
+        Op::Flow(Flow::DefineInGroup) => block_count == 1,
+        // A class that a group defines depends on the text, and a saved file is newer.
+        Op::Flow(Flow::Group { gate, .. }) => gate == Condition::FileExists,
+        Op::Flow(Flow::ForEach | Flow::EndLoop) => adds || deletes,
+        Op::Flow(Flow::AbortAt | Flow::UnsetAbort | Flow::BreakIf | Flow::Catch) => false,
+        Op::Pointer(Pointer::Locate | Pointer::Increment | Pointer::Reset | Pointer::Last) => false,
+        // The comment signs must not change after the first line is commented.
+        Op::Comment(Comment::Start | Comment::End) => {
+            matches!(total, Effect::Marks(Mark::Set) | Effect::Alone) && marks_once(commands)
+        }
+        _ => true,
+    }
+}
+
+/// What the command at `at` does to the lines.
+fn effect_of(commands: &[Command], at: usize) -> Effect {
     let (arg, op) = &commands[at];
     match op {
         Op::Setting(_) | Op::Flow(_) | Op::Pointer(_) | Op::Warn(_) => Effect::None,
@@ -104,7 +112,7 @@ fn pull(commands: &[Command], at: usize) -> Effect {
             Add::Append | Add::Prepend | Add::InsertLine | Add::InsertFile => Effect::Never,
         },
         Op::Delete(delete) => match delete {
-            Delete::Lines { .. } | Delete::Items { .. } | Delete::All => Effect::Takes,
+            Delete::Lines { .. } | Delete::Items { .. } | Delete::All => Effect::Deletes,
             Delete::AfterThis | Delete::To => Effect::Alone,
             Delete::N => Effect::Never,
         },
@@ -118,7 +126,7 @@ fn pull(commands: &[Command], at: usize) -> Effect {
             // `With` does the work.
             Replace::All | Replace::SplitOn => Effect::None,
             Replace::First => Effect::Never,
-            Replace::With if open_groups(commands, at).is_empty() && !binary(commands) => Effect::Alone,
+            Replace::With if open_groups(commands, at).is_empty() && !may_be_binary(commands) => Effect::Alone,
             Replace::With => Effect::Never,
             Replace::Line | Replace::Field => Effect::Alone,
         },
@@ -130,8 +138,8 @@ fn pull(commands: &[Command], at: usize) -> Effect {
     }
 }
 
-/// Whether any command sets a mode; which one counts may depend on a class.
-fn binary(commands: &[Command]) -> bool {
+/// Whether there is any `EditMode` command. Its value is not considered, because which one counts may depend on a class.
+fn may_be_binary(commands: &[Command]) -> bool {
     commands
         .iter()
         .any(|(_, op)| *op == Op::Setting(table::Setting::EditMode))

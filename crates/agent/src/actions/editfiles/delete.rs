@@ -18,9 +18,9 @@ impl Text<'_> {
                 self.here = 0;
             }
             Delete::Lines { not, test } => {
-                let chooser = LineMatcher::new(test, arg)?;
+                let matcher = LineMatcher::new(test, arg)?;
                 let end = self.end_from(0);
-                self.delete(0, end, &mut |line| chooser.takes(line) != not);
+                self.delete(0, end, &mut |line| matcher.matches(line) != not);
             }
             Delete::Items { not, test } => self.remove_items(name, arg, test, not)?,
             Delete::AfterThis => {
@@ -56,17 +56,19 @@ impl Text<'_> {
         }
         let matcher = ItemMatcher::new(test, &items)?;
         let end = self.end_from(0);
-        self.delete(0, end, &mut |line| matcher.takes(line) != not);
+        self.delete(0, end, &mut |line| matcher.matches(line) != not);
         Ok(())
     }
 }
 
-/// Signs that mean more than themselves in a regular expression.
-const SIGNS: &[u8] = b"\\^$.[]|()*+?{}";
+/// The characters that have a special meaning in a regular expression.
+const METACHARACTERS: &[u8] = b"\\^$.[]|()*+?{}";
 
-/// Looks for many items at once. The time for those without such signs does not grow with their number.
+/// Compares a line with many items at once. For items without metacharacters, the time does not grow with their number.
 enum ItemMatcher<'a> {
+    /// An item must be a part of the line, or its start.
     Part(AhoCorasick, Anchored),
+    /// An item must match the whole line.
     Line {
         literal: HashSet<&'a [u8]>,
         expressions: Vec<LineMatcher<'a>>,
@@ -79,7 +81,8 @@ impl<'a> ItemMatcher<'a> {
             Test::Containing => (StartKind::Unanchored, Anchored::No),
             Test::Starting => (StartKind::Anchored, Anchored::Yes),
             Test::Matching | Test::Same => {
-                let is_literal = |item: &&BString| test == Test::Same || !item.iter().any(|byte| SIGNS.contains(byte));
+                let is_literal =
+                    |item: &&BString| test == Test::Same || !item.iter().any(|byte| METACHARACTERS.contains(byte));
                 let (literal, others): (Vec<_>, Vec<_>) = items.iter().partition(is_literal);
                 let expressions = others.iter().map(|item| LineMatcher::new(test, item.as_bstr()));
                 return Ok(ItemMatcher::Line {
@@ -94,11 +97,11 @@ impl<'a> ItemMatcher<'a> {
         }
     }
 
-    fn takes(&self, line: &[u8]) -> bool {
+    fn matches(&self, line: &[u8]) -> bool {
         match self {
             ItemMatcher::Part(automaton, anchored) => automaton.is_match(Input::new(line).anchored(*anchored)),
             ItemMatcher::Line { literal, expressions } => {
-                literal.contains(line) || expressions.iter().any(|chooser| chooser.takes(line))
+                literal.contains(line) || expressions.iter().any(|matcher| matcher.matches(line))
             }
         }
     }

@@ -1,4 +1,5 @@
-//! The lines of a file without their ends, and the way back: lines that an edit leaves alone keep their bytes.
+//! Splits a file into lines without their ends, and joins edited lines into a file again. The encoding of the file stays, and so does
+//! the line end of each line that the edit leaves alone.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -34,6 +35,7 @@ impl FileText {
             });
         }
 
+        // A last line without a line feed has no end, so a `\r` there is part of its text.
         if let Some(last) = ends.last_mut()
             && !text.ends_with(b"\n")
         {
@@ -57,7 +59,7 @@ impl FileText {
         &self.bytes
     }
 
-    /// The bytes of the file with these lines. `dos` are the line ends that `FixEndOfLine` asks for.
+    /// The bytes of the file with these lines. `dos` is set by `FixEndOfLine`: true for CRLF, false for LF.
     ///
     /// # Errors
     /// The file is UTF-16, and a new line is not UTF-8.
@@ -68,7 +70,8 @@ impl FileText {
 
         let ends = self.ends_for(lines);
         let mut text = Vec::with_capacity(lines.iter().map(|line| line.len() + 2).sum());
-        let crlf = dos.unwrap_or(self.format == self.format.with_line_ends(true));
+        let was_crlf = self.format == self.format.with_line_ends(true);
+        let crlf = dos.unwrap_or(was_crlf);
         for (line, end) in lines.iter().zip(ends) {
             let has_cr = crlf || end == "\r\n";
             text.extend_from_slice(if has_cr { without_cr(line) } else { line });
@@ -87,6 +90,7 @@ impl FileText {
     /// What ends each of these lines: the end it had, or that of most lines for a new one.
     fn ends_for(&self, lines: &[BString]) -> Vec<&'static str> {
         let new = self.format.line_end();
+        // The lines at the head and the tail are unchanged. Those in between are found again by their text.
         let same = |pair: &(&BString, &BString)| pair.0 == pair.1;
         let head = lines.iter().zip(&self.lines).take_while(same).count();
         let tail = lines[head..]

@@ -24,7 +24,9 @@ struct Slot<'a> {
 
 /// A running `ForEachLineIn`.
 struct Loop {
+    /// The index of the first command in the loop.
     first: usize,
+    /// The index of `EndLoop`.
     close: usize,
     items: std::vec::IntoIter<BString>,
 }
@@ -115,29 +117,32 @@ fn arrange<'a>(blocks: &[Block<'a>]) -> Vec<Slot<'a>> {
     slots
 }
 
-/// True: a command failed.
+/// Runs the commands. Returns whether any of them failed.
 fn run(text: &mut Text<'_>, slots: &[Slot<'_>], blocks: &[Block<'_>]) -> bool {
     let mut failed = false;
+    // The separator of `EditSplit`.
     let mut split: Option<u8> = None;
     let mut looping: Option<Loop> = None;
+    // The ends of the open `BeginGroup…` commands.
     let mut groups: Vec<usize> = Vec::new();
+    // The current block, and whether its class holds.
     let mut entered: Option<(usize, bool)> = None;
     let mut at = 0;
     while let Some(slot) = slots.get(at) {
-        // Tested once, when the group is entered: the classes that it defines itself do not end it.
-        let inside = match entered {
-            Some((block, inside)) if block == slot.block => inside,
+        // The class of a block is tested once, on entry, so that the classes that the block defines do not end it.
+        let holds = match entered {
+            Some((block, holds)) if block == slot.block => holds,
             _ => {
-                let inside = text.world.holds(blocks[slot.block].class);
-                entered = Some((slot.block, inside));
+                let holds = text.world.holds(blocks[slot.block].class);
+                entered = Some((slot.block, holds));
                 split = None;
-                inside
+                holds
             }
         };
 
         groups.retain(|&close| close >= at);
         text.in_group = !groups.is_empty();
-        if !inside {
+        if !holds {
             at += 1;
             continue;
         }
@@ -189,7 +194,7 @@ fn run(text: &mut Text<'_>, slots: &[Slot<'_>], blocks: &[Block<'_>]) -> bool {
             Err(EditError::Abort(why)) => {
                 let line = format!("{why} in {}", text.file);
                 text.say(MessageLevel::Verbose, line);
-                at = caught(slots, at, &mut looping);
+                at = jump_to_catch(slots, at, &mut looping);
             }
             Err(error) => {
                 failed = true;
@@ -198,15 +203,15 @@ fn run(text: &mut Text<'_>, slots: &[Slot<'_>], blocks: &[Block<'_>]) -> bool {
                 }
                 let line = format!("Error editing file {}", text.file);
                 text.say(MessageLevel::Error, line);
-                at = caught(slots, at, &mut looping);
+                at = jump_to_catch(slots, at, &mut looping);
             }
         }
     }
     failed
 }
 
-/// The index of the next `CatchAbort`, or the end. It ends a loop that it leaves.
-fn caught(slots: &[Slot<'_>], from: usize, looping: &mut Option<Loop>) -> usize {
+/// The index of the next `CatchAbort`, or the end of the list. A jump out of the current loop ends that loop.
+fn jump_to_catch(slots: &[Slot<'_>], from: usize, looping: &mut Option<Loop>) -> usize {
     let to = slots
         .iter()
         .skip(from)
@@ -218,7 +223,7 @@ fn caught(slots: &[Slot<'_>], from: usize, looping: &mut Option<Loop>) -> usize 
     to
 }
 
-/// The next line of the loop; `None` at its end.
+/// Sets the next line of the loop, and returns the index of the loop's first command. `None` at the end of the loop.
 fn next_turn(text: &mut Text<'_>, looping: &mut Option<Loop>) -> Option<usize> {
     let turn = looping.as_mut()?;
     match turn.items.next() {
@@ -256,6 +261,7 @@ pub fn items(text: &mut Text<'_>, command: &str, arg: &BStr) -> Vec<BString> {
     }
 }
 
+/// Whether the condition of a `BeginGroupIf…` holds.
 fn gate_open(text: &mut Text<'_>, gate: Condition, arg: &BStr) -> Result<bool, EditError> {
     Ok(match gate {
         Condition::Current => {
@@ -263,8 +269,8 @@ fn gate_open(text: &mut Text<'_>, gate: Condition, arg: &BStr) -> Result<bool, E
             text.current().is_some_and(|line| ere.matches(line))
         }
         Condition::Line(test) => {
-            let chooser = LineMatcher::new(test, arg)?;
-            text.lines.iter().any(|line| chooser.takes(line))
+            let matcher = LineMatcher::new(test, arg)?;
+            text.lines.iter().any(|line| matcher.matches(line))
         }
         Condition::Defined => text.world.holds_text(arg),
         Condition::FileExists => text.world.exists(arg),
@@ -280,14 +286,14 @@ fn command(text: &mut Text<'_>, slot: &Slot<'_>, split: Option<u8>) -> EditResul
         Some(separator) if slot.op.iterates() => {
             for value in text.world.iterate(arg, separator) {
                 refuse_empty(text, slot, &value)?;
-                one(text, slot.op, name, value.as_bstr())?;
+                dispatch(text, slot.op, name, value.as_bstr())?;
             }
             Ok(())
         }
         _ => {
             let value = text.world.expand(arg);
             refuse_empty(text, slot, &value)?;
-            one(text, slot.op, name, value.as_bstr())
+            dispatch(text, slot.op, name, value.as_bstr())
         }
     }
 }
@@ -305,17 +311,22 @@ fn refuse_empty(text: &Text<'_>, slot: &Slot<'_>, value: &BString) -> EditResult
     }
 
     let name = slot.command.name;
-    let is_any = || {
-        let mut variables = variables_in(written.as_bstr()).into_iter();
-        // Stands for any line that has text.
-        let some_text = b"x = 'y'; # 0";
-        name.contains("Matching")
-            && variables.any(|variable| text.world.expand(variable).is_empty())
-            && Ere::new(value).is_ok_and(|ere| ere.matches(b"") && ere.matches(some_text) != name.contains("Not"))
+    // Whether an empty variable has left an expression that selects every line.
+    let selects_all = || {
+        if !name.contains("Matching") {
+            return false;
+        }
+        let has_empty_variable = variables_in(written.as_bstr())
+            .into_iter()
+            .any(|variable| text.world.expand(variable).is_empty());
+        // This sample stands for any line that has text.
+        let sample = b"x = 'y'; # 0";
+        let is_negated = name.contains("Not");
+        has_empty_variable && Ere::new(value).is_ok_and(|ere| ere.matches(b"") && ere.matches(sample) != is_negated)
     };
     let why = if value.is_empty() {
         "the text is empty and selects no lines"
-    } else if is_any() {
+    } else if selects_all() {
         "a variable is empty, so no lines are selected"
     } else {
         return Ok(());
@@ -323,7 +334,7 @@ fn refuse_empty(text: &Text<'_>, slot: &Slot<'_>, value: &BString) -> EditResult
     Err(EditError::Fail(vec![format!("{name} \"{written}\": {why}")]))
 }
 
-fn one(text: &mut Text<'_>, op: Op, name: &str, arg: &BStr) -> EditResult {
+fn dispatch(text: &mut Text<'_>, op: Op, name: &str, arg: &BStr) -> EditResult {
     let arg = match op {
         Op::Delete(_) | Op::Pointer(_) | Op::Warn(_) => without_cr(arg).as_bstr(),
         _ => arg,

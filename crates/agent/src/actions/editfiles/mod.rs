@@ -127,7 +127,7 @@ pub struct Edited {
     pub failed: bool,
 }
 
-/// Runs the groups in order. `binary`: `EditMode "Binary"`.
+/// Runs the groups in order on `content`. `file` is the name for messages.
 pub fn edit(
     file: &BStr,
     content: &[u8],
@@ -144,11 +144,9 @@ pub fn edit(
 
 /// `WarnIfFileMissing`, the only command with an effect on a missing file.
 pub fn warn_missing(file: &BStr, blocks: &[Block<'_>], world: &mut dyn EditWorld) {
-    for block in blocks
-        .iter()
-        .filter(|block| block.commands.iter().any(|c| c.name == "WarnIfFileMissing"))
-    {
-        if world.holds(block.class) {
+    for block in blocks {
+        let warns = block.commands.iter().any(|command| command.name == "WarnIfFileMissing");
+        if warns && world.holds(block.class) {
             world.say(
                 MessageLevel::Warning,
                 BStr::new(&format!("Warning, file {file} does not exist")),

@@ -6,6 +6,7 @@ use super::table::{self, Op, Setting};
 use super::text::number;
 use super::{Block, EditWorld};
 use crate::BadAttr;
+use crate::rules::promise::boolean;
 
 /// `Backup`
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -108,6 +109,7 @@ impl EditOptions {
         Ok(options)
     }
 
+    /// Applies one command. An invalid argument is returned as the error.
     fn set(&mut self, setting: Setting, arg: BString) -> Result<(), BString> {
         let word = arg.to_ascii_lowercase();
         let minutes = || number(arg.as_bstr()).and_then(|n| u64::try_from(n).ok());
@@ -126,11 +128,11 @@ impl EditOptions {
             },
             Setting::DefineClasses => self.define.push(arg),
             Setting::ElseDefineClasses => self.else_define.push(arg),
-            Setting::Inform => self.inform = Some(switch(&word).ok_or(arg)?),
-            Setting::Syslog => self.syslog = Some(switch(&word).ok_or(arg)?),
+            Setting::Inform => self.inform = Some(boolean(&word).ok_or(arg)?),
+            Setting::Syslog => self.syslog = Some(boolean(&word).ok_or(arg)?),
             // Read by the agent, see `run/statistics`.
             Setting::Audit => {
-                switch(&word).ok_or(arg)?;
+                boolean(&word).ok_or(arg)?;
             }
             Setting::Recurse if word == b"inf" => self.recurse = Some(u32::MAX),
             Setting::Recurse => {
@@ -148,18 +150,10 @@ impl EditOptions {
                     .and_then(|text| u32::from_str_radix(text.trim(), 8).ok());
                 self.umask = mask.filter(|mask| *mask <= 0o777).ok_or(arg)?;
             }
-            Setting::UseShell => self.use_shell = word == b"dumb" || switch(&word).ok_or(arg)?,
+            Setting::UseShell => self.use_shell = word == b"dumb" || boolean(&word).ok_or(arg)?,
             Setting::IfElapsed => self.if_elapsed = Some(minutes().ok_or(arg)?),
             Setting::ExpireAfter => self.expire_after = Some(minutes().ok_or(arg)?),
         }
         Ok(())
-    }
-}
-
-fn switch(word: &[u8]) -> Option<bool> {
-    match word {
-        b"true" | b"on" | b"yes" => Some(true),
-        b"false" | b"off" | b"no" => Some(false),
-        _ => None,
     }
 }

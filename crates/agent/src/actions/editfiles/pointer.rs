@@ -1,4 +1,4 @@
-//! Commands that move the pointer. It always stays in the file.
+//! Commands that move the pointer, which marks the current line. It never leaves the lines of the file.
 
 use bstr::BStr;
 

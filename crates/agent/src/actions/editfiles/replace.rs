@@ -9,16 +9,15 @@ use dsau_policy::Ere;
 impl Text<'_> {
     pub fn replace(&mut self, op: Replace, name: &str, arg: &BStr) -> EditResult {
         match op {
-            Replace::All => self.pending = Some((true, arg.to_owned())),
-            Replace::First => self.pending = Some((false, arg.to_owned())),
+            Replace::All | Replace::First => self.pending = Some((op, arg.to_owned())),
             Replace::With => {
-                let Some((all, pattern)) = self.pending.take() else {
+                let Some((extent, pattern)) = self.pending.take() else {
                     return Err(EditError::Fail(vec![
                         "With must follow ReplaceAll or ReplaceFirst".into(),
                     ]));
                 };
                 let ere = Ere::new(&pattern)?;
-                if all {
+                if extent == Replace::All {
                     self.replace_all(&ere, pattern.as_bstr(), arg)?;
                 } else {
                     self.replace_first(&ere, arg);
@@ -47,9 +46,10 @@ impl Text<'_> {
                 continue;
             }
 
-            let settled = |found| found == (0, result.len()) && substitute(ere, &result, with) == result;
-            let again = ere.find(&result, 0).is_some_and(|found| !settled(found));
-            if again && !self.in_group {
+            // A match in the result is harmless only if it is the whole line, and replacing it changes nothing.
+            let is_harmless = |found| found == (0, result.len()) && substitute(ere, &result, with) == result;
+            let matches_again = ere.find(&result, 0).is_some_and(|found| !is_harmless(found));
+            if matches_again && !self.in_group {
                 return Err(EditError::Fail(vec![
                     format!("WARNING: Non-convergent edit operation ReplaceAll [{pattern}] With [{with}]"),
                     format!("Line begins [{}]", line.chars().take(40).collect::<String>()),
@@ -74,7 +74,7 @@ impl Text<'_> {
         }
     }
 
-    /// Lines whose Nth field is that of the set line become that line.
+    /// Replaces each line whose Nth field equals that of the line of `SetLine` with that line.
     fn replace_by_field(&mut self, name: &str, arg: &BStr) -> EditResult {
         let field = self.count(name, arg)?;
         let Some(new) = self.line.clone() else {

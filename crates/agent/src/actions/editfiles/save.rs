@@ -35,17 +35,19 @@ pub fn classes(list: &BStr) -> impl Iterator<Item = &BStr> {
 }
 
 pub fn define_list(run: &mut Run<'_>, list: &BStr) {
-    classes(list).for_each(|class| run.define(class));
+    for class in classes(list) {
+        run.define(class);
+    }
 }
 
-/// For `AutoCreate`.
+/// Creates an empty file, for `AutoCreate`.
 pub fn create(run: &mut Run<'_>, place: &Place, mode: u32) -> io::Result<()> {
-    let wanted = FileAttributes {
+    let attributes = FileAttributes {
         mode,
         carry: false,
         ..FileAttributes::default()
     };
-    let write = Operation::write(At::of(place), b"", &wanted, None);
+    let write = Operation::write(At::of(place), b"", &attributes, None);
     run.effects.change(FileChange::step(write)).map(drop)
 }
 
@@ -63,15 +65,16 @@ pub struct OnDisk<'a> {
     pub content: Vec<u8>,
     /// This edit made the file.
     pub made: bool,
-    /// Before the edit.
+    /// The metadata from before the edit.
     pub meta: Meta,
     /// This edit saved the file.
     pub saved: bool,
-    /// If this edit has taken lines from files with secrets: the mode that all of them have.
+    /// If this edit has taken lines from files with secrets: the permission bits that all those files have.
     pub secret_mode: Option<u32>,
 }
 
 impl OnDisk<'_> {
+    /// Records that the file has a secret, if the edit has given it one, so that reports hide its content.
     pub(crate) fn note_secret(&self, run: &mut Run<'_>) -> Result<(), String> {
         if self.secret_mode.is_none() {
             return Ok(());
@@ -82,7 +85,7 @@ impl OnDisk<'_> {
         noted.map_err(|error| format!("Cannot record that {} has a secret: {error}", path.display()))
     }
 
-    /// A secret does not become world-readable by an edit.
+    /// The mode for the saved file. It becomes private if everybody could otherwise read a secret from a private file.
     fn new_mode(&self, mode: u32) -> u32 {
         let would_open = mode & 0o004 != 0 && self.secret_mode.is_some_and(|source| source & 0o004 == 0);
         if would_open { mode & 0o700 } else { mode }
@@ -124,11 +127,12 @@ impl OnDisk<'_> {
 
     fn write(&self, run: &mut Run<'_>, options: &EditOptions, content: &[u8], diff: ShownDiff) -> io::Result<()> {
         let old = run.effects.files.look_at(self.place)?;
-        let root = nix::unistd::geteuid().is_root();
-        let wanted = FileAttributes {
+        // Only root can keep the owner of the old file.
+        let owned = if nix::unistd::geteuid().is_root() { old } else { None };
+        let attributes = FileAttributes {
             mode: self.new_mode(old.unwrap_or(self.meta).mode()),
-            uid: old.filter(|_| root).map(|old| old.uid()),
-            gid: old.filter(|_| root).map(|old| old.gid()),
+            uid: owned.map(|old| old.uid()),
+            gid: owned.map(|old| old.gid()),
             ..FileAttributes::default()
         };
 
@@ -142,7 +146,7 @@ impl OnDisk<'_> {
         }
 
         let keep = self.backup(run, options);
-        let write = Operation::write(At::of(self.place), content, &wanted, keep.as_ref());
+        let write = Operation::write(At::of(self.place), content, &attributes, keep.as_ref());
         run.effects
             .change(FileChange::step(write).with_diff(diff).reporting_backup())
             .map(drop)
@@ -161,14 +165,14 @@ impl OnDisk<'_> {
     }
 }
 
-/// Answers the engine.
+/// The [`EditWorld`] of a real run or a dry run on this machine.
 pub struct Machine<'a, 'r, 'd> {
     run: &'a mut Run<'r>,
     disk: Option<(&'a mut OnDisk<'d>, &'a EditOptions)>,
 }
 
 impl<'a, 'r, 'd> Machine<'a, 'r, 'd> {
-    /// Before an edit.
+    /// For questions before an edit, when there is no file yet.
     pub fn asking(run: &'a mut Run<'r>) -> Self {
         Machine { run, disk: None }
     }
@@ -185,13 +189,15 @@ impl<'a, 'r, 'd> Machine<'a, 'r, 'd> {
         self.run.query.has(class)
     }
 
-    /// In a dry run, behind the links that earlier rules would have made.
+    /// In a dry run, resolves the links that earlier rules would have made. Otherwise returns the path as it is.
     fn real_path(&self, path: &BStr) -> PathBuf {
         let files = &self.run.effects.files;
-        (!files.is_empty())
-            .then(|| files.follow(path.as_path()).ok())
-            .flatten()
-            .map_or_else(|| path.as_path().into(), |(real, _)| real)
+        if !files.is_empty()
+            && let Ok((real, _)) = files.follow(path.as_path())
+        {
+            return real;
+        }
+        path.as_path().into()
     }
 
     /// `BinaryPaddingChar`, which may be `\0`, `\n` or `\\`.
@@ -307,12 +313,12 @@ impl EditWorld for Machine<'_, '_, '_> {
 
         let place = disk.place;
         let before = place.look()?;
-        let outcome = script(self.run, options, command, path.as_bstr(), class.as_bstr())?;
-        if outcome != 0 {
+        let status = script(self.run, options, command, path.as_bstr(), class.as_bstr())?;
+        if status != 0 {
             self.run
                 .effects
                 .report
-                .error(format_args!("Script {command} ended with status {outcome}"));
+                .error(format_args!("Script {command} ended with status {status}"));
         }
 
         let mut after = Vec::new();
@@ -326,7 +332,7 @@ impl EditWorld for Machine<'_, '_, '_> {
             && after != disk.content
         {
             let undo = self.run.effects.undo();
-            // The earlier ones are not known, and scripts rarely change them.
+            // The extended attributes from before the script are not known, so the current ones stand in. Scripts rarely change them.
             let xattrs = Xattrs::of(&place.dir.read(place.name())?)?;
             let entry = undo.record_rewritten((&place.dir, place.name(), &place.path), &before, &disk.content, &xattrs);
             self.run.effects.list_if_unrecorded(&place.path, &[entry]);

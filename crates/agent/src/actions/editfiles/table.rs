@@ -1,4 +1,5 @@
-//! The table of all edit commands.
+//! The table of all edit commands, from their names in a policy to operations. Each family of operations has its own enum, and the
+//! code for it is in a file beside this one. [`TABLE`] shows which command a variant stands for; `not` marks the negated form.
 
 /// How lines are chosen: "Starting" and "Containing" are literal, "Matching" is a regular expression for the whole line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use bstr::{BStr, BString, ByteSlice};
 
 use super::file_text::FileText;
-use super::table::Test;
+use super::table::{Replace, Test};
 use super::{EditWorld, MessageLevel};
 use dsau_policy::{Ere, EreError, Pos};
 
@@ -39,8 +39,9 @@ impl EditError {
 
 pub type EditResult = Result<(), EditError>;
 
+/// The state of an edit. A field that is named after a command holds what that command has set.
 pub struct Text<'w> {
-    /// For messages.
+    /// The name of the file, for messages.
     pub file: &'w BStr,
     /// Without line feeds.
     pub lines: Vec<BString>,
@@ -58,20 +59,20 @@ pub struct Text<'w> {
     pub boundary: Option<Ere>,
     /// `SetScript`
     pub script: Option<BString>,
-    /// The expression of `ReplaceAll` (true) or `ReplaceFirst` until `With` gives the new text.
-    pub pending: Option<(bool, BString)>,
+    /// A `ReplaceAll` or `ReplaceFirst` and its expression, until `With` gives the new text.
+    pub pending: Option<(Replace, BString)>,
     /// Between `BeginGroup...` and `EndGroup`.
     pub in_group: bool,
     /// The file as it was read, or as the last script left it.
     pub on_disk: FileText,
-    /// `FixEndOfLine`: CRLF.
+    /// `FixEndOfLine`: true for CRLF, false for LF.
     pub dos: Option<bool>,
     /// A script has changed the file itself.
     pub by_script: bool,
     pub world: &'w mut dyn EditWorld,
 }
 
-/// Each line ends in a line feed.
+/// Joins lines, each of which then ends in a line feed.
 pub fn content_of(lines: &[BString]) -> Vec<u8> {
     let mut content = Vec::with_capacity(lines.iter().map(|line| line.len() + 1).sum());
     for line in lines {
@@ -99,7 +100,7 @@ impl<'a> LineMatcher<'a> {
         })
     }
 
-    pub fn takes(&self, line: &[u8]) -> bool {
+    pub fn matches(&self, line: &[u8]) -> bool {
         match self {
             LineMatcher::Starting(text) => line.starts_with(text),
             LineMatcher::Containing(text) => line.contains_str(text),
@@ -130,7 +131,7 @@ impl Text<'_> {
         (self.here..self.end_from(self.here)).find(|&at| ere.matches(&self.lines[at]))
     }
 
-    /// Keeps the pointer on its line.
+    /// Inserts a line, and keeps the pointer on the line where it is.
     pub fn insert(&mut self, at: usize, line: BString) {
         if at <= self.here && !self.lines.is_empty() {
             self.here += 1;

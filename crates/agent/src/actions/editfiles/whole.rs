@@ -70,7 +70,7 @@ impl Text<'_> {
     }
 
     pub fn warn(&mut self, op: Warn, arg: &BStr) -> EditResult {
-        let has = match op {
+        let finding = match op {
             Warn::Line(test) => self.any(test, arg)?.then(|| format!("a line {} {arg}", verb(test))),
             Warn::NoLine(test) => (!self.any(test, arg)?).then(|| format!("no line {} {arg}", verb(test))),
             // Tested before the edit; here the file exists.
@@ -87,16 +87,16 @@ impl Text<'_> {
                 }
             },
         };
-        if let Some(has) = has {
-            let line = format!("Warning, file {} has {has}", self.file);
+        if let Some(finding) = finding {
+            let line = format!("Warning, file {} has {finding}", self.file);
             self.say(MessageLevel::Warning, line);
         }
         Ok(())
     }
 
     fn any(&self, test: Test, arg: &BStr) -> Result<bool, EditError> {
-        let chooser = LineMatcher::new(test, arg)?;
-        Ok(self.lines.iter().any(|line| chooser.takes(line)))
+        let matcher = LineMatcher::new(test, arg)?;
+        Ok(self.lines.iter().any(|line| matcher.matches(line)))
     }
 }
 

@@ -1,7 +1,9 @@
-//! What no longer applies to this host: a strict site removes the files that dsau has created for it, and all else is listed. See
-//! "What no longer applies" in cfagent.conf(5).
+//! Finds the files, services, packages and accounts that no rule provides for this host any more; they are called former. A strict site
+//! removes the former files that dsau has created. Everything else is listed as a leftover. See "What no longer applies" in
+//! cfagent.conf(5).
 //!
-//! Only a new revision makes something former. What another hour or the result of a command may bring back stays (`outlook`).
+//! Only a new revision makes something former. An object stays if its rule may hold again, at another hour or after another result of
+//! a command (`outlook`).
 
 mod outlook;
 mod promised;
@@ -36,7 +38,7 @@ const NO_RULE: &str = "no rule names it any more";
 fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
     let state = &run.effects.state;
     let ledger = run.effects.ledger.clone();
-    let Some(revision) = state.trial.revision().filter(|_| state.store().is_some()).cloned() else {
+    let (Some(revision), Some(_)) = (state.trial.revision().cloned(), state.store()) else {
         return;
     };
 
@@ -63,7 +65,8 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
     }
 }
 
-/// Returns whether nothing is left for the next run.
+/// Removes former files, and notes former services, packages and accounts as leftovers. `current` is what the rules ask for in this
+/// run. Returns whether nothing is left to do for the next run.
 fn sweep(run: &mut Run<'_>, promises: &mut dyn Promises, current: &BTreeSet<Promised>) -> io::Result<bool> {
     let ledger = run.effects.ledger.clone();
     let mut outlook = Outlook::read(run, &mut ledger.progress().named);
@@ -115,14 +118,14 @@ fn sweep(run: &mut Run<'_>, promises: &mut dyn Promises, current: &BTreeSet<Prom
         .filter(|promised| !is_listed(promised))
         .map(|promised| promised.subject.clone())
         .collect();
-    unlisted
-        .into_iter()
-        .for_each(|subject| progress.leave(subject, NO_RULE));
+    for subject in unlisted {
+        progress.leave(subject, NO_RULE);
+    }
     progress.promised = current.iter().cloned().chain(possible).chain(former).collect();
     Ok(!remover.has_pending)
 }
 
-/// The copies whose class holds, and that did not run: they lack a value, or are in no action sequence.
+/// Adds the copies that did not run although their class holds: they lack a value, or are in no action sequence.
 fn add_skipped_copies(run: &Run<'_>, outlook: &mut Outlook) {
     let query = &run.query;
     let observed = run.effects.ledger.observed.borrow();
@@ -133,10 +136,9 @@ fn add_skipped_copies(run: &Run<'_>, outlook: &mut Outlook) {
             && !observed.jobs.contains(&(number, 0))
         {
             let is_class_dirs = rule.attrs.get("classdirs").is_some();
-            query
-                .iterate(to.value.as_bstr())
-                .into_iter()
-                .for_each(|to| outlook.add(Section::Copy, is_class_dirs, to));
+            for to in query.iterate(to.value.as_bstr()) {
+                outlook.add(Section::Copy, is_class_dirs, to);
+            }
         }
     }
 }
@@ -160,17 +162,20 @@ fn rule(run: &Run<'_>) -> Rule {
     }
 }
 
+/// Whether a service was stopped because its unit file was removed.
 fn is_stopped(remover: &Remover, promised: &Promised) -> bool {
-    matches!(&promised.subject, Subject::Service(name) if key_of_name(name).is_some_and(|key| remover.units.stopped.contains(key)))
+    let Subject::Service(name) = &promised.subject else {
+        return false;
+    };
+    key_of_name(name).is_some_and(|key| remover.units.stopped.contains(key))
 }
 
-/// `former` are the services, packages and accounts that are still there without a rule.
+/// Removes or spares each file. `former` are the services, packages and accounts that are still there without a rule.
 fn remove_all(run: &mut Run<'_>, job: &Job, remover: &mut Remover, files: Vec<(PathBuf, Copied)>, former: &[Promised]) {
     for (path, entry) in files {
         let reader = former
             .iter()
             .filter(|promised| !is_stopped(remover, promised))
-            .into_iter()
             .find_map(|promised| promised::reader_of(&run.query, promised, &path));
         let obstacle = if !run.query.site_rules().removes_former || run.query.machine.host().identity.is_none() {
             Some("it no longer applies to this host".into())

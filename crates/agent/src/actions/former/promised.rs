@@ -15,7 +15,7 @@ use crate::services::{self, Spec};
 use crate::{BytesPath, Query};
 use dsau_policy::Section;
 
-/// Those of the rules that hold now.
+/// The services, packages and accounts of the rules that hold in this run.
 pub(super) fn current(query: &Query<'_>) -> BTreeSet<Promised> {
     let mut all = BTreeSet::new();
     for rule in query.all_rules().iter().filter(|rule| query.holds(&rule.class)) {
@@ -32,11 +32,10 @@ pub(super) fn current(query: &Query<'_>) -> BTreeSet<Promised> {
             _ => continue,
         };
 
-        let watch = Vec::from_iter(
-            values("watch")
-                .filter(|path| path.is_utf8())
-                .map(|path| path.as_path().to_path_buf()),
-        );
+        let watch: Vec<_> = values("watch")
+            .filter(|path| path.is_utf8())
+            .map(|path| path.as_path().to_path_buf())
+            .collect();
         for name in query.iterate(rule.promiser.as_bstr()) {
             let subject = subject(name.to_string());
             let watch = watch.clone();
@@ -46,7 +45,7 @@ pub(super) fn current(query: &Query<'_>) -> BTreeSet<Promised> {
     all
 }
 
-/// A service may be named in several ways.
+/// Whether a set has a subject. Different names of one service count as equal.
 pub(super) fn has(all: &BTreeSet<Promised>, subject: &Subject) -> bool {
     all.iter().any(|promised| match (&promised.subject, subject) {
         (Subject::Service(one), Subject::Service(other)) => services::key_of_name(one) == services::key_of_name(other),
@@ -54,6 +53,7 @@ pub(super) fn has(all: &BTreeSet<Promised>, subject: &Subject) -> bool {
     })
 }
 
+/// Whether a rule that does not hold in this run may ask for a subject later.
 pub(super) fn may_return(outlook: &Outlook, subject: &Subject) -> bool {
     match subject {
         Subject::Service(name) => outlook.may_name(Section::Services, name),
@@ -63,7 +63,8 @@ pub(super) fn may_return(outlook: &Outlook, subject: &Subject) -> bool {
     }
 }
 
-/// A service exists while it runs or starts at boot. What cannot be found out is taken to exist.
+/// Whether a subject is still on this host. A service exists while it runs or starts at boot.
+/// What cannot be found out is taken to exist.
 pub(super) fn exists(query: &Query<'_>, subject: &Subject) -> bool {
     match subject {
         Subject::Service(name) if services::key_of_name(name).is_none() => false,
@@ -85,7 +86,7 @@ pub(super) fn exists(query: &Query<'_>, subject: &Subject) -> bool {
     }
 }
 
-/// The name of a service that reads a file.
+/// The name of `promised`, if that is a service which reads the file at `path`.
 pub(super) fn reader_of<'p>(query: &Query<'_>, promised: &'p Promised, path: &Path) -> Option<&'p str> {
     let Subject::Service(name) = &promised.subject else {
         return None;

@@ -26,8 +26,9 @@ pub struct Candidate {
     pub cause: Cause,
 }
 
+/// Why no copy provides an object any more.
 pub enum Cause {
-    /// Its class directory no longer has it. If an object of another type covers it, its entry stays.
+    /// Its class directory has lost it. With `is_covered`, a file or link has replaced a directory above it, and its entry stays.
     Dropped { is_covered: bool },
     /// Its element has left a list. Its entry outlasts the file, which a rollback may bring back.
     Unlisted,
@@ -52,7 +53,8 @@ impl Cause {
     }
 }
 
-/// Entries in the order for their removal. Unit files come first: a service ends with its unit, and may need its other files to stop.
+/// The selected entries of the ledger, in the order for their removal.
+/// Unit files come first: a service ends with its unit, and may need its other files to stop.
 pub fn select(ledger: &Ledger, is_wanted: impl FnMut(&Path, &Copied) -> bool) -> io::Result<Vec<(PathBuf, Copied)>> {
     let mut selected = ledger.select(is_wanted)?;
     selected.sort_by_cached_key(|(path, _)| match Spec::of_unit_file(path) {
@@ -103,6 +105,7 @@ impl Remover {
             return Ok(verdict);
         }
 
+        // A strict site also stops the units that a file defines, and removes its backups.
         let is_thorough = run.query.site_rules().removes_former && !is_dir;
         if is_thorough {
             self.units.stop_defined_by(run, path)?;
@@ -135,7 +138,7 @@ impl Remover {
             (Verdict::Managed | Verdict::Kept(_), Cause::Former { .. }) => {}
             // A directory goes when its files have gone.
             (Verdict::Gone, _) if entry.is_dir && cause.obstacle().is_some() => {}
-            // It stays known that dsau has created it.
+            // The entry stays without a provider, so that it is still known that dsau has created the file.
             (Verdict::Managed, _) => _ = ledger.set(path, Some(entry.clone().without_provider()))?,
             (Verdict::Gone | Verdict::Kept(_), _) => _ = ledger.set(path, None)?,
         }
@@ -168,15 +171,15 @@ fn report_spared(run: &mut Run<'_>, Candidate { path, cause, entry }: &Candidate
     }
 }
 
-/// An earlier version of a file would keep what the host is to lose.
+/// Removes the backups of a file that are unchanged copies too. They would keep the content that the host is to lose.
 fn remove_backups(run: &mut Run<'_>, path: &Path, entry: &Copied) -> io::Result<()> {
     let beside = Backup::beside(path).path_beside();
-    let moved = run
-        .query
-        .repository(None)
-        .zip(beside.as_ref())
-        .map(|((dir, separator), beside)| dir.join(canonical(beside, separator).as_path()));
-    for backup in beside.iter().chain(&moved).chain([&Backup::beside(path).hidden_path()]) {
+    let in_repository = match (run.query.repository(None), &beside) {
+        (Some((dir, separator)), Some(beside)) => Some(dir.join(canonical(beside, separator).as_path())),
+        _ => None,
+    };
+    let hidden = Backup::beside(path).hidden_path();
+    for backup in beside.iter().chain(&in_repository).chain([&hidden]) {
         // The repository may not exist.
         if let Ok(place) = run.effects.files.place(backup)
             && (run.effects.files.is_empty() || run.effects.files.look_at(&place).is_ok_and(|meta| meta.is_some()))

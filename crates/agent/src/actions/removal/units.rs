@@ -1,5 +1,6 @@
-//! The units that a removal concerns although no rule names them. A unit ends with its unit file. An instance of a template has no
-//! unit file of its own, so it keeps the files that it needs to start for as long as it runs or is enabled.
+//! Looks after the systemd units that a removal concerns although no rule names them. A unit is stopped and disabled before its unit
+//! file is removed. An instance of a template has no unit file of its own, so it keeps the files that it needs to start for as long as
+//! it runs or is enabled.
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
@@ -49,6 +50,7 @@ impl Former {
         })
     }
 
+    /// Whether a running or enabled instance needs a file.
     /// A program may also derive a path from the name of the instance, as `wg-quick@wg0` does.
     fn needs(&self, path: &Path) -> bool {
         let (Some(scopes), Some(instance)) = (&self.needs, self.spec.instance()) else {
@@ -100,24 +102,25 @@ impl Units {
             .map(|former| former.spec.name.as_str())
     }
 
-    /// Stops and disables the units that a file defines. One that still has a rule is left to that.
+    /// Stops and disables the units that a file defines. A unit that still has a rule is left to that rule.
     pub(super) fn stop_defined_by(&mut self, run: &mut Run<'_>, path: &Path) -> io::Result<()> {
         let paths = run.query.paths;
         let mut specs = match Spec::of_unit_file(path) {
-            // Its instances can do with the template that this one overrides, as those of `getty@` must.
+            // The file only overrides another template, with which the instances keep running. Those of `getty@` must not stop.
             Some(spec) if spec.is_template() && spec.has_other_unit_file(paths, path) => return Ok(()),
             Some(spec) if spec.is_template() => services::enabled_instances(&spec, paths),
             spec => Vec::from_iter(spec),
         };
 
-        // A link may be only one of several to the unit file, as that of an instance to its template.
-        let resolved = path.canonicalize().ok().filter(|_| !path.is_symlink());
-        specs.extend(
-            self.former(run)
-                .iter()
-                .filter(|former| resolved.is_some() && former.unit_file == resolved)
-                .map(|former| Spec::named(&former.spec.name)),
-        );
+        // Former services whose unit file this is end too. A link does not count: it may be only one of several to the unit file.
+        let resolved = path.canonicalize().ok();
+        let is_unit_file = resolved.is_some() && !path.is_symlink();
+        for former in self.former(run) {
+            if is_unit_file && former.unit_file == resolved {
+                specs.push(Spec::named(&former.spec.name));
+            }
+        }
+
         for spec in specs {
             if !self.stopped.contains(spec.key()) && !has_rule(&run.query, spec.key()) {
                 self.stop(run, &spec, path)?;
@@ -132,9 +135,8 @@ impl Units {
             |verb: &str, error| io::Error::other(format!("cannot {verb} {}: systemctl failed {error}", spec.name));
         let mut manager = services::manager_of(spec, paths);
         let status = manager.status().map_err(|error| failed("query", error))?;
-        if manager.unit_file().and_then(|file| file.canonicalize().ok()) != path.canonicalize().ok()
-            || status.is_clustered
-        {
+        let unit_file = manager.unit_file().and_then(|file| file.canonicalize().ok());
+        if unit_file != path.canonicalize().ok() || status.is_clustered {
             return Ok(());
         }
         if status.running {

@@ -26,11 +26,11 @@ pub enum Verdict {
     Needed,
     /// Another rule manages it.
     Managed,
-    /// With the reason.
+    /// It stays, for this reason.
     Kept(String),
 }
 
-/// `obstacle` is a reason to keep a file that has no other.
+/// `entry` is what the ledger has for the object. `obstacle` is the caller's reason to keep it, which counts if there is no other.
 pub fn decide(
     run: &Run<'_>,
     packages: &PackageOwners,
@@ -81,28 +81,29 @@ fn reason_to_keep(
         return Ok(Some("it existed before it was first copied".into()));
     }
 
-    // The preview of a rollback may have brought it back.
+    // In the preview of a rollback, the file may only be planned. Then there is nothing on the disk to compare.
     if dir.look(name)?.is_some() && !entry.is_unchanged(dir, name, meta)? {
         return Ok(Some("it was changed on this host".into()));
     }
 
-    let package = run
-        .query
-        .site_rules()
-        .removes_former
-        .then(|| packages.of(path))
-        .flatten();
+    if !run.query.site_rules().removes_former {
+        return Ok(None);
+    }
+    let package = packages.of(path);
     Ok(package.map(|package| format!("it belongs to the package {package}")))
 }
 
+/// Whether a path is the destination of a copy rule that could hold, among the rules that `counts` accepts.
 pub fn is_destination(run: &Run<'_>, path: &Path, counts: impl Fn(&Rule) -> bool) -> bool {
     let query = &run.query;
     let provides = |rule: &Rc<Rule>| {
-        let mut destinations = rule
-            .attrs
-            .all("destination")
-            .flat_map(|to| query.iterate(to.value.as_bstr()));
-        counts(rule) && query.could_hold(&rule.class) && destinations.any(|to| to.as_path() == path)
+        counts(rule)
+            && query.could_hold(&rule.class)
+            && rule
+                .attrs
+                .all("destination")
+                .flat_map(|to| query.iterate(to.value.as_bstr()))
+                .any(|to| to.as_path() == path)
     };
     query.rules(Section::Copy).iter().any(provides)
 }

@@ -23,22 +23,23 @@ pub static ACTION: Action = Action {
     ..Action::DEFAULT
 };
 
+/// One day in nanoseconds.
 const DAY: i128 = 24 * 3600 * 1_000_000_000;
 
 /// `type=`: the time stamp that counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Clock {
-    Access,
-    Change,
-    Inode,
+    Atime,
+    Mtime,
+    Ctime,
 }
 
-/// `rmdirs=`
+/// `rmdirs=`: what happens to empty directories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Empty {
+enum EmptyDirs {
     Keep,
     Remove,
-    /// All but the top.
+    /// They are removed, except for the directory that the rule names.
     Below,
 }
 
@@ -69,14 +70,17 @@ struct Plan {
     ignore: Ignore,
     suspicion: Suspicion,
     filters: Filters,
+    /// The minimum age of a file, in nanoseconds.
     age: i128,
     clock: Clock,
     size: Size,
-    empty: Empty,
+    empty_dirs: EmptyDirs,
     links: Links,
+    /// `dirlinks=`: links to directories are treated like files.
     dir_links: bool,
     recurse: u32,
     xdev: bool,
+    /// With `compress=true`, the command that compresses the files, which are then not removed.
     compress: Option<BString>,
     /// Removed files are listed in `.cfengine.rm` of the home directory, this many levels above.
     log: Option<usize>,
@@ -95,7 +99,11 @@ fn work(run: &mut Run<'_>, job: &Job) {
             return run.record(job, Outcome::Failed);
         }
     };
-    plan.log = home_part(job.object.as_bstr()).filter(|_| run.query.is_on_by_default("LogTidyHomeFiles"));
+    if let Some(levels) = home_part(job.object.as_bstr())
+        && run.query.is_on_by_default("LogTidyHomeFiles")
+    {
+        plan.log = Some(levels);
+    }
 
     let places = folders(&run.effects.files, job.object.as_bstr(), || run.query.homes());
     let outcome = sweep::run(run, job, plan, &places);
@@ -120,8 +128,7 @@ fn plan(query: &Query<'_>, job: &Job) -> Result<Plan, String> {
         .and_then(|age| age.trim().parse::<u32>().ok())
         .ok_or_else(|| bad("age", age.to_vec()))?
         .into();
-    let mut patterns = query.values(job, "pattern");
-    patterns.extend(query.values(job, "include"));
+    let patterns = [query.values(job, "pattern"), query.values(job, "include")].concat();
 
     Ok(Plan {
         patterns: patterns
@@ -134,11 +141,11 @@ fn plan(query: &Query<'_>, job: &Job) -> Result<Plan, String> {
         filters: filters::named_strictly(query, job)?,
         age: age * DAY,
         clock: match words("type") {
-            None => Clock::Access,
+            None => Clock::Atime,
             Some(word) => match word.as_slice() {
-                b"a" | b"atime" => Clock::Access,
-                b"m" | b"mtime" => Clock::Change,
-                b"c" | b"ctime" => Clock::Inode,
+                b"a" | b"atime" => Clock::Atime,
+                b"m" | b"mtime" => Clock::Mtime,
+                b"c" | b"ctime" => Clock::Ctime,
                 _ => return Err(bad("type", word)),
             },
         },
@@ -150,12 +157,12 @@ fn plan(query: &Query<'_>, job: &Job) -> Result<Plan, String> {
                 None => Size::AtLeast(size(&word).ok_or_else(|| bad("size", word))?),
             },
         },
-        empty: match words("rmdirs") {
-            None => Empty::Keep,
+        empty_dirs: match words("rmdirs") {
+            None => EmptyDirs::Keep,
             Some(word) => match word.as_slice() {
-                b"true" | b"all" | b"on" | b"yes" => Empty::Remove,
-                b"sub" => Empty::Below,
-                b"false" | b"off" | b"no" => Empty::Keep,
+                b"true" | b"all" | b"on" | b"yes" => EmptyDirs::Remove,
+                b"sub" => EmptyDirs::Below,
+                b"false" | b"off" | b"no" => EmptyDirs::Keep,
                 _ => return Err(bad("rmdirs", word)),
             },
         },
@@ -183,7 +190,7 @@ fn plan(query: &Query<'_>, job: &Job) -> Result<Plan, String> {
     })
 }
 
-/// Kilobytes, unless the value has `b` or `m`. A `>` before it changes nothing.
+/// Parses a size. The unit is kilobytes, unless the value has `b` or `m`. A `>` before it changes nothing.
 fn size(word: &[u8]) -> Option<u64> {
     let word = word.strip_prefix(b">").unwrap_or(word);
     crate::rules::promise::size(word, 1024)

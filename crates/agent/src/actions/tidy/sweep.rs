@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::{Clock, Empty, Links, Plan, Size};
+use super::{Clock, EmptyDirs, Links, Plan, Size};
 use crate::changes::{At, Operation};
+use crate::objects::selection;
 use crate::reporting::event::{ChangeKind, program_of};
 use crate::run::{FileChange, Planned};
 use crate::services::Intent;
@@ -51,19 +52,20 @@ fn append_log(home: &Path, deleted: &[BString], now: &jiff::Zoned) -> io::Result
         content.push(b'\n');
     }
 
-    let wanted = FileAttributes {
+    let attributes = FileAttributes {
         mode: 0o600,
         uid: Some(owner.uid()),
         gid: Some(owner.gid()),
         ..FileAttributes::default()
     };
-    write_whole(&dir, LOG.into(), &content, &wanted, None).map(|_| ())
+    write_whole(&dir, LOG.into(), &content, &attributes, None).map(|_| ())
 }
 
 fn is_log(meta: &Meta, owner: u32) -> bool {
     meta.uid() == owner && meta.nlink() == 1
 }
 
+/// Tidies the directories of one rule.
 pub fn run(run: &mut Run<'_>, job: &Job, plan: Plan, folders: &[PathBuf]) -> Outcome {
     let mut sweep = Sweep {
         now: run.query.now.timestamp().as_nanosecond(),
@@ -100,10 +102,12 @@ struct Sweep<'s, 'r> {
     run: &'s mut Run<'r>,
     job: &'s Job,
     plan: Plan,
+    /// In nanoseconds since the epoch.
     now: i128,
+    /// The device of the directory at the top, for `xdev=`.
     device: u64,
     removed: u64,
-    /// Files that were removed below the current directory.
+    /// The paths that were removed below the current top, for the log of a home directory.
     deleted: Vec<BString>,
     failed: bool,
     files: Planned,
@@ -120,19 +124,20 @@ impl Sweep<'_, '_> {
                     .report
                     .verbose(format_args!("Directory {} does not exist", path.display()));
             }
-            Err(error) => return self.trouble(path, &error),
+            Err(error) => return self.fail(path, &error),
         };
-        let meta = match if self.files.is_empty() {
+        let meta = if self.files.is_empty() {
             dir.self_meta()
         } else {
             self.files.meta(path)
-        } {
+        };
+        let meta = match meta {
             Ok(meta) => meta,
-            Err(error) => return self.trouble(path, &error),
+            Err(error) => return self.fail(path, &error),
         };
         self.device = meta.inode().0;
         self.enter(&dir, path, 0);
-        if self.plan.empty == Empty::Remove
+        if self.plan.empty_dirs == EmptyDirs::Remove
             && let Ok(place) = self.files.place(path)
         {
             self.remove_dir(&place.dir, place.name(), path, &meta);
@@ -142,7 +147,7 @@ impl Sweep<'_, '_> {
     fn enter(&mut self, dir: &Dir, path: &Path, depth: usize) {
         let names = match self.files.names(dir, path) {
             Ok(names) => names,
-            Err(error) => return self.trouble(path, &error),
+            Err(error) => return self.fail(path, &error),
         };
         for name in names {
             let here = path.join(name.as_path());
@@ -156,7 +161,7 @@ impl Sweep<'_, '_> {
                     self.object(dir, name.as_bstr(), &here, &meta, depth);
                 }
                 Ok(None) => {}
-                Err(error) => self.trouble(&here, &error),
+                Err(error) => self.fail(&here, &error),
             }
 
             if self.run.effects.stop.is_some() {
@@ -167,14 +172,14 @@ impl Sweep<'_, '_> {
 
     fn object(&mut self, dir: &Dir, name: &BStr, path: &Path, meta: &Meta, depth: usize) {
         if meta.is_dir() {
-            if !self.deeper(depth, meta) {
+            if !self.may_enter(depth, meta) {
                 return;
             }
             match self.files.enter(dir, name, path) {
                 Ok(inner) => self.enter(&inner, path, depth + 1),
-                Err(error) => return self.trouble(path, &error),
+                Err(error) => return self.fail(path, &error),
             }
-            if self.plan.empty != Empty::Keep {
+            if self.plan.empty_dirs != EmptyDirs::Keep {
                 self.remove_dir(dir, name, path, meta);
             }
             return;
@@ -183,23 +188,23 @@ impl Sweep<'_, '_> {
         if meta.is_link() && !self.link(dir, name, path, meta, depth) {
             return;
         }
-        if self.chosen(dir, name, path, meta) && self.old(meta) && self.big(meta) {
+        if self.is_selected(dir, name, path, meta) && self.is_old_enough(meta) && self.has_size(meta) {
             self.remove(dir, name, path, meta);
         }
     }
 
-    fn deeper(&self, depth: usize, meta: &Meta) -> bool {
+    fn may_enter(&self, depth: usize, meta: &Meta) -> bool {
         depth < MAX_DEPTH
             && u32::try_from(depth).is_ok_and(|depth| depth < self.plan.recurse)
             && !(self.plan.xdev && meta.inode().0 != self.device)
     }
 
-    /// True: the link is to be treated like a file.
+    /// Removes a dead link, or enters the directory behind a link, if the rule says so. Returns whether it is to be treated like a file.
     fn link(&mut self, dir: &Dir, name: &BStr, path: &Path, meta: &Meta, depth: usize) -> bool {
         let target = match self.files.look_through(dir, name, path) {
             Ok(target) => target,
             Err(error) => {
-                self.trouble(path, &error);
+                self.fail(path, &error);
                 return false;
             }
         };
@@ -216,7 +221,7 @@ impl Sweep<'_, '_> {
 
         if self.plan.links == Links::Follow {
             // Somebody else's link could lead anywhere.
-            if meta.uid() == nix::unistd::geteuid().as_raw() && self.deeper(depth, &target) {
+            if meta.uid() == nix::unistd::geteuid().as_raw() && self.may_enter(depth, &target) {
                 match self.files.enter_following(dir, name, path) {
                     // The directory may have been swapped after it was checked.
                     Ok(inner)
@@ -225,7 +230,7 @@ impl Sweep<'_, '_> {
                         self.enter(&inner, path, depth + 1);
                     }
                     Ok(_) => {}
-                    Err(error) => self.trouble(path, &error),
+                    Err(error) => self.fail(path, &error),
                 }
             }
             return false;
@@ -233,23 +238,23 @@ impl Sweep<'_, '_> {
         self.plan.dir_links
     }
 
-    fn chosen(&mut self, dir: &Dir, name: &BStr, path: &Path, meta: &Meta) -> bool {
+    fn is_selected(&mut self, dir: &Dir, name: &BStr, path: &Path, meta: &Meta) -> bool {
         self.plan.patterns.iter().any(|pattern| matches(pattern, name))
             && !any_matches(&self.plan.exclude, name)
             && self.plan.filters.pass(self.run, dir, name, path, meta)
     }
 
-    fn old(&self, meta: &Meta) -> bool {
+    fn is_old_enough(&self, meta: &Meta) -> bool {
         let time = match self.plan.clock {
             _ if meta.is_dir() => meta.mtime(),
-            Clock::Access => meta.atime(),
-            Clock::Change => meta.mtime(),
-            Clock::Inode => meta.ctime(),
+            Clock::Atime => meta.atime(),
+            Clock::Mtime => meta.mtime(),
+            Clock::Ctime => meta.ctime(),
         };
         self.plan.age == 0 || self.now - time >= self.plan.age
     }
 
-    fn big(&self, meta: &Meta) -> bool {
+    fn has_size(&self, meta: &Meta) -> bool {
         match self.plan.size {
             Size::AtLeast(least) => meta.size() >= least,
             Size::Below(limit) => meta.size() < limit,
@@ -267,18 +272,14 @@ impl Sweep<'_, '_> {
             return self.discard(At { dir, name, path }, Kind::File);
         };
 
-        // Only plain files that are not compressed yet.
-        if !meta.is_file()
-            || [&b".gz"[..], b".Z", b".bz2", b".xz", b".zst"]
-                .iter()
-                .any(|end| name.ends_with(end))
-        {
+        // Only plain files are compressed, and only once.
+        if !meta.is_file() || selection::is_compressed(name) {
             return;
         }
 
         let mut words = process::split(&compress);
-        // A name in the open directory, because the path may lead elsewhere by now.
-        words.push(crate::objects::selection::name_argument(path));
+        // The program gets a name in the open directory, because the path may lead elsewhere by now.
+        words.push(selection::name_argument(path));
         let mut command = process::Command::new(process::Argv::Direct(words));
         command.chdir = Some(dir.proc_path());
 
@@ -288,14 +289,14 @@ impl Sweep<'_, '_> {
             return;
         }
         match effects.execute(&command, |report, line| report.say_bytes(crate::Level::Inform, line)) {
-            Err(error) => self.trouble(path, &error),
+            Err(error) => self.fail(path, &error),
             Ok(Some(outcome)) if !outcome.success() => {
                 let why = format!(
                     "{} ended with status {}",
                     program_of(&compress.to_str_lossy()),
                     outcome.status
                 );
-                self.trouble(path, &io::Error::other(why));
+                self.fail(path, &io::Error::other(why));
             }
             Ok(_) => {
                 effects.changed(&shown, ChangeKind::Changed, "compressed");
@@ -310,7 +311,7 @@ impl Sweep<'_, '_> {
 
     /// Removes a directory if it is empty, old enough and matches.
     fn remove_dir(&mut self, dir: &Dir, name: &BStr, path: &Path, meta: &Meta) {
-        if !self.chosen(dir, name, path, meta) || !self.old(meta) {
+        if !self.is_selected(dir, name, path, meta) || !self.is_old_enough(meta) {
             return;
         }
         // The directory of the rule may have been reached through a link.
@@ -335,7 +336,7 @@ impl Sweep<'_, '_> {
         match effects.change(FileChange::new(Operation::Discard { at, is_dir })) {
             Ok(true) => {}
             Ok(false) => return,
-            Err(error) => return self.trouble(at.path, &error),
+            Err(error) => return self.fail(at.path, &error),
         }
         if object == Kind::File {
             effects.conflicts.removed_file(&mut effects.report, at.path);
@@ -362,14 +363,15 @@ impl Sweep<'_, '_> {
     fn log(&mut self, folder: &Path) {
         let deleted = std::mem::take(&mut self.deleted);
         let home = self.plan.log.and_then(|levels| folder.ancestors().nth(levels));
-        if let (false, Some(home)) = (deleted.is_empty(), home)
+        if !deleted.is_empty()
+            && let Some(home) = home
             && let Err(error) = append_log(home, &deleted, &self.run.query.now)
         {
-            self.trouble(&home.join(LOG), &error);
+            self.fail(&home.join(LOG), &error);
         }
     }
 
-    fn trouble(&mut self, path: &Path, error: &io::Error) {
+    fn fail(&mut self, path: &Path, error: &io::Error) {
         self.failed = true;
         self.run.effects.mark(self.job, Outcome::Failed);
         self.run
