@@ -1,5 +1,8 @@
 //! The units of cluster packages. The agent keeps the package from reacting while it tries a change, and a standby asks the node that
 //! runs the package what has become of a change there.
+//!
+//! The *owner* is the node that runs a package, and each other node is a *standby*. A *permit* is the file whose existence lets a unit
+//! of the package run on a node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -30,7 +33,7 @@ pub use super::decisions::outcome::Verdict;
 pub const AWAIT_HEALTH: &str = "await-health";
 pub const ASK_OWNER: &str = "ask-owner";
 pub const ANSWER_STANDBY: &str = "answer-standby";
-/// Beside the histories. No key of a service has this character.
+/// The name of a file beside the histories of the services, and the suffix of others. No key of a service contains `#`.
 const LAST_RUN: &str = "#last-run";
 const WAITING: &str = "#waiting";
 /// The runs of one push begin at most this far apart.
@@ -46,10 +49,13 @@ pub fn is_standby(paths: &Paths) -> bool {
     package_services(paths).any(|(_, permit)| !permit.exists())
 }
 
-/// Locks the permits of a service that its packages run here. Until the locks end, these packages take no failure for one.
+/// Locks the permits of a service that runs on this node. While the locks are held, its packages do not react if it is down.
+/// Returns `None` if the service is not up, has no permits here, or a lock is not available.
 pub fn claim(manager: &mut dyn Manager, paths: &Paths) -> Option<Vec<LockGuard>> {
-    package_services(paths).next()?;
-    manager.status().ok().filter(|status| status.is_up)?;
+    let has_packages = package_services(paths).next().is_some();
+    if !has_packages || !manager.status().is_ok_and(|status| status.is_up) {
+        return None;
+    }
 
     let take = |path: &PathBuf| {
         let permit = File::open(path).ok()?;
@@ -99,6 +105,7 @@ struct LastRun {
     unchecked: BTreeSet<String>,
 }
 
+/// On a standby: the changes that the owner has not tried yet, and since when they wait.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Waiting {
     files: BTreeMap<PathBuf, String>,
@@ -137,10 +144,11 @@ pub(super) fn last_revision(paths: &Paths) -> Option<u64> {
     Some(last.revision?.0)
 }
 
-/// Asks the node that runs the package of `permit`.
+/// Asks the node that runs the package of `permit` what has become of these changes there.
 pub fn consult(
     paths: &Paths,
-    (service, permit): (&str, &Path),
+    service: &str,
+    permit: &Path,
     changed: &BTreeSet<PathBuf>,
     revision: Option<&Revision>,
     watch: &Watch,
@@ -152,11 +160,10 @@ pub fn consult(
     let name = format!("{service}{WAITING}");
     let record = History::dir(paths).join(&name);
     let earlier = Store::peek::<Waiting>(&record).ok().flatten();
-    let earlier = earlier.filter(|earlier| earlier.files == files);
-    let (since, causes) = earlier.map_or_else(
-        || (watch.since, watch.journal.causes()),
-        |earlier| (earlier.since, earlier.causes),
-    );
+    let (since, causes) = match earlier {
+        Some(earlier) if earlier.files == files => (earlier.since, earlier.causes),
+        _ => (watch.since, watch.journal.causes()),
+    };
     let question = Question {
         service: service.into(),
         files,
@@ -166,6 +173,7 @@ pub fn consult(
     };
     let verdict = ask(paths, permit, &question)
         .unwrap_or_else(|error| Verdict::Untried(format!("cannot ask the node that runs its package: {error}")));
+
     let Question { files, causes, .. } = question;
     // Without the record, the wait begins again with the next run.
     let _ = match verdict {
@@ -203,7 +211,7 @@ fn ask(paths: &Paths, permit: &Path, question: &Question) -> io::Result<Verdict>
     })
 }
 
-/// What the owner knows.
+/// What the owner knows about the changes of a standby.
 #[derive(Debug, Default)]
 struct Evidence {
     /// Its agent is running, or was interrupted in the middle of a change.
@@ -232,6 +240,7 @@ impl Evidence {
 }
 
 impl LastRun {
+    /// Whether this run had the policy of the standby or a later one, and has checked all the promises that made the changes.
     fn covers(&self, question: &Question, now: Duration) -> bool {
         let since = now.saturating_sub(question.waited);
         self.unchecked.is_disjoint(&question.causes)
@@ -258,12 +267,13 @@ pub fn answer_standby(paths: &Paths, node: &str, question: &Question) -> Verdict
         .ok()
         .flatten();
     let rejection = watch.record.rejection.as_ref().and_then(|rejection| {
-        let both = |(path, theirs): (&PathBuf, &String)| Some(rejection.files.get(&key_of_path(path))? == theirs);
-        let equal: Vec<_> = question.files.iter().filter_map(both).collect();
+        // For each path that both nodes have changed: whether the rejected version is that of the standby.
+        let compare = |(path, theirs): (&PathBuf, &String)| Some(rejection.files.get(&key_of_path(path))? == theirs);
+        let equal: Vec<_> = question.files.iter().filter_map(compare).collect();
         (!equal.is_empty()).then(|| (rejection.failure.cause(), !equal.contains(&false)))
     });
     let evidence = Evidence {
-        is_busy: !watch.journal.is_empty() || is_running && !has_same_files,
+        is_busy: !watch.journal.is_empty() || (is_running && !has_same_files),
         has_run: last.is_some_and(|last| last.covers(question, monotonic_now())),
         has_same_files,
         rejection,

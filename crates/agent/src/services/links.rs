@@ -10,7 +10,7 @@ use crate::changes::undo::{Pattern, Scope, expand, is_wildcard};
 /// As in Linux.
 const MAX_LINKS: usize = 40;
 
-/// Where a path leads, and by which way. No path in it has a link above its last component.
+/// Where a path leads, and through which links. In each of its paths, only the last component can be a link.
 #[derive(Default)]
 pub struct Route {
     pub links: Vec<PathBuf>,
@@ -57,9 +57,10 @@ impl Route {
                 route.end.push(component);
 
                 let target = target_of(&route.end).unwrap_or_else(|Missing| {
-                    route
-                        .missing
-                        .extend(components.clone().next().map(|_| route.end.clone()));
+                    let is_last = components.clone().next().is_none();
+                    if !is_last {
+                        route.missing.push(route.end.clone());
+                    }
                     None
                 });
                 if let Some(target) = target
@@ -76,7 +77,7 @@ impl Route {
     }
 }
 
-/// The patterns, and all that decides what they lead to.
+/// The patterns themselves, the links on the way to their matches, and the files that these links lead to.
 pub fn with_links(patterns: &[PathBuf]) -> impl Iterator<Item = Pattern> + use<> {
     scope_of(patterns, false)
 }
@@ -90,31 +91,35 @@ fn scope_of(patterns: &[PathBuf], has_future_links: bool) -> impl Iterator<Item 
     let mut all: BTreeSet<_> = patterns.iter().cloned().map(Pattern::Tree).collect();
     let mut routes = routes(patterns);
     for pattern in patterns {
-        let first = pattern.iter().position(|part| is_wildcard(part.as_bytes()));
-        // Each directory of a pattern counts while nothing matches below it.
-        for length in first.map_or(0..0, |first| first..pattern.iter().count()) {
+        let Some(first_wildcard) = pattern.iter().position(|part| is_wildcard(part.as_bytes())) else {
+            continue;
+        };
+        // The links among the directories of a pattern count even while nothing matches below them.
+        for length in first_wildcard..pattern.iter().count() {
             let prefix: PathBuf = pattern.iter().take(length).collect();
             let rest: PathBuf = pattern.iter().skip(length).collect();
             routes.extend(expand(&prefix).iter().map(|dir| (Route::of(&dir.join(&rest)), false)));
-            all.extend(
-                (has_future_links && Some(length) != first).then_some(Pattern::FutureLink { path: prefix, rest }),
-            );
+            if has_future_links && length != first_wildcard {
+                all.insert(Pattern::FutureLink { path: prefix, rest });
+            }
         }
     }
 
-    for (route, counts) in routes {
+    for (route, is_end_watched) in routes {
         all.extend(route.links.into_iter().map(Pattern::Link));
-        all.extend(
-            route
-                .missing
-                .into_iter()
-                .filter(|_| has_future_links)
-                .filter_map(|path| {
-                    let rest = route.end.strip_prefix(&path).ok()?.into();
-                    Some(Pattern::FutureLink { path, rest })
-                }),
-        );
-        all.extend(counts.then_some(Pattern::Tree(route.end)));
+        if has_future_links {
+            for path in route.missing {
+                if let Ok(rest) = route.end.strip_prefix(&path) {
+                    all.insert(Pattern::FutureLink {
+                        path,
+                        rest: rest.into(),
+                    });
+                }
+            }
+        }
+        if is_end_watched {
+            all.insert(Pattern::Tree(route.end));
+        }
     }
     all.into_iter()
 }
@@ -129,6 +134,7 @@ pub fn linked_files(patterns: &[PathBuf]) -> Vec<PathBuf> {
         .collect()
 }
 
+/// Whether the route ends at a regular file, or at a path that may become one.
 fn leads_to_file(route: &Route) -> bool {
     !fs::metadata(&route.end).is_ok_and(|meta| !meta.is_file())
 }
@@ -145,8 +151,8 @@ fn routes(patterns: &[PathBuf]) -> Vec<(Route, bool)> {
                 .or_insert_with(|| target_of(link))
                 .clone()
         });
-        let counts = leads_to_file(&route) || !path.is_symlink();
-        (route, counts)
+        let is_end_watched = leads_to_file(&route) || !path.is_symlink();
+        (route, is_end_watched)
     };
     let mut routes: Vec<(Route, bool)> = pending.iter().map(of_match).collect();
 
@@ -155,7 +161,10 @@ fn routes(patterns: &[PathBuf]) -> Vec<(Route, bool)> {
             match entry.file_type() {
                 Ok(kind) if kind.is_dir() => pending.push(entry.path()),
                 Ok(kind) if kind.is_symlink() => {
-                    routes.extend(Some((Route::of(&entry.path()), true)).filter(|(route, _)| leads_to_file(route)));
+                    let route = Route::of(&entry.path());
+                    if leads_to_file(&route) {
+                        routes.push((route, true));
+                    }
                 }
                 _ => {}
             }
@@ -170,7 +179,7 @@ pub(super) fn has_any(tops: impl IntoIterator<Item = Pattern>, changed: &BTreeSe
     // A directory above them may have been renamed.
     changed
         .iter()
-        .any(|path| scope.contains(path) || scope.is_inside(path) && !path.is_symlink())
+        .any(|path| scope.contains(path) || (scope.is_inside(path) && !path.is_symlink()))
 }
 
 #[cfg(test)]

@@ -60,7 +60,7 @@ fn unit_of(link: &Path) -> String {
     link.file_name().unwrap_or_default().to_string_lossy().into()
 }
 
-/// Whether its state is one to keep: not so for a job, or for a unit that the cluster or a login controls.
+/// Whether a withdrawal restores the state of a unit. It does not for a job, or for a unit that the cluster or a login controls.
 fn is_lasting(unit: &Unit) -> bool {
     let is_job =
         unit.kind() == Kind::Oneshot || unit.names(&["TriggeredBy"]).iter().any(|name| name.ends_with(".timer"));
@@ -71,7 +71,8 @@ fn is_lasting(unit: &Unit) -> bool {
 impl Survey {
     /// Empty without systemd.
     pub fn take(paths: &Paths) -> Result<Survey, Failed> {
-        let (mut active, mut links): (_, BTreeSet<PathBuf>) = Default::default();
+        let mut active = BTreeSet::new();
+        let mut links = BTreeSet::new();
         if systemd::is_booted(paths) {
             active = family::active_units(TIMEOUT)?;
             links.extend(
@@ -85,7 +86,7 @@ impl Survey {
         Ok(Survey { active, enabled, links })
     }
 
-    /// What has changed since, besides the service itself.
+    /// The earlier state of the units around a service that have changed since this survey.
     pub fn changes(&self, spec: &Spec, paths: &Paths) -> Result<Neighbours, Failed> {
         let now = Survey::take(paths)?;
         let toggled = &self.active ^ &now.active;
@@ -101,7 +102,7 @@ impl Survey {
         })
     }
 
-    /// What has been stopped or disabled since, likewise.
+    /// As [`Survey::changes`], but only for the units that have been stopped or disabled.
     pub fn losses(&self, spec: &Spec, paths: &Paths) -> Result<Neighbours, Failed> {
         let now = Survey::take(paths)?;
         let mut lost = self.earlier_states(spec, &self.active - &now.active, &self.enabled - &now.enabled)?;
@@ -109,13 +110,14 @@ impl Survey {
         Ok(lost)
     }
 
+    /// `toggled` are the units that have started or stopped, and `relinked` those that have been enabled or disabled.
     fn earlier_states(
         &self,
         spec: &Spec,
         mut toggled: BTreeSet<String>,
         relinked: BTreeSet<String>,
     ) -> Result<Neighbours, Failed> {
-        // Without systemd.
+        // The survey of a host without systemd is empty.
         if self.active.is_empty() {
             return Ok(Neighbours::default());
         }
@@ -176,12 +178,12 @@ fn connected(family: &Family, spec: &Spec, mut changed: Vec<Unit>) -> Vec<Unit> 
         .collect();
     let mut named: BTreeSet<_> = family.all().flat_map(links).collect();
     let mut found = Vec::new();
-    while let Some(at) = changed.iter().position(|unit| {
+    while let Some(index) = changed.iter().position(|unit| {
         named.contains(unit.id())
             || reached.contains(unit.id())
             || links(unit).iter().any(|name| reached.contains(name))
     }) {
-        let unit = changed.swap_remove(at);
+        let unit = changed.swap_remove(index);
         reached.insert(unit.id().into());
         named.extend(links(&unit));
         found.push(unit);
@@ -219,15 +221,15 @@ impl Neighbours {
         let now = Survey::take(paths)?;
         let mut steps = Vec::new();
         // A unit that is still enabled would count as needed, and `Also=` makes each of these steps reach further.
-        for (step, states, set, was) in [
+        for (step, earlier_states, present_units, wanted) in [
             (Step::Disable, &self.was_enabled, &now.enabled, false),
             (Step::Enable, &self.was_enabled, &now.enabled, true),
             (Step::Stop, &self.was_active, &now.active, false),
             (Step::Start, &self.was_active, &now.active, true),
         ] {
-            let differing = states
+            let differing = earlier_states
                 .iter()
-                .filter(|(unit, state)| **state == was && set.contains(*unit) != was);
+                .filter(|(unit, was)| **was == wanted && present_units.contains(*unit) != wanted);
             steps.extend(differing.map(|(unit, _)| (unit.clone(), step)));
         }
         Ok(steps)
@@ -235,12 +237,15 @@ impl Neighbours {
 
     /// Removes the links that the steps have created for their own services. Returns a line for each that stays.
     pub fn remove_links(&self) -> Vec<Remnant> {
-        let remove = |link: &PathBuf| Some(Remnant::file(link, std::fs::remove_file(link).err()?));
-        self.new_links
-            .iter()
-            .filter(|link| link.is_symlink())
-            .filter_map(remove)
-            .collect()
+        let mut remnants = Vec::new();
+        for link in &self.new_links {
+            if link.is_symlink()
+                && let Err(error) = std::fs::remove_file(link)
+            {
+                remnants.push(Remnant::file(link, error));
+            }
+        }
+        remnants
     }
 
     /// The units that need a step.
@@ -264,7 +269,7 @@ impl Neighbours {
         Ok(restored)
     }
 
-    /// A unit is not started if that would start a stopped one.
+    /// Returns all units to their earlier state. A unit is not started if it needs another one that is stopped and stays so.
     pub fn restore(&self, paths: &Paths) -> Result<Restored, Failed> {
         let mut restored = self.take_down(paths, &BTreeSet::new())?;
         restored.relink(Step::Enable, &self.due(Step::Enable, paths)?);
@@ -275,7 +280,8 @@ impl Neighbours {
                 .map(|unit| format!("{} still runs, without its unit file", unit.id())),
         );
 
-        let mut wanted = show(self.was_active.iter().filter(|(_, was)| **was).map(|(unit, _)| unit))?;
+        let were_active = self.was_active.iter().filter(|(_, was)| **was).map(|(unit, _)| unit);
+        let mut wanted = show(were_active)?;
         wanted.retain(|unit| unit.exists() && !unit.is_masked());
         let is_down = |other: &Unit| other.is_stopped() && is_lasting(other);
         let (stopped, mut wanted): (Vec<Unit>, Vec<Unit>) = wanted.into_iter().partition(Unit::is_stopped);
@@ -295,18 +301,15 @@ impl Neighbours {
     }
 }
 
-/// The units that are not tied to an obstacle by one of these properties, neither directly nor through others among them; and the rest.
+/// Splits units into the free and the tied ones. A unit is tied if one of these properties names an obstacle that is not among the free
+/// units. Each tied unit comes with the name of its obstacle.
 fn without_ties(
     mut units: Vec<Unit>,
     properties: &[&str],
     is_obstacle: impl Fn(&Unit) -> bool,
 ) -> Result<(Vec<Unit>, Ties), Failed> {
-    let others = show(
-        &units
-            .iter()
-            .flat_map(|unit| unit.names(properties))
-            .collect::<BTreeSet<_>>(),
-    )?;
+    let named: BTreeSet<_> = units.iter().flat_map(|unit| unit.names(properties)).collect();
+    let others = show(&named)?;
     let mut tied = Vec::new();
     loop {
         let is_outside = |other: &&Unit| units.iter().all(|unit| unit.id() != other.id());
@@ -321,14 +324,14 @@ fn without_ties(
                 .into_iter()
                 .find(|name| obstacles.contains(name.as_str()))
         };
-        let Some((at, obstacle)) = units
+        let Some((index, obstacle)) = units
             .iter()
             .enumerate()
-            .find_map(|(at, unit)| Some((at, obstacle_of(unit)?)))
+            .find_map(|(index, unit)| Some((index, obstacle_of(unit)?)))
         else {
             return Ok((units, tied));
         };
-        tied.push((units.remove(at).id().into(), obstacle));
+        tied.push((units.remove(index).id().into(), obstacle));
     }
 }
 

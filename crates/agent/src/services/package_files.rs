@@ -40,7 +40,9 @@ impl Watched {
                 ..Spec::named(&key)
             };
             let mut manager = manager_of(&spec, paths);
-            if let Some(permit) = manager.status().ok().and_then(|_| manager.permit()) {
+            if manager.status().is_ok()
+                && let Some(permit) = manager.permit()
+            {
                 let trees = common_trees(paths, &spec, &spec.scope(paths)).into_iter();
                 let watched = packages
                     .entry(package_of(&permit).to_string_lossy().into())
@@ -58,7 +60,7 @@ impl Watched {
         self.trees.extend(other.trees);
     }
 
-    /// `excluded` are paths, which may have wildcards.
+    /// Describes the watched files as they are on this node. The paths in `excluded`, which may have wildcards, are left out.
     pub fn list(&self, paths: &Paths, excluded: &BTreeSet<PathBuf>) -> Listing {
         let files = files_in(&self.trees, &excluded.iter().flat_map(|path| expand(path)).collect());
         let sizes = files
@@ -109,7 +111,7 @@ impl Watched {
     }
 }
 
-/// Without shared storage, the numbers may differ between the nodes.
+/// `user:group` by name, because without shared storage the numbers may differ between the nodes.
 fn names_of(uid: u32, gid: u32) -> String {
     let user = User::from_uid(uid.into())
         .ok()
@@ -190,7 +192,7 @@ impl Listing {
         self.files.contains_key(path)
     }
 
-    /// The removal of a file has changed its directory.
+    /// When a path has last changed. For a missing file this is the time of the nearest directory, which its removal has changed.
     fn changed(&self, path: &str) -> i64 {
         Path::new(path)
             .ancestors()
@@ -220,7 +222,7 @@ impl Listing {
         }
     }
 
-    /// The first explanation that fits one of the nodes.
+    /// Which node deviates in a path, and why: the first cause that fits one of the nodes. Each cause is tested for the standby first.
     fn deviation(&self, owner: &Listing, path: &str) -> (Side, Cause) {
         let find = |cause: Cause, fits: &dyn Fn(&Listing, &Listing) -> bool| {
             let standby = fits(self, owner).then_some((Side::Standby, cause));

@@ -21,10 +21,12 @@ struct Sources {
     environment: Vec<Pattern>,
 }
 
-/// Empty if systemd cannot be asked. The promise reports that.
+/// The units of a service; none if systemd cannot be asked. The promise of the service reports that error.
 fn family_of(spec: &Spec, paths: &Paths) -> Family {
-    let family = systemd::is_booted(paths).then(|| Family::load(&spec.units(), spec.timeout).ok());
-    family.flatten().unwrap_or_default()
+    if !systemd::is_booted(paths) {
+        return Family::default();
+    }
+    Family::load(&spec.units(), spec.timeout).unwrap_or_default()
 }
 
 impl Sources {
@@ -35,10 +37,11 @@ impl Sources {
         let stem = [".socket", ".timer", ".path"]
             .iter()
             .find_map(|kind| spec.name.strip_suffix(kind));
-        names.extend(
-            stem.filter(|_| !family.main.exists())
-                .map(|stem| format!("{stem}.service")),
-        );
+        if let Some(stem) = stem
+            && !family.main.exists()
+        {
+            names.insert(format!("{stem}.service"));
+        }
 
         for unit in family.all() {
             names.extend(unit.names(&["Id", "Names"]));
@@ -58,12 +61,9 @@ impl Sources {
 
         // systemd generates a unit from a start script.
         let is_generated = systemd::is_booted(paths) && (!family.main.exists() || family.main.script().is_some());
-        let scripts = spec
-            .names()
-            .into_iter()
-            .filter(|_| is_generated)
-            .map(|name| paths.at("/etc/init.d").join(name));
-        units.extend(scripts);
+        if is_generated {
+            units.extend(spec.names().into_iter().map(|name| paths.at("/etc/init.d").join(name)));
+        }
         if systemd::is_booted(paths) && !family.main.exists() {
             units.extend(names.iter().flat_map(|name| quadlet_files(paths, name, None)));
         }
@@ -86,10 +86,11 @@ impl Sources {
 impl Spec {
     /// Whether a changed file is one that systemd reads for it: a unit file, a drop-in or an environment file.
     pub fn has_unit_file(&self, paths: &Paths, changed: &BTreeSet<PathBuf>) -> bool {
-        !changed.is_empty() && {
-            let Sources { units, environment } = Sources::of(self, paths);
-            has_any(units.into_iter().chain(environment), changed)
+        if changed.is_empty() {
+            return false;
         }
+        let Sources { units, environment } = Sources::of(self, paths);
+        has_any(units.into_iter().chain(environment), changed)
     }
 
     /// Whether a changed file is one that a daemon-reload reads.
@@ -135,7 +136,7 @@ impl Spec {
 #[derive(Debug)]
 pub(super) struct RestartScope {
     units: Scope,
-    /// `None` if all of these need only a reload.
+    /// The paths of `watch=`; `None` if all of them need only a reload.
     watched: Option<Scope>,
     /// The paths of `onchange=reload` and of `onchange=restart`, if the service can reload.
     onchange: Option<[Scope; 2]>,
@@ -160,19 +161,19 @@ impl RestartScope {
     pub fn contains(&self, path: &Path) -> bool {
         let has = |scope: &Scope| scope.contains(path) && scope.awaited_below(path).is_none();
         let is_exempt = |[reload, restart]: &[Scope; 2]| has(reload) && !has(restart);
-        has(&self.units) || self.watched.as_ref().is_some_and(has) && !self.onchange.as_ref().is_some_and(is_exempt)
+        has(&self.units) || (self.watched.as_ref().is_some_and(has) && !self.onchange.as_ref().is_some_and(is_exempt))
     }
 }
 
 impl ConfigChange {
+    /// What the changed paths require of a service; `None` if there are none.
     pub fn of(spec: &Spec, paths: &Paths, changed: &BTreeSet<PathBuf>) -> Option<ConfigChange> {
-        let has_unit = || spec.has_unit_file(paths, changed);
-        (!changed.is_empty()).then(|| {
-            if has_unit() {
-                ConfigChange::Unit
-            } else {
-                ConfigChange::Files
-            }
-        })
+        if changed.is_empty() {
+            None
+        } else if spec.has_unit_file(paths, changed) {
+            Some(ConfigChange::Unit)
+        } else {
+            Some(ConfigChange::Files)
+        }
     }
 }

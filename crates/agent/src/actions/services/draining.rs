@@ -1,4 +1,5 @@
-//! The part of a phase in `services/drain`: it names the services to drain, and undrains at its end.
+//! Draining within a phase (see `services/drain`). [`watch`] finds the services that must be drained before their files change, and
+//! [`finish`] undrains them at the end. A service is retired if it was drained in order to be stopped for good.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,6 +18,7 @@ fn is_main(run: &Run<'_>) -> bool {
     run.query.phase == Phase::Main && run.query.options.applies_revision()
 }
 
+/// Refuses `drain=` for the unit of a cluster package.
 pub(super) fn check(run: &Run<'_>, spec: Spec) -> Result<Spec, BadAttr> {
     if spec.drains()
         && manager_of(&spec, run.query.paths)
@@ -31,21 +33,26 @@ pub(super) fn check(run: &Run<'_>, spec: Spec) -> Result<Spec, BadAttr> {
     Ok(spec)
 }
 
+/// Sets the services that this phase drains before it interrupts them: by the present rules, and by those of the last run.
 pub(super) fn watch(run: &mut Run<'_>) {
     let paths = run.query.paths;
     let mut specs = rules::with_earlier_paths(&run.query, rules::applying(run));
     // An error is reported at the end of the phase.
-    for (key, last) in Record::read(&paths.state()).unwrap_or_default().rules {
-        let own = specs.get(&key);
-        if own.is_some_and(Spec::drains) {
+    for (key, last_rule) in Record::read(&paths.state()).unwrap_or_default().rules {
+        let present_rule = specs.get(&key);
+        if present_rule.is_some_and(Spec::drains) {
             continue;
         }
         if run.effects.called.is_some() {
             // A method may change the files of its caller's service.
-            specs.insert(key, last);
-        } else if is_main(run) && own.is_none_or(|spec| !spec.running) {
-            // A service that is being retired is drained by the rule that it has had.
-            specs.insert(key, Spec { running: false, ..last });
+            specs.insert(key, last_rule);
+        } else if is_main(run) && present_rule.is_none_or(|spec| !spec.running) {
+            // A service that is being retired is drained by its last rule with `drain=`.
+            let stopping = Spec {
+                running: false,
+                ..last_rule
+            };
+            specs.insert(key, stopping);
         }
     }
 
@@ -56,7 +63,7 @@ pub(super) fn watch(run: &mut Run<'_>) {
         .collect();
 }
 
-/// Comes after all rules, because any of them may interrupt a service again.
+/// Undrains the services that are ready. This comes after all rules, because any of them may interrupt a service again.
 pub(super) fn finish(run: &mut Run<'_>) {
     if run.query.phase != Phase::Main
         || run.effects.called.is_some()
@@ -77,6 +84,7 @@ pub(super) fn finish(run: &mut Run<'_>) {
     }
 }
 
+/// Reports the services that a real run would undrain.
 fn forecast(run: &mut Run<'_>) {
     let state = &run.effects.state;
     let states = drain::states(&run.query.paths.state());
@@ -93,13 +101,10 @@ fn forecast(run: &mut Run<'_>) {
         .drainers
         .iter()
         .any(|drainer| !drainer.spec.running && state.drains.has_drained(drainer.spec.key()));
-    keys.extend(
-        state
-            .drainers
-            .iter()
-            .filter(|_| is_retiring)
-            .map(|drainer| drainer.spec.key().into()),
-    );
+    if is_retiring {
+        // The drain of a retired service may take the whole host out, so each remaining service is undrained.
+        keys.extend(state.drainers.iter().map(|drainer| drainer.spec.key().into()));
+    }
     keys.extend(state.drains.started.iter().cloned());
     for retired in state.drainers.iter().filter(|drainer| !drainer.spec.running) {
         keys.remove(retired.spec.key());
@@ -162,7 +167,7 @@ fn report_undrained(run: &mut Run<'_>, key: &str) {
         format_args!("undrain service {key}"),
     );
     effects.changed(key, ChangeKind::Undrained, "");
-    // After a drain or a start in this run, it belongs to the promise of that.
+    // If this run has drained or started the service, that promise has been counted as the repair already.
     if !effects.state.drains.results.contains_key(key) && !effects.state.drains.started.contains(key) {
         effects.count(Outcome::Repaired);
     }

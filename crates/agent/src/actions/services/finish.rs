@@ -17,7 +17,8 @@ pub(super) fn commit_all(run: &mut Run<'_>) {
         .collect();
     let state = run.query.paths.state();
     let keys: BTreeSet<_> = loaded.iter().map(|(key, _)| key.to_string()).collect();
-    // On a full disk the journals are still cleared, which frees space.
+    // Several services are first listed as accepted (see `commit`). If a full disk prevents that, the journals are still cleared, which
+    // frees space.
     let is_listed = keys.len() > 1 && commit::begin(&state, &keys).is_ok();
     for (key, watch) in loaded {
         let spec = Spec::named(key);
@@ -35,8 +36,8 @@ pub(super) fn commit_all(run: &mut Run<'_>) {
     run.effects.state.services.by_key = watches;
 }
 
-/// Fails for each held change whose service has had no promise: its class may depend on that very change. Those in `settled` have
-/// had the promises of methods.
+/// Counts a failure for each service that holds a rejected change back, but has had no promise to report that: the class of its rule
+/// may depend on that very change. `settled` has the services for which the rules of methods were carried out instead.
 pub(super) fn report_silent_holds(run: &mut Run<'_>, settled: &BTreeSet<String>) {
     let watches = std::mem::take(&mut run.effects.state.services.by_key);
     for (key, watch) in watches.iter().filter(|(key, _)| !settled.contains(*key)) {
@@ -50,7 +51,8 @@ pub(super) fn report_silent_holds(run: &mut Run<'_>, settled: &BTreeSet<String>)
     run.effects.state.services.by_key = watches;
 }
 
-/// This waits for the promises of all services, because a daemon-reload makes systemd forget the stop commands of removed units.
+/// Has systemd drop a generated unit whose source was removed. This must follow the promises of all services, because a daemon-reload
+/// makes systemd forget the stop commands of removed units.
 pub(super) fn unload_obsolete_units(run: &mut Run<'_>) {
     if let Some(spec) = run.effects.state.services.obsolete_unit.take()
         && let Err(failed) = manager_of(&spec, run.query.paths).reload_units()

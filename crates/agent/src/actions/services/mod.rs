@@ -47,39 +47,25 @@ pub fn watch(run: &mut Run<'_>) {
     let paths = run.query.paths;
     let mut specs = Vec::new();
     for (key, spec) in rules::candidates(&run.query) {
-        let watch = run.effects.state.services.by_key.remove(&key);
-        let watch = watch.or_else(|| {
-            let begun = run.effects.state.begun_services.remove(&key)?;
-            run.effects.state.undo().attach(&begun.journal);
-            Some(begun)
-        });
-        let watch = watch.inspect(|watch| watch.journal.widen_scope(spec.scope(paths)));
-        let mut watch = watch.unwrap_or_else(|| {
-            let resumed = if run.effects.dry {
-                Ok(())
-            } else {
-                commit::resume(&paths.state(), &key)
-            };
-            let watch = open(run, &spec);
-            if let Err(error) = resumed {
-                let outcome = report::state_error(run, &spec.name, &watch, &error);
-                run.effects.count(outcome);
+        let mut watch = match take_open_watch(run, &key) {
+            Some(watch) => {
+                watch.journal.widen_scope(spec.scope(paths));
+                watch
             }
-            if !watch.journal.is_borrowed() {
-                run.effects.state.undo().attach(&watch.journal);
-            }
-            watch
-        });
+            None => begin_watch(run, &key, &spec),
+        };
         if run.has_other_agents() {
             for other in other_rules(run, &watch).of_all_methods() {
                 watch.journal.widen_scope(other.scope(paths));
             }
         }
+
         if watch.inherited != Inherited::Nothing {
             for (rule, classes) in rules::triggers(&run.query, &spec) {
                 run.effects.state.services.resumed.insert(rule, classes);
             }
         }
+
         watch.note_methods(other_rules(run, &watch).digest_of_methods());
         if !run.is_pushed() {
             let others = other_rules(run, &watch);
@@ -89,6 +75,7 @@ pub fn watch(run: &mut Run<'_>) {
         if watch.record.rejection.is_some() {
             run.effects.state.trial.note_earlier_rejection(&spec);
         }
+
         run.effects.state.services.by_key.insert(key, watch);
         specs.push(spec);
     }
@@ -97,12 +84,40 @@ pub fn watch(run: &mut Run<'_>) {
         run.effects.report.error(error);
     }
     if run.query.phase == Phase::Main {
-        // Their journals stay on the disk, and their locks are released.
+        // No rule has taken these services over. Their journals stay on the disk, and their locks are released.
         run.effects.state.begun_services.clear();
     }
     run.effects.state.services.retiring = queue::retiring(run);
     draining::watch(run);
     publish_rules(run);
+}
+
+/// Takes the watch that this phase already has for a service, or the one that a shortcut between revisions has begun.
+fn take_open_watch(run: &mut Run<'_>, key: &str) -> Option<Watch> {
+    if let Some(watch) = run.effects.state.services.by_key.remove(key) {
+        return Some(watch);
+    }
+    let watch = run.effects.state.begun_services.remove(key)?;
+    run.effects.state.undo().attach(&watch.journal);
+    Some(watch)
+}
+
+/// Completes an interrupted commit of a service, opens its state, and has its journal record the changes from here on.
+fn begin_watch(run: &mut Run<'_>, key: &str, spec: &Spec) -> Watch {
+    let resumed = if run.effects.dry {
+        Ok(())
+    } else {
+        commit::resume(&run.query.paths.state(), key)
+    };
+    let watch = open(run, spec);
+    if let Err(error) = resumed {
+        let outcome = report::state_error(run, &spec.name, &watch, &error);
+        run.effects.count(outcome);
+    }
+    if !watch.journal.is_borrowed() {
+        run.effects.state.undo().attach(&watch.journal);
+    }
+    watch
 }
 
 fn other_rules(run: &Run<'_>, watch: &Watch) -> OtherRules {
@@ -115,13 +130,14 @@ fn open(run: &Run<'_>, spec: &Spec) -> Watch {
     match &run.effects.called {
         Some(called) => {
             let lent = run.effects.state.undo().service_journals();
-            Watch::in_method(&state, spec.key(), scope, (&called.lock(), &lent))
+            Watch::in_method(&state, spec.key(), scope, &called.lock(), &lent)
         }
         None => Watch::open(&state, spec.key(), scope),
     }
 }
 
-/// What a rejection depends on, besides the files. A file that has turned out to have login keys must not be held any longer.
+/// A digest of what a rejection depends on, besides the files. When it changes, the rejected change gets another try. It includes the
+/// watched files with login keys, because a change of those must not be held back.
 fn digest_of_causes(run: &Run<'_>, spec: &Spec, others: &OtherRules) -> String {
     let mut digest = rules::digest_of_changers(&run.query, spec);
     let scope = spec.scope(run.query.paths);
@@ -131,11 +147,13 @@ fn digest_of_causes(run: &Run<'_>, spec: &Spec, others: &OtherRules) -> String {
     {
         digest.push_str(&file.to_string_lossy());
     }
-    digest.extend(run.has_other_agents().then(|| others.digest_of_methods()));
+    if run.has_other_agents() {
+        digest.push_str(&others.digest_of_methods());
+    }
     digest
 }
 
-/// Ends the watching.
+/// At the end of a phase: accepts the loaded changes, undrains the services, and detaches their journals.
 pub fn unwatch(run: &mut Run<'_>) {
     let settled = finish::settle_for_methods(run);
     finish::commit_all(run);
@@ -174,8 +192,8 @@ fn record_end(run: &mut Run<'_>) {
     }
 }
 
-/// Changes for a service whose class has turned out false are not owed. What earlier runs owe stays as long as a rule names
-/// the service: its class may hold again.
+/// Drops the state that no rule needs. If the class of a service has turned out false, the changes of this run owe it no reload. What
+/// earlier runs owe stays as long as a rule names the service, because its class may hold again.
 fn forget_unused(run: &Run<'_>) -> io::Result<()> {
     let jobs = rules::all_jobs(&run.query);
     let jobs_of = |key: &str| -> Vec<&Job> {
@@ -184,14 +202,15 @@ fn forget_unused(run: &Run<'_>) -> io::Result<()> {
             .collect()
     };
 
-    // A call that depends on a change is made only after it, when its paths must be watched already.
-    let own = run.agent_id();
+    // The rules of a method stay as long as the policy names it, even if it was not called. A call that depends on a change is made only
+    // after that change, when the paths of the method must be watched already.
+    let agent = run.agent_id();
     let methods = run.query.rules(Section::Methods);
-    let named: Vec<_> = methods
+    let named_calls: Vec<_> = methods
         .iter()
-        .map(|rule| own.call(&run.query.expand(rule.promiser.as_bstr()), &[]))
+        .map(|rule| agent.call(&run.query.expand(rule.promiser.as_bstr()), &[]))
         .collect();
-    forget_calls(run, &|call| !named.iter().any(|named| named.is_same_method(call)))?;
+    forget_calls(run, &|call| !named_calls.iter().any(|named| named.is_same_method(call)))?;
 
     for (key, watch) in &run.effects.state.services.by_key {
         let applies = jobs_of(key).iter().any(|job| run.applies(job.id.0));
@@ -211,7 +230,7 @@ fn forget_unused(run: &Run<'_>) -> io::Result<()> {
 /// The rules of one service. They are carried out together, in the place of the first.
 struct Service {
     spec: Spec,
-    /// `action=warn`
+    /// The rules have `action=warn`.
     warns: bool,
     jobs: Vec<Job>,
     /// Its first job is parked until its next turn.
@@ -228,7 +247,7 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
             revive(run, service, watched);
             return None;
         }
-        let failure = keep(run, promises, service, watched, turn);
+        let failure = keep_promises(run, promises, service, watched, turn);
         service.is_postponed = failure.is_some();
         failure
     });
@@ -246,8 +265,11 @@ fn survey(run: &Run<'_>, services: &mut [Service]) -> Vec<Member> {
     let has_changes =
         |service: &Service| !service.warns && watches.get(service.spec.key()).is_some_and(Watch::has_changes);
     let may_interfere = services.len() > 1 && !run.effects.dry && services.iter().any(has_changes);
-    let member = |service: &mut Service| {
-        let has_work = may_interfere && !service.warns && {
+
+    let mut members = Vec::new();
+    for service in services {
+        let mut has_work = false;
+        if may_interfere && !service.warns {
             let mut manager = manager_of(&service.spec, run.query.paths);
             let status = manager.status().ok().filter(|status| status.installed);
             service.spec.stopped_before = status.map(|_| manager.stopped_parts());
@@ -255,17 +277,17 @@ fn survey(run: &Run<'_>, services: &mut [Service]) -> Vec<Member> {
                 .get(service.spec.key())
                 .is_some_and(|watch| watch.record.was_off && watch.has_held());
             let has_steps = status.is_some_and(|status| !plan(&service.spec, status, None).is_empty());
-            has_changes(service) || has_steps && !stays_off
-        };
-        Member {
+            has_work = has_changes(service) || (has_steps && !stays_off);
+        }
+        members.push(Member {
             place: service.jobs[0].id,
             has_work,
-        }
-    };
-    services.iter_mut().map(member).collect()
+        });
+    }
+    members
 }
 
-/// Its promises have ended, and have failed already.
+/// Gives a service its [`Turn::Revive`]. No outcome is recorded, because its promises have already ended as failed.
 fn revive(run: &mut Run<'_>, Service { spec, jobs, .. }: &Service, watched: &Spec) {
     if let Some((key, mut watch)) = run.effects.state.services.by_key.remove_entry(spec.key()) {
         run.effects.report.rule = run.rule_switches(&jobs[0]);
@@ -275,6 +297,7 @@ fn revive(run: &mut Run<'_>, Service { spec, jobs, .. }: &Service, watched: &Spe
     }
 }
 
+/// Groups the due rules by service, in the order of the round. A rule with an invalid attribute fails here.
 fn due_services(run: &mut Run<'_>, promises: &mut dyn Promises) -> Vec<Service> {
     let mut services: Vec<Service> = Vec::new();
     for job in promises.due(run) {
@@ -309,11 +332,12 @@ fn due_services(run: &mut Run<'_>, promises: &mut dyn Promises) -> Vec<Service> 
     services
 }
 
-/// The rule has an error, perhaps in its paths: any change of this run may be one for its service.
+/// Owes a reload to the service of an invalid rule. The error may be in its `watch=`, so any change of this run may concern it.
 fn owe_unwatched(run: &mut Run<'_>, job: &Job) {
     let has_changes = !run.effects.dry && run.effects.activity.repairs > 0;
-    let key = job.object.to_str().ok().and_then(key_of_name).filter(|_| has_changes);
-    if let Some(watch) = key.and_then(|key| run.effects.state.services.by_key.get_mut(key))
+    if has_changes
+        && let Some(key) = job.object.to_str().ok().and_then(key_of_name)
+        && let Some(watch) = run.effects.state.services.by_key.get_mut(key)
         && !watch.has_changes()
         && let Err(error) = watch.update(|record| record.owed = Some(ConfigChange::Files))
     {
@@ -322,8 +346,9 @@ fn owe_unwatched(run: &mut Run<'_>, job: &Job) {
     }
 }
 
-/// Returns the failure if the service is postponed.
-fn keep(
+/// Carries out the rules of one service. The first promise that begins does the work, and the later ones share its outcome. Returns
+/// the failure if the service is postponed.
+fn keep_promises(
     run: &mut Run<'_>,
     promises: &mut dyn Promises,
     service: &Service,
@@ -332,9 +357,11 @@ fn keep(
 ) -> Option<Failure> {
     let Service { spec, warns, jobs, .. } = service;
     let key = spec.key();
-    let watch = (!warns)
-        .then(|| run.effects.state.services.by_key.remove(key))
-        .flatten();
+    let watch = if *warns {
+        None
+    } else {
+        run.effects.state.services.by_key.remove(key)
+    };
     let mut watch = watch.unwrap_or_else(|| open(run, spec));
     let combined = sharing::combine(run, spec, &watch);
     let has_stopped = run.effects.state.services.early_stops.contains_key(key);
@@ -343,7 +370,7 @@ fn keep(
         run.effects.state.trial.note_service(spec);
     }
 
-    let mut result = None;
+    let mut earlier_outcome = None;
     let mut postponed = None;
     for (index, job) in jobs.iter().enumerate() {
         let has_begun = if index == 0 && service.is_postponed {
@@ -360,7 +387,7 @@ fn keep(
         }
         run.effects.report.rule = run.rule_switches(job);
 
-        let settled = match result {
+        let settled = match earlier_outcome {
             Some(Some(Outcome::Failed)) => {
                 run.effects.report.error(format_args!(
                     "Service {}: see the failure of its first rule",
@@ -386,7 +413,7 @@ fn keep(
             run.effects.park(job);
             break;
         };
-        result = Some(outcome);
+        earlier_outcome = Some(outcome);
         promises.end(run, job);
     }
 

@@ -1,11 +1,12 @@
-//! Finds the watched files that a complete run has left as its rules want them.
+//! On a node of a cluster: records the watched files that a complete run has left as its rules want them. The nodes use this record
+//! when they compare their files (`services/state/provisions`).
 
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::time::SystemTime;
 
-use bstr::ByteSlice;
+use bstr::{BString, ByteSlice};
 
 use super::rules;
 use crate::services::monotonic_now;
@@ -15,8 +16,38 @@ use dsau_base::hosts::{HostName, kernel_host_name};
 use dsau_base::sys::clock;
 use dsau_policy::{Section, canonify};
 
-/// Only a node of a cluster has it.
+/// Only a node of a cluster has this file.
 const CLUSTER_CONFIGURATION: &str = "/etc/cmcluster/cmclconfig";
+
+/// A rule that applies, and writes at or below a path.
+struct Writer {
+    destination: BString,
+    rule_number: usize,
+    section: Section,
+}
+
+fn writers(run: &Run<'_>) -> Vec<Writer> {
+    let mut writers = Vec::new();
+    for (rule_number, rule) in run.query.all_rules().iter().enumerate() {
+        let destination = match rule.section {
+            Section::Copy => rule.attrs.get("destination").map(|attr| &attr.value),
+            Section::EditFiles | Section::Links => Some(&rule.promiser),
+            _ => None,
+        };
+        if let Some(text) = destination
+            && run.applies(rule_number)
+        {
+            for destination in run.query.iterate(text.as_bstr()) {
+                writers.push(Writer {
+                    destination,
+                    rule_number,
+                    section: rule.section,
+                });
+            }
+        }
+    }
+    writers
+}
 
 pub fn record(run: &Run<'_>) -> io::Result<()> {
     let paths = run.query.paths;
@@ -25,40 +56,21 @@ pub fn record(run: &Run<'_>) -> io::Result<()> {
         return Ok(());
     }
 
-    let mut writers = Vec::new();
-    for (number, rule) in run.query.all_rules().iter().enumerate() {
-        let destination = match rule.section {
-            Section::Copy => rule.attrs.get("destination").map(|attr| &attr.value),
-            Section::EditFiles | Section::Links => Some(&rule.promiser),
-            _ => None,
-        };
-        if let Some(text) = destination
-            && run.applies(number)
-        {
-            writers.extend(
-                run.query
-                    .iterate(text.as_bstr())
-                    .into_iter()
-                    .map(|top| (top, number, rule.section)),
-            );
-        }
-    }
-
+    let writers = writers(run);
     let revision = run.effects.state.trial.revision();
-    let origin = |path: &Path, earlier: &Provisions, begun: SystemTime| {
-        let own: Vec<_> = writers
+    let origin_of = |path: &Path, earlier: &Provisions, begun: SystemTime| {
+        let rules: Vec<_> = writers
             .iter()
-            .filter(|(top, ..)| path.starts_with(top.as_path()))
+            .filter(|writer| path.starts_with(writer.destination.as_path()))
             .collect();
-        if own.is_empty()
-            || own
-                .iter()
-                .any(|(_, number, _)| services.unchecked_rules.contains(number))
-        {
-            None
-        } else if revision.is_some() && own.iter().all(|(.., section)| *section == Section::Copy)
-            || earlier.is_edited(path, begun)
-        {
+        let is_unchecked = rules
+            .iter()
+            .any(|writer| services.unchecked_rules.contains(&writer.rule_number));
+        if rules.is_empty() || is_unchecked {
+            return None;
+        }
+        let has_only_copies = rules.iter().all(|writer| writer.section == Section::Copy);
+        if (revision.is_some() && has_only_copies) || earlier.is_edited(path, begun) {
             origin_of_copy(run, path)
         } else {
             // Nothing records which files below its destination such a rule provides.
@@ -77,8 +89,12 @@ pub fn record(run: &Run<'_>) -> io::Result<()> {
         let earlier = Provisions::read(watch.journal.dir());
         let files = files_in(&common_trees(paths, &spec, &watch.journal.scope()), &BTreeSet::new());
         Provisions::record(watch.journal.dir(), &files, |path| {
+            let origin = origin_of(path, &earlier, begun)?;
+            if watch.record.rejection.is_some() {
+                return None;
+            }
             Some(Provision {
-                origin: origin(path, &earlier, begun).filter(|_| watch.record.rejection.is_none())?,
+                origin,
                 revisions: Vec::from_iter(revision.map(|revision| revision.id.clone())),
                 period: revision
                     .is_none()
@@ -89,10 +105,13 @@ pub fn record(run: &Run<'_>) -> io::Result<()> {
     Ok(())
 }
 
+/// `None` unless the file is exactly what a copy has last installed.
 fn origin_of_copy(run: &Run<'_>, path: &Path) -> Option<Origin> {
     // The members of a download are the same on all hosts, and many.
     let copied = run.effects.ledger.get(path).ok()?.filter(|copied| !copied.is_member)?;
-    digest_of(path).ok().filter(|digest| copied.is_newest(digest))?;
+    if !copied.is_newest(&digest_of(path).ok()?) {
+        return None;
+    }
     let label = |name: &str| canonify(HostName::new(name).short());
     Some(match copied.from.as_str() {
         "all" => Origin::All,

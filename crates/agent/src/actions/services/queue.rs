@@ -34,16 +34,19 @@ pub(super) fn order(run: &Run<'_>, services: &mut [Service]) {
     let stays = |Service { spec, .. }: &Service| spec.running || !has_removals(spec.key());
     services.sort_by_cached_key(stays);
 
+    // Of the services that are stopped and lose files, only the last one does the daemon-reload.
     let retired = services.iter().take_while(|service| !stays(service)).count();
     for service in &mut services[..retired.saturating_sub(1)] {
         service.spec.leaves_daemon_reload = true;
     }
     // A daemon that restarts before its socket stops would keep the descriptors.
-    for at in 0..services.len() {
-        let socket = &services[at].spec;
-        let behind = socket.service_of_socket().filter(|_| !socket.running);
-        if let Some(first) = services[..at].iter().position(|other| Some(other.spec.key()) == behind) {
-            services[first..=at].rotate_right(1);
+    for index in 0..services.len() {
+        let socket = &services[index].spec;
+        if !socket.running
+            && let Some(key) = socket.service_of_socket()
+            && let Some(daemon) = services[..index].iter().position(|other| other.spec.key() == key)
+        {
+            services[daemon..=index].rotate_right(1);
         }
     }
 }

@@ -6,7 +6,7 @@ use crate::services::machine::Report;
 use crate::services::{self, Failure, Spec, Step, Watch};
 use crate::{Level, Outcome, Run};
 
-/// Returns the outcome of the promise, if the report decides it.
+/// Prints a report of the state machine. Returns the outcome of the promise, if the report decides it.
 pub(super) fn say(run: &mut Run<'_>, spec: &Spec, watch: &Watch, report: Report) -> Option<Outcome> {
     let name = &spec.name;
     let effects = &mut run.effects;
@@ -47,7 +47,7 @@ pub(super) fn say(run: &mut Run<'_>, spec: &Spec, watch: &Watch, report: Report)
         }
         Report::UnexpectedEvent => return Some(error(run, name, "internal error: unexpected event")),
         Report::OwedReload => effects.owes(name, "reload is pending"),
-        Report::AwaitsOwner(why, puts_back) => {
+        Report::AwaitsOwner { why, puts_back } => {
             // After a push, cfrun calls this host again.
             let (level, fate) = if puts_back {
                 (Level::Silent, "is left to a later run")
@@ -102,7 +102,7 @@ pub(super) fn state_error(run: &mut Run<'_>, name: &str, watch: &Watch, cause: &
     )
 }
 
-/// `action=warn`
+/// For `action=warn`: prints the steps that the service needs, or its failing health check. Returns `None` after such a warning.
 pub(super) fn warn(run: &mut Run<'_>, spec: &Spec) -> Option<Outcome> {
     let status = match services::manager_of(spec, run.query.paths).status() {
         Ok(status) if status.installed || !spec.running => status,
@@ -128,7 +128,8 @@ pub(super) fn warn(run: &mut Run<'_>, spec: &Spec) -> Option<Outcome> {
     steps.is_empty().then_some(Outcome::Kept)
 }
 
-/// `cfagent --health`. The unit of a cluster package counts only where it runs.
+/// For `cfagent --health`: one line for each service that should run and is not healthy. The unit of a cluster package counts only on
+/// the node where it runs.
 pub fn unhealthy(run: &Run<'_>) -> Vec<String> {
     let paths = run.query.paths;
     let cause = |spec: &Spec| match services::manager_of(spec, paths).status() {
@@ -144,6 +145,7 @@ pub fn unhealthy(run: &Run<'_>) -> Vec<String> {
         .collect()
 }
 
+/// Reports a failure. An optional service that is not installed is skipped instead, and has no outcome.
 fn fail(run: &mut Run<'_>, spec: &Spec, failure: &Failure) -> Option<Outcome> {
     let name = &spec.name;
     if spec.optional && *failure == Failure::NotInstalled {

@@ -17,7 +17,7 @@ pub fn only_warns(query: &Query<'_>, job: &Job) -> bool {
         .is_some_and(|word| word.eq_ignore_ascii_case(b"warn"))
 }
 
-/// Values that come from variables are only checked here.
+/// The spec that one rule asks for. Attribute values that come from variables are validated here, because the parser cannot know them.
 pub fn spec(query: &Query<'_>, job: &Job) -> Result<Spec, BadAttr> {
     let name = job
         .object
@@ -33,14 +33,14 @@ pub fn spec(query: &Query<'_>, job: &Job) -> Result<Spec, BadAttr> {
 
     let invalid = |attribute: &str, value: &BString| BadAttr(format!("invalid value {attribute}={value}"));
     // Whether the attribute has the second of two words.
-    let choice = |attribute, words: [&str; 2]| {
+    let is_second_word = |attribute, words: [&str; 2]| {
         let Some(value) = query.value(job, attribute) else {
             return Ok(false);
         };
-        let at = words
+        let index = words
             .iter()
             .position(|word| value.eq_ignore_ascii_case(word.as_bytes()));
-        at.map(|at| at == 1).ok_or_else(|| invalid(attribute, &value))
+        index.map(|index| index == 1).ok_or_else(|| invalid(attribute, &value))
     };
 
     let seconds = |attribute| {
@@ -60,6 +60,7 @@ pub fn spec(query: &Query<'_>, job: &Job) -> Result<Spec, BadAttr> {
         };
         query.values(job, attribute).into_iter().map(line).collect()
     };
+
     let mut watch = Vec::new();
     for attr in job.rule.attrs.all("watch") {
         for path in query.iterate(attr.value.as_bstr()) {
@@ -70,8 +71,8 @@ pub fn spec(query: &Query<'_>, job: &Job) -> Result<Spec, BadAttr> {
         }
     }
 
-    let running = !choice("state", ["running", "stopped"])?;
-    let restart = choice("onchange", ["reload", "restart"])?;
+    let running = !is_second_word("state", ["running", "stopped"])?;
+    let restart = is_second_word("onchange", ["reload", "restart"])?;
     let mut onchange = PathRules::default();
     if restart {
         onchange.restart.clone_from(&watch);
@@ -98,7 +99,7 @@ pub fn spec(query: &Query<'_>, job: &Job) -> Result<Spec, BadAttr> {
     })
 }
 
-/// For a rule with an error: its changes wait in the journal until it is corrected.
+/// The watched paths of a rule that has an error. Changes of these paths wait in the journal until the rule is corrected.
 fn only_paths(query: &Query<'_>, job: &Job) -> Option<Spec> {
     let name = job.object.to_str().ok().filter(|name| key_of_name(name).is_some())?;
     let paths = job
@@ -122,18 +123,14 @@ pub fn all_jobs(query: &Query<'_>) -> Vec<Job> {
     let mut jobs = Vec::new();
     for (number, rule) in query.all_rules().iter().enumerate() {
         if rule.section == Section::Services {
-            jobs.extend(
-                query
-                    .iterate(rule.promiser.as_bstr())
-                    .into_iter()
-                    .enumerate()
-                    .map(|(at, object)| Job {
-                        rule: Rc::clone(rule),
-                        id: (number, at),
-                        object,
-                        other: BString::default(),
-                    }),
-            );
+            for (index, object) in query.iterate(rule.promiser.as_bstr()).into_iter().enumerate() {
+                jobs.push(Job {
+                    rule: Rc::clone(rule),
+                    id: (number, index),
+                    object,
+                    other: BString::default(),
+                });
+            }
         }
     }
     jobs
@@ -144,8 +141,8 @@ pub fn candidates(query: &Query<'_>) -> BTreeMap<String, Spec> {
     with_earlier_paths(query, merged(query, |job| query.could_hold(&job.rule.class)))
 }
 
-/// Adds the paths that only the last accepted rule of each service has watched. It still runs with these files, so a rejection must
-/// restore them.
+/// Adds the paths that only the last accepted rule of each service has watched. The service still runs with these files, so a
+/// rejection must restore them.
 pub fn with_earlier_paths(query: &Query<'_>, mut specs: BTreeMap<String, Spec>) -> BTreeMap<String, Spec> {
     for (key, spec) in specs.iter_mut().filter(|(_, spec)| spec.running) {
         let mut earlier = AcceptedChecks::of_service(&query.paths.state(), key)
@@ -162,6 +159,7 @@ pub fn applying(run: &Run<'_>) -> BTreeMap<String, Spec> {
     merged(&run.query, |job| run.applies(job.id.0) && spec(&run.query, job).is_ok())
 }
 
+/// One spec for each service, by its key: the sum of its wanted rules, except those that only warn.
 fn merged(query: &Query<'_>, is_wanted: impl Fn(&Job) -> bool) -> BTreeMap<String, Spec> {
     let mut specs = BTreeMap::<String, Spec>::new();
     let jobs = all_jobs(query)
@@ -170,7 +168,9 @@ fn merged(query: &Query<'_>, is_wanted: impl Fn(&Job) -> bool) -> BTreeMap<Strin
     for spec in jobs.filter_map(|job| spec(query, &job).ok().or_else(|| only_paths(query, &job))) {
         match specs.get_mut(spec.key()) {
             Some(earlier) => earlier.merge(spec),
-            None => drop(specs.insert(spec.key().to_string(), spec)),
+            None => {
+                specs.insert(spec.key().to_string(), spec);
+            }
         }
     }
     specs

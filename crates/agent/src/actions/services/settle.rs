@@ -21,7 +21,8 @@ pub enum Settled {
     Postponed(Failure),
 }
 
-/// `watched` is the spec that [`Watch::hold_rejected`] gets in the next run.
+/// Gives a service one turn. `spec` has the rules that apply. `watched` has all rules that may apply: it is the spec that
+/// [`Watch::hold_rejected`] gets in the next run, so the baseline of a rejection is made from it.
 pub fn settle(run: &mut Run<'_>, spec: &Spec, watched: &Spec, watch: &mut Watch, mut turn: Turn) -> Settled {
     if run.effects.state.services.is_exhausted {
         let cause = "other rules keep changing its state or its files";
@@ -47,11 +48,14 @@ pub fn settle(run: &mut Run<'_>, spec: &Spec, watched: &Spec, watch: &mut Watch,
             watch.observed = None;
             watch.journal.set_touched_aside();
         }
-        _ => drop(watch.journal.take_touched()),
+        _ => {
+            watch.journal.take_touched();
+        }
     }
     settled
 }
 
+/// Feeds an event to the state machine of the service, and carries out the actions that follow.
 pub(super) fn drive(run: &mut Run<'_>, spec: &Spec, watched: &Spec, watch: &mut Watch, event: Event) -> Settled {
     let state = std::mem::take(&mut watch.state);
     let mut promise = Promise {
@@ -80,23 +84,24 @@ pub(super) fn drive(run: &mut Run<'_>, spec: &Spec, watched: &Spec, watch: &mut 
     }
 
     match (&watch.state, error) {
-        // Its journal stands for what could not be recorded, and its files may still have to be reverted.
+        // An error can wait: the journal still shows that a reload is owed, and the files may yet have to be reverted.
         (State::Postponed(_, failure), _) => Settled::Postponed(failure.clone()),
         (_, Some(error)) => Settled::Done(Some(report::state_error(run, &spec.name, watch, &error))),
         (_, None) => Settled::Done(outcome),
     }
 }
 
-/// How far a turn has gone back.
+/// Which files are in place during a turn: the new ones, or the previous ones and why.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Progress {
     Loading,
     /// The previous files are in place, because a change stays rejected.
     Reverted,
-    /// The same for a change that has failed in this turn.
+    /// The previous files are in place, because a change has failed in this turn.
     Rejected,
 }
 
+/// What the actions of one turn work with, and what they leave for each other.
 struct Promise<'p, 'r> {
     run: &'p mut Run<'r>,
     spec: &'p Spec,
@@ -115,15 +120,18 @@ struct Promise<'p, 'r> {
 }
 
 impl Promise<'_, '_> {
+    /// Keeps the first error for the end of the turn.
     fn attempt<T>(&mut self, result: io::Result<T>) -> Option<T> {
         result.map_err(|error| self.error.get_or_insert(error)).ok()
     }
 
+    /// Carries out an action, and returns the event that answers it, if it has an answer.
     fn perform(&mut self, action: Action) -> io::Result<Option<Event>> {
         match action {
             Action::Inspect => return Ok(Some(Event::Inspected(self.inspect()?))),
             Action::Activate(load, files) => return Ok(Some(Event::Activated(self.activate(load, files)))),
             Action::Report(what) => self.outcome = report::say(self.run, self.spec, self.watch, what).or(self.outcome),
+            // A dry run skips all the actions below.
             _ if self.run.effects.dry => {}
             Action::Assess => return Ok(Some(Event::Assessed(self.assess()))),
             Action::Revert => return Ok(Some(Event::Reverted(self.revert(Level::Error)?))),
@@ -131,7 +139,7 @@ impl Promise<'_, '_> {
             Action::Consult(permit) => {
                 let paths = self.run.query.paths;
                 let revision = self.run.effects.state.trial.revision();
-                let verdict = cluster::consult(paths, (self.spec.key(), &permit), &self.changed, revision, self.watch);
+                let verdict = cluster::consult(paths, self.spec.key(), &permit, &self.changed, revision, self.watch);
                 if matches!(verdict, cluster::Verdict::Untried(_)) {
                     cluster::mark(self.watch, &permit);
                 }
@@ -219,7 +227,7 @@ impl Promise<'_, '_> {
             };
         }
 
-        let early = self
+        let early_stop = self
             .run
             .effects
             .state
@@ -243,8 +251,9 @@ impl Promise<'_, '_> {
             let owed = self.run.effects.owe_undrain_after_start(&spec, self.run.query.paths);
             self.attempt(owed);
         }
-        result.steps.splice(0..0, early.steps);
-        result.failure = result.failure.or(early.failure);
+
+        result.steps.splice(0..0, early_stop.steps);
+        result.failure = result.failure.or(early_stop.failure);
         report::steps(self.run, &spec.name, &result.steps);
         self.activated = Some(spec);
         result

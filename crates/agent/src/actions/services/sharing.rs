@@ -102,7 +102,7 @@ pub(super) fn owe_reverted(run: &Run<'_>, reverter: &Watch, restored: &BTreeSet<
     let own = run.agent_id();
     let journals = run.effects.state.undo().service_journals();
     for (key, dir) in state_dirs(&paths.state(), [])? {
-        // A journal has recorded the revert.
+        // If an attached journal of this service has recorded the revert, the service loads the file anyway.
         let has_seen = |path: &PathBuf| {
             journals
                 .iter()
@@ -110,8 +110,11 @@ pub(super) fn owe_reverted(run: &Run<'_>, reverter: &Watch, restored: &BTreeSet<
         };
         let change_of = |spec: Spec| {
             let scope = spec.scope(paths);
-            let is_loaded = restored.iter().any(|path| scope.contains(path) && !has_seen(path));
-            is_loaded.then(|| ConfigChange::of(&spec, paths, restored))?
+            if restored.iter().any(|path| scope.contains(path) && !has_seen(path)) {
+                ConfigChange::of(&spec, paths, restored)
+            } else {
+                None
+            }
         };
         let owed = OtherRules::new(&dir, &own)
             .all()
@@ -126,8 +129,8 @@ pub(super) fn owe_reverted(run: &Run<'_>, reverter: &Watch, restored: &BTreeSet<
     Ok(())
 }
 
-/// After a method that began at `start`. The journal did not have the environment files of a unit that the method has installed,
-/// nor the paths that its rule has begun to watch, so the service may lack their last change.
+/// Renews the watches after a method that began at `start`. The journal of a service did not cover the environment files of a unit
+/// that the method has installed, nor the paths that its rule has begun to watch. If these have changed, a reload is owed.
 pub fn watch_after_method(run: &mut Run<'_>, start: SystemTime) {
     let paths = run.query.paths;
     let own = run.agent_id();
@@ -148,14 +151,16 @@ pub fn watch_after_method(run: &mut Run<'_>, start: SystemTime) {
         let environment = unwatched(spec.environment_files(paths));
         let methods = OtherRules::new(watch.journal.dir(), &own).of_all_methods();
         let watched = unwatched(methods.into_iter().flat_map(|spec| spec.watch).collect());
+
         let owed = if environment
             .iter()
             .any(|file| has_changed(file, &(start..SystemTime::now())))
         {
             Some(ConfigChange::Unit)
+        } else if watched.iter().any(|top| has_changed(top, &(run_start..start))) {
+            Some(ConfigChange::Files)
         } else {
-            let is_missed = watched.iter().any(|top| has_changed(top, &(run_start..start)));
-            is_missed.then_some(ConfigChange::Files)
+            None
         };
         if owed > watch.record.owed {
             watch.journal.set_early_load(None);
@@ -173,14 +178,12 @@ pub fn watch_after_method(run: &mut Run<'_>, start: SystemTime) {
 
 /// Whether the last change of an object, or of one below it, lies in a period.
 fn has_changed(path: &Path, period: &Range<SystemTime>) -> bool {
-    let mut metas = [path.metadata(), path.symlink_metadata()].into_iter().flatten();
-    let below = (!path.is_symlink()).then(|| path.read_dir().ok()).flatten();
-    metas.any(|meta| period.contains(&changed_at(&meta)))
-        || below
-            .into_iter()
-            .flatten()
-            .flatten()
-            .any(|entry| has_changed(&entry.path(), period))
+    let metas = [path.metadata(), path.symlink_metadata()];
+    let entries = if path.is_symlink() { None } else { path.read_dir().ok() };
+    if metas.iter().flatten().any(|meta| period.contains(&changed_at(meta))) {
+        return true;
+    }
+    entries.is_some_and(|entries| entries.flatten().any(|entry| has_changed(&entry.path(), period)))
 }
 
 fn changed_at(meta: &Metadata) -> SystemTime {

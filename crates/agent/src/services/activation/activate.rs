@@ -15,7 +15,7 @@ use crate::services::managers::manager::{Manager, ServiceCondition};
 /// How long a daemon may need until it can be reloaded.
 const START_TIME: Duration = Duration::from_secs(60);
 
-/// `begin` is called with the status before the first step.
+/// Takes the steps that the service needs. `begin` is called with the status before the first step.
 pub fn activate(
     spec: &Spec,
     manager: &mut dyn Manager,
@@ -60,10 +60,12 @@ impl Activation<'_> {
             return self.take_steps(status);
         }
 
+        // The parts that run load the change first. A second pass then starts the others.
         let running_parts = self.status()?;
         self.take_steps(running_parts)?;
         self.manager.include_all_parts();
-        (self.change, self.files) = (None, Files::Unchanged);
+        self.change = None;
+        self.files = Files::Unchanged;
         self.run().map_err(|failure| Failure::Part(failure.into()))?;
         if !self.result.steps.contains(&Step::Start) {
             self.result.steps.push(Step::Start);
@@ -79,7 +81,7 @@ impl Activation<'_> {
         self.manager.perform(step).map_err(|failed| Failure::Step(step, failed))
     }
 
-    /// Whether it is to stop, and may have lost its unit file.
+    /// Whether the service is to stop, and may have lost its unit file.
     fn is_retired(&self) -> bool {
         self.change == Some(ConfigChange::Unit) && !self.spec.running
     }
@@ -88,7 +90,7 @@ impl Activation<'_> {
         self.change == Some(ConfigChange::Unit) && self.files == Files::New
     }
 
-    /// Generators run only in a daemon-reload, and may read any file.
+    /// Whether a daemon-reload is needed. Generators run only in a daemon-reload, and may read any file.
     fn may_have_new_units(&self, status: Status) -> bool {
         let is_missing = !status.installed && self.spec.running;
         match self.change {
@@ -118,7 +120,7 @@ impl Activation<'_> {
             }
         }
 
-        if self.may_have_new_units(status) || status.is_stale && !steps.is_empty() {
+        if self.may_have_new_units(status) || (status.is_stale && !steps.is_empty()) {
             self.manager.reload_units().map_err(Failure::Status)?;
             let after = self.status()?;
             // A generator skips a source that it rejects. That is a bad change, not the removal of the service.
@@ -139,7 +141,7 @@ impl Activation<'_> {
         Ok(status)
     }
 
-    /// For a service that is not installed. Its unit file may have been removed or reverted while it was running.
+    /// Handles a service that is not installed. It may still run, if its unit file was removed or reverted meanwhile.
     fn clean_up(&mut self, status: Status) -> Result<(), Failure> {
         if !status.stopped && (self.change == Some(ConfigChange::Unit) || !self.spec.running) {
             (self.begin)(status);
@@ -161,7 +163,7 @@ impl Activation<'_> {
     fn take_steps(&mut self, status: Status) -> Result<(), Failure> {
         let steps = plan(self.spec, status, self.change);
         // A service that is down with its old files has nothing to lose, and a validator must not keep it down.
-        if self.files == Files::New || (self.change.is_some() || status.is_outdated) && status.is_up {
+        if self.files == Files::New || ((self.change.is_some() || status.is_outdated) && status.is_up) {
             self.validate()?;
         }
         if !steps.is_empty() {
@@ -180,11 +182,11 @@ impl Activation<'_> {
                 }
             }
             if step.loads() {
-                self.remember(
-                    result
-                        .as_ref()
-                        .map_or(ServiceCondition::Failed, |()| ServiceCondition::Loaded),
-                );
+                self.remember(if result.is_ok() {
+                    ServiceCondition::Loaded
+                } else {
+                    ServiceCondition::Failed
+                });
             }
             result?;
         }
@@ -200,7 +202,11 @@ impl Activation<'_> {
             self.remember(ServiceCondition::Stopped);
         }
         self.result.is_healthy = has_loaded || is_left_running;
-        self.result.warning = warning(status).filter(|_| self.result.is_healthy && self.change.is_none());
+        self.result.warning = if self.result.is_healthy && self.change.is_none() {
+            crash_warning(status)
+        } else {
+            None
+        };
         Ok(())
     }
 
@@ -215,7 +221,8 @@ impl Activation<'_> {
         })
     }
 
-    /// A service that has to keep running with old files is remembered until something else restarts it.
+    /// Fails if the unit does not allow the step. If the service therefore keeps running with old files, that is recorded until something
+    /// else restarts it.
     fn check_obstacle(&mut self, step: Step, status: Status) -> Result<(), Failure> {
         let obstacle = match self.manager.obstacle(step) {
             // An empty unit file masks its unit: that is a bad change, and the step shows it.
@@ -239,7 +246,7 @@ impl Activation<'_> {
         Err(Failure::Blocked(step, obstacle))
     }
 
-    /// Returns the step that was made in the end.
+    /// Returns the step that was actually made, since a reload may turn into a restart, and its result.
     fn take_step(&mut self, step: Step, status: Status, will_enable: bool) -> (Step, Result<(), Failure>) {
         // After a revert, an early end was the fault of the reverted files.
         let probation = if self.change.is_some() && self.files != Files::New {
@@ -259,7 +266,8 @@ impl Activation<'_> {
         }
     }
 
-    /// A daemon that has just started may not handle a reload yet. It is asked again; if it ends, a start judges the files.
+    /// A daemon that has just started may not handle a reload yet, so a failed reload is repeated. If the daemon has ended, it is
+    /// restarted, and that result judges the files.
     fn reload(&mut self, before: Status, probation: Duration) -> (Step, Result<(), Failure>) {
         loop {
             let begun = self.manager.now();
@@ -329,25 +337,24 @@ impl Activation<'_> {
         Ok(())
     }
 
-    /// Without the record the next run observes the service for longer, or runs a oneshot again. An agent that is not root cannot
-    /// write it.
-    fn remember(&mut self, finding: ServiceCondition) {
-        let _ = self.manager.remember(finding);
+    /// Records the condition for later runs. An error is ignored, because an agent that is not root cannot write the record. Without
+    /// it, the next run only observes the service for longer, or runs a oneshot again.
+    fn remember(&mut self, condition: ServiceCondition) {
+        let _ = self.manager.remember(condition);
     }
 }
 
-fn warning(before: Status) -> Option<String> {
-    let restarts = before.restarts.filter(|restarts| restarts.interval.is_some());
-    let lifetime = before.last_lifetime;
-    match (
-        restarts,
-        lifetime.filter(|lifetime| before.has_crashed && *lifetime <= SHORT_LIFETIME),
-    ) {
-        (_, Some(lifetime)) => Some(format!("it had ended {} s after its last start", lifetime.as_secs())),
-        (Some(restarts), None) => Some(format!(
-            "it has ended since an earlier run ({})",
-            restarted(restarts.count)
-        )),
-        (None, None) => None,
+/// A warning if the service has ended by itself before this run.
+fn crash_warning(before: Status) -> Option<String> {
+    if let Some(lifetime) = before.last_lifetime
+        && before.has_crashed
+        && lifetime <= SHORT_LIFETIME
+    {
+        return Some(format!("it had ended {} s after its last start", lifetime.as_secs()));
     }
+    let restarts = before.restarts.filter(|restarts| restarts.interval.is_some())?;
+    Some(format!(
+        "it has ended since an earlier run ({})",
+        restarted(restarts.count)
+    ))
 }

@@ -44,9 +44,11 @@ impl Manager for DryManager<'_> {
         if self.spec.running && !status.installed {
             if self.spec.changed.iter().any(|path| quadlet::service_of(path).is_some()) {
                 // A generated unit cannot be enabled.
-                (status.installed, status.enabled) = (true, None);
+                status.installed = true;
+                status.enabled = None;
             } else if self.has_new_unit {
-                (status.installed, status.enabled) = (true, Some(false));
+                status.installed = true;
+                status.enabled = Some(false);
             }
         }
         status.enabled = self.enabled.or(status.enabled);
@@ -57,18 +59,25 @@ impl Manager for DryManager<'_> {
         if matches!(step, Step::Enable | Step::Disable) {
             self.enabled = Some(step == Step::Enable);
         } else if let Some(status) = &mut self.status {
-            (status.is_up, status.stopped) = (step.loads(), !step.loads());
+            status.is_up = step.loads();
+            status.stopped = !step.loads();
         }
         Ok(())
     }
 
     fn obstacle(&self, step: Step) -> Option<Obstacle> {
-        self.real.obstacle(step).filter(|_| !self.has_new_unit)
+        if self.has_new_unit {
+            None
+        } else {
+            self.real.obstacle(step)
+        }
     }
 
     fn excuse_stopped_parts(&mut self) -> bool {
         let has_any = self.real.excuse_stopped_parts();
-        self.status.take_if(|_| has_any);
+        if has_any {
+            self.status = None;
+        }
         has_any
     }
 

@@ -28,9 +28,9 @@ fn settle_time(spec: &Spec) -> Duration {
 
 /// How long a service must stay up after its next start, because it has ended early before.
 pub fn probation(spec: &Spec, before: Status) -> Duration {
-    // A clean exit looks like a stop by a command.
-    let is_suspect = before.has_crashed || before.is_unproven && !before.is_up;
-    let lifetime = before.last_lifetime.filter(|_| is_suspect);
+    // A clean exit looks like a stop by a command, so it is suspect only if no run has found the service running since its start.
+    let is_suspect = before.has_crashed || (before.is_unproven && !before.is_up);
+    let lifetime = if is_suspect { before.last_lifetime } else { None };
     match lifetime.or(before.restarts.and_then(|restarts| restarts.interval)) {
         Some(lifetime) if lifetime < spec.health_timeout => outliving(lifetime),
         // Nothing records when the daemon of a start script has ended.
@@ -39,8 +39,8 @@ pub fn probation(spec: &Spec, before: Status) -> Duration {
     }
 }
 
-/// Waits until the service is running and healthy after a step. It has its whole health timeout, unless its manager has given it
-/// up. A service that is restarted meanwhile must outlive its earlier process.
+/// Waits until the service is running and healthy after a step. The wait may take the whole health timeout, unless the manager has
+/// given the service up. A service that is restarted meanwhile must outlive its earlier process.
 pub fn after_step(
     spec: &Spec,
     manager: &mut dyn Manager,
@@ -93,7 +93,8 @@ pub fn after_step(
 pub fn running(spec: &Spec, manager: &mut dyn Manager, status: Status) -> Result<(), Failure> {
     let start = manager.now();
     let mut counter = status.restart_counter;
-    let unproven = status.restarts.map_or(Duration::ZERO, |restarts| {
+    // After an automatic restart: how much longer the present process must run to count as stable.
+    let probation_left = status.restarts.map_or(Duration::ZERO, |restarts| {
         restarts
             .interval
             .map_or(spec.health_timeout, outliving)
@@ -101,9 +102,9 @@ pub fn running(spec: &Spec, manager: &mut dyn Manager, status: Status) -> Result
             .saturating_sub(restarts.uptime)
     });
 
-    while !spec.health.is_empty() || manager.now() - start < unproven {
+    while !spec.health.is_empty() || manager.now() - start < probation_left {
         match probe(spec, manager, &mut counter) {
-            Ok(()) if manager.now() - start >= unproven => break,
+            Ok(()) if manager.now() - start >= probation_left => break,
             Ok(()) => {}
             Err(Fault::Check(_)) if manager.now() - start + INTERVAL < spec.health_timeout => {}
             Err(fault) => return Err(fault.into_failure(None, manager)),
@@ -133,8 +134,8 @@ pub fn check_health(spec: &Spec, paths: &Paths) -> Result<(), Failure> {
     running(spec, manager.as_mut(), status)
 }
 
-/// Whether a service is still as its rule says. One that something else has started or reloaded `since` first gets its time to
-/// settle. Changes nothing.
+/// Whether a service is still as its rule says. If something else has started or reloaded it after the time `since`, it first gets
+/// its time to settle. Changes nothing.
 pub fn still_holds(spec: &Spec, paths: &Paths, since: Duration) -> bool {
     let mut manager = manager_of(spec, paths);
     let mut status = manager.status();
@@ -177,7 +178,8 @@ fn probe(spec: &Spec, manager: &mut dyn Manager, counter: &mut u64) -> Result<()
         .iter()
         .try_for_each(|command| manager.check(command, timeout));
     let status = manager.status().map_err(Fault::Status)?;
-    if std::mem::replace(counter, status.restart_counter) < status.restart_counter {
+    let last_counter = std::mem::replace(counter, status.restart_counter);
+    if last_counter < status.restart_counter {
         return Err(Fault::Restarted(status.restart_counter));
     }
     if !status.is_up {

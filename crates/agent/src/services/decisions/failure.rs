@@ -30,8 +30,9 @@ pub enum Failure {
     Blocked(Step, Obstacle),
     /// systemd has skipped the step; with the unmet conditions.
     Skipped(Step, Vec<String>),
-    /// Of a part that was down before the change. The other parts run with the new files.
+    /// The failure of a part of a group that was down before the change. The other parts run with the new files.
     Part(Box<Failure>),
+    /// Units that need the service do not start again after its restart.
     Dependents(Failed),
     /// The service with this key has reverted a file that both watch.
     Aborted(String),

@@ -10,6 +10,9 @@
 //!             '------> Reverting -> Recovering -> Idle
 //! ```
 //!
+//! A change is *rejected* if the service fails with it; the previous files are then restored. A reload is *owed* if a later run must
+//! still carry it out. A *round* gives each due service of the phase one or more *turns*; see `round`.
+//!
 //! The state is lost when the agent is killed, so the actions keep one rule: **while the service may run with other files than
 //! those on the disk, its journal is not empty or its record has an owed reload.**
 
@@ -158,7 +161,7 @@ pub enum Action {
     Assess,
     /// Answered by [`Event::Reverted`].
     Revert,
-    /// The same for files that nobody has rejected.
+    /// As [`Action::Revert`], for files that nobody has rejected.
     PutBack,
     /// Records the changes as rejected. An error is ignored: the files must be reverted on a full disk too.
     Reject(Failure),
@@ -200,8 +203,12 @@ pub enum Report {
     Rejection,
     FailureWithPreviousFiles(Failure),
     OwedReload,
-    /// With the reason, and whether the files are put back meanwhile.
-    AwaitsOwner(String, bool),
+    /// On a standby: the node that runs the package has not tried the change yet.
+    AwaitsOwner {
+        why: String,
+        /// The previous files are put back meanwhile.
+        puts_back: bool,
+    },
     LeftToCaller(Option<Failure>),
     /// The caller has answered an action that the machine did not ask for.
     UnexpectedEvent,
@@ -284,14 +291,12 @@ impl Facts {
             (None, Some(_)) => Files::Previous,
             (None, None) => Files::Unchanged,
         };
-        Action::Activate(
-            if self.is_loaded() {
-                self.load(None)
-            } else {
-                self.whole_load()
-            },
-            files,
-        )
+        let load = if self.is_loaded() {
+            self.load(None)
+        } else {
+            self.whole_load()
+        };
+        Action::Activate(load, files)
     }
 
     fn success(&self, result: Activated) -> Action {
@@ -307,11 +312,11 @@ fn owe(load: Load) -> Action {
 }
 
 fn accept(passed: Option<Passed>) -> Vec<Action> {
-    [Write::ClearJournal]
-        .into_iter()
-        .chain(passed.map(Write::Checks))
-        .map(Action::Write)
-        .collect()
+    let mut actions = vec![Action::Write(Write::ClearJournal)];
+    if let Some(passed) = passed {
+        actions.push(Action::Write(Write::Checks(passed)));
+    }
+    actions
 }
 
 fn begin(state: State, turn: Turn, is_touched: bool) -> Next {
@@ -347,16 +352,18 @@ fn inspected(turn: Turn, postponed: Option<(BTreeSet<PathBuf>, Failure)>, facts:
         }
         _ if is_repeated => {
             let mut actions = vec![Action::Report(Report::Rejection)];
-            actions.extend(facts.change.map(|_| Action::NoteIntents));
+            if facts.change.is_some() {
+                actions.push(Action::NoteIntents);
+            }
             actions.push(Action::Revert);
             return (reverting, actions);
         }
         // If another service has reverted some of the paths meanwhile, the rest gets another try.
         (Turn::GiveUp, Some((paths, failure))) if paths == facts.paths => return failed(facts, failure),
         (Turn::ForCaller { .. }, _) => vec![owe(facts.whole_load()), facts.activation()],
-        _ => match facts.aborted_by.clone().filter(|_| facts.change.is_some()) {
-            Some(other) => return failed(facts, Failure::Aborted(other)),
-            None => vec![Action::SetEarlyLoad(None), facts.activation()],
+        _ => match facts.aborted_by.clone() {
+            Some(other) if facts.change.is_some() => return failed(facts, Failure::Aborted(other)),
+            _ => vec![Action::SetEarlyLoad(None), facts.activation()],
         },
     };
     (State::Loading(turn, facts), actions)
@@ -364,10 +371,10 @@ fn inspected(turn: Turn, postponed: Option<(BTreeSet<PathBuf>, Failure)>, facts:
 
 fn loaded_for_caller(facts: &Facts, result: Activated) -> Next {
     let Some(failure) = result.failure else {
-        let load = facts
-            .early_load
-            .filter(|_| facts.is_loaded())
-            .unwrap_or(EarlyLoad { restart: facts.restart });
+        let load = match facts.early_load {
+            Some(load) if facts.is_loaded() => load,
+            _ => EarlyLoad { restart: facts.restart },
+        };
         return (
             State::Idle,
             vec![Action::SetEarlyLoad(Some(load)), facts.success(result)],
@@ -375,19 +382,21 @@ fn loaded_for_caller(facts: &Facts, result: Activated) -> Next {
     };
 
     let mut actions = vec![Action::SetEarlyLoad(None)];
-    actions.extend(failure.precedes_load().then(|| owe(facts.load(facts.owed))));
+    if failure.precedes_load() {
+        actions.push(owe(facts.load(facts.owed)));
+    }
     actions.push(Action::Report(Report::LeftToCaller(Some(failure))));
     (State::Idle, actions)
 }
 
-/// A change that only the schedule has brought is left to a later run. Any other stays in the journal, because the administrator
-/// may want it on the standby first.
+/// On a standby whose change the owner has not tried yet. A change that a scheduled run has brought is put back, and left to a later
+/// run. Any other stays in the journal, because the administrator may want it on the standby first.
 fn await_owner(facts: &Facts, result: Activated, why: String) -> Next {
     let puts_back = !facts.is_assigned && !facts.is_shared && facts.interrupted.is_none();
     let mut actions = vec![
         Action::Write(Write::Reset(Load::default())),
         facts.success(result),
-        Action::Report(Report::AwaitsOwner(why, puts_back)),
+        Action::Report(Report::AwaitsOwner { why, puts_back }),
     ];
     if !puts_back {
         return (State::Idle, actions);
@@ -403,10 +412,9 @@ fn await_owner(facts: &Facts, result: Activated, why: String) -> Next {
 }
 
 fn loaded(turn: Turn, facts: Facts, mut result: Activated) -> Next {
-    if let Some(permit) = result
-        .standby
-        .take()
-        .filter(|_| result.failure.is_none() && facts.change.is_some())
+    if let Some(permit) = result.standby.take()
+        && result.failure.is_none()
+        && facts.change.is_some()
     {
         return (State::Consulting(turn, facts, result), vec![Action::Consult(permit)]);
     }
@@ -430,21 +438,23 @@ fn loaded(turn: Turn, facts: Facts, mut result: Activated) -> Next {
             (Some(Passed { validate, health }), facts.success(result))
         }
     };
-    let mut actions = Vec::from_iter(passed.map(|_| Action::Observe));
+
+    let mut actions = Vec::new();
+    if passed.is_some() {
+        actions.push(Action::Observe);
+    }
     // The run may not reach the end of the round, so a change that no other service can revert is accepted at once.
     if !facts.is_shared {
         actions.extend(accept(passed));
     }
     actions.extend([Action::Write(Write::Reset(Load::default())), report]);
 
-    (
-        if facts.is_shared {
-            State::Loaded(load, passed)
-        } else {
-            State::Idle
-        },
-        actions,
-    )
+    let state = if facts.is_shared {
+        State::Loaded(load, passed)
+    } else {
+        State::Idle
+    };
+    (state, actions)
 }
 
 fn failed(facts: Facts, failure: Failure) -> Next {
@@ -455,9 +465,11 @@ fn failed(facts: Facts, failure: Failure) -> Next {
 fn assessed(facts: &Facts, failure: Failure, assessment: Assessment) -> Next {
     let backlog = facts.backlog().max(assessment.staying);
     if !assessment.can_revert {
-        let owed = backlog.filter(|_| failure.leaves_reload());
+        let owed = if failure.leaves_reload() { backlog } else { None };
         let mut actions = Vec::from([Write::Reset(facts.load(owed)), Write::ClearJournal].map(Action::Write));
-        actions.extend(owed.map(|_| Action::Report(Report::OwedReload)));
+        if owed.is_some() {
+            actions.push(Action::Report(Report::OwedReload));
+        }
         return (State::Idle, actions);
     }
 
@@ -469,7 +481,11 @@ fn assessed(facts: &Facts, failure: Failure, assessment: Assessment) -> Next {
         } else {
             facts.whole_load()
         },
-        unresolved: facts.whole_load().change.filter(|_| failure.leaves_reload()),
+        unresolved: if failure.leaves_reload() {
+            facts.whole_load().change
+        } else {
+            None
+        },
         was_failing: false,
     };
 
@@ -488,23 +504,33 @@ fn recovered(recovery: Recovery, reverted: Reverted, failure: Option<Failure>) -
         unresolved,
         was_failing,
     } = recovery;
-    let change = load
-        .change
-        .filter(|_| failure.as_ref().is_some_and(Failure::leaves_reload))
-        .max(unresolved.filter(|_| !reverted.has_rejection));
-
+    let mut owed = None;
+    if failure.as_ref().is_some_and(Failure::leaves_reload) {
+        owed = load.change;
+    }
+    if !reverted.has_rejection {
+        owed = owed.max(unresolved);
+    }
     let is_doubtful = (load.change.is_some() || was_failing) && failure.as_ref().is_some_and(Failure::blames_files);
-    let writes = [
-        Some(Write::Owe(Load { change, ..load })),
-        reverted.is_complete.then_some(Write::ClearJournal),
-        (reverted.is_complete && reverted.has_restored).then_some(Write::Baseline),
-        Some(Write::Doubtful(is_doubtful)),
-        // The previous files work again, so the cause lay elsewhere.
-        (was_failing && !is_doubtful).then_some(Write::RetryOnce),
-    ];
 
-    let mut actions = Vec::from_iter(failure.map(Report::FailureWithPreviousFiles).map(Action::Report));
-    actions.extend(writes.into_iter().flatten().map(Action::Write));
-    actions.extend(change.map(|_| Action::Report(Report::OwedReload)));
+    let mut actions = Vec::new();
+    if let Some(failure) = failure {
+        actions.push(Action::Report(Report::FailureWithPreviousFiles(failure)));
+    }
+    actions.push(owe(Load { change: owed, ..load }));
+    if reverted.is_complete {
+        actions.push(Action::Write(Write::ClearJournal));
+        if reverted.has_restored {
+            actions.push(Action::Write(Write::Baseline));
+        }
+    }
+    actions.push(Action::Write(Write::Doubtful(is_doubtful)));
+    // The previous files work again, so the cause lay elsewhere.
+    if was_failing && !is_doubtful {
+        actions.push(Action::Write(Write::RetryOnce));
+    }
+    if owed.is_some() {
+        actions.push(Action::Report(Report::OwedReload));
+    }
     (State::Idle, actions)
 }

@@ -16,7 +16,7 @@ pub struct Activated {
     pub is_healthy: bool,
     /// The service is running now, but has ended by itself since the last run.
     pub warning: Option<String>,
-    /// It belongs to a cluster package that does not run on this node: the permit that it lacks.
+    /// If the service belongs to a cluster package that does not run on this node: the path of the permit that it lacks.
     pub standby: Option<PathBuf>,
 }
 
@@ -27,7 +27,7 @@ pub struct Passed {
     pub health: bool,
 }
 
-/// What the owner has done with a change. The texts are for the user.
+/// What the node that runs a cluster package (its owner) has done with a change. The texts are for the user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verdict {
     /// Also if no node runs the package, or if the owner has no agent that could say.

@@ -34,20 +34,25 @@ pub fn plan(spec: &Spec, status: Status, change: Option<ConfigChange>) -> Vec<St
     };
     // The cluster decides where the unit of a package runs.
     if status.is_clustered {
-        return load
-            .filter(|_| status.is_up && !status.stopped || spec.is_claimed)
-            .into_iter()
-            .collect();
+        let runs_here = (status.is_up && !status.stopped) || spec.is_claimed;
+        return match load {
+            Some(step) if runs_here => vec![step],
+            _ => Vec::new(),
+        };
     }
 
-    let now = match (spec.running, status.is_up, status.stopped) {
-        (false, _, true) => None,
-        (false, _, false) => Some(Step::Stop),
-        (true, true, false) => load,
-        // A oneshot that has succeeded.
-        (true, true, true) => load.and(Some(Step::Start)),
-        (true, false, true) if !status.has_triggered => Some(Step::Start),
-        (true, false, _) => load.or(Some(Step::Start)),
+    let now = if !spec.running {
+        (!status.stopped).then_some(Step::Stop)
+    } else if status.is_up && !status.stopped {
+        load
+    } else if status.is_up {
+        // A oneshot that has succeeded runs again only if it has something to load.
+        load.map(|_| Step::Start)
+    } else if status.stopped && !status.has_triggered {
+        Some(Step::Start)
+    } else {
+        // Something of the service may still run with the old files.
+        load.or(Some(Step::Start))
     };
 
     let at_boot = match (status.enabled, spec.enabled) {
@@ -58,7 +63,7 @@ pub fn plan(spec: &Spec, status: Status, change: Option<ConfigChange>) -> Vec<St
     now.into_iter().chain(at_boot).collect()
 }
 
-/// Whether these steps end the processes of a service.
+/// Whether the steps of [`plan`] end the processes of the service.
 pub fn interrupts(spec: &Spec, status: Status, change: Option<ConfigChange>) -> bool {
     plan(spec, status, change)
         .iter()

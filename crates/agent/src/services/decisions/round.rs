@@ -6,9 +6,10 @@ use std::collections::VecDeque;
 use super::failure::Failure;
 use super::machine::Turn;
 
-/// `Job::id`
+/// The `id` of a `Job`: the number of its rule, and its index among the promises of that rule.
 pub type PromiseId = (usize, usize);
 
+/// A service that takes part in a round.
 #[derive(Clone, Copy)]
 pub struct Member {
     /// The place of its first rule in the policy.
@@ -25,16 +26,17 @@ struct Entry {
 }
 
 impl Entry {
+    /// Whether it is postponed, and no other service has settled its work since.
     fn is_stuck(&self, settled: usize) -> bool {
-        self.postponed.as_ref().is_some_and(|(at, _)| *at == settled)
+        self.postponed
+            .as_ref()
+            .is_some_and(|(settled_then, _)| *settled_then == settled)
     }
 
     /// The lowest gives up first. A service that does not even start is more likely at fault than one whose check fails.
     fn rank(&self) -> (bool, PromiseId) {
-        (
-            matches!(self.postponed, Some((_, Failure::Health(_)))),
-            self.member.place,
-        )
+        let has_started = matches!(self.postponed, Some((_, Failure::Health(_))));
+        (has_started, self.member.place)
     }
 
     /// `None` if it has to wait for one of the others.
@@ -47,8 +49,10 @@ impl Entry {
             working
                 .all(|other| other.is_stuck(settled) && other.rank() >= self.rank())
                 .then_some(Turn::GiveUp)
+        } else if working.next().is_some() {
+            Some(Turn::Early)
         } else {
-            Some(working.next().map_or(Turn::Alone, |_| Turn::Early))
+            Some(Turn::Alone)
         }
     }
 }
@@ -67,15 +71,22 @@ pub fn run_round(members: &[Member], mut take_turn: impl FnMut(usize, Turn) -> O
         if let Some(turn) = entry.turn(&queue, settled) {
             entry.postponed = take_turn(entry.index, turn).map(|failure| (settled, failure));
             if entry.postponed.is_none() {
-                settled += usize::from(entry.member.has_work);
-                given_up.extend((turn == Turn::GiveUp).then_some((settled, entry.index)));
+                if entry.member.has_work {
+                    settled += 1;
+                }
+                if turn == Turn::GiveUp {
+                    given_up.push((settled, entry.index));
+                }
                 continue;
             }
         }
         queue.push_back(entry);
     }
 
-    for (_, index) in given_up.into_iter().rev().filter(|(at, _)| *at < settled) {
-        take_turn(index, Turn::Revive);
+    // A service that gave up before others settled their work may have failed because of them.
+    for (settled_then, index) in given_up.into_iter().rev() {
+        if settled_then < settled {
+            take_turn(index, Turn::Revive);
+        }
     }
 }

@@ -22,7 +22,7 @@ pub const UNIT_TYPES: &[&str] = &["socket", "timer", "path", "mount", "automount
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spec {
-    /// As the rule has it.
+    /// The name as the rule spells it.
     pub name: String,
     pub running: bool,
     /// Whether it starts at boot.
@@ -46,10 +46,10 @@ pub struct Spec {
     /// If a run changes several services: the parts that were down before its first step. The changes are to blame for others.
     #[serde(skip)]
     pub stopped_before: Option<BTreeSet<String>>,
-    /// The unit file of a later service of this round may be removed too. That one reads the unit files again.
+    /// The daemon-reload is left to a later service of this round, whose unit file may be removed too.
     #[serde(skip)]
     pub leaves_daemon_reload: bool,
-    /// Its cluster package ran it when this run began to change it, and leaves it to the run.
+    /// Its cluster package ran the service on this node when the run began to change it, and does not react to the steps of the run.
     #[serde(skip)]
     pub is_claimed: bool,
     /// The run is about to remove its files.
@@ -158,7 +158,8 @@ impl Spec {
 
     /// Adds a later rule for the same service. Its state wins; paths and checks add up.
     pub fn merge(&mut self, later: Spec) {
-        (self.running, self.enabled) = (later.running, later.enabled);
+        self.running = later.running;
+        self.enabled = later.enabled;
         self.watch.extend(later.watch);
         for (own, more) in [
             (&mut self.validate, later.validate),

@@ -47,7 +47,7 @@ pub struct Status {
     pub is_unproven: bool,
     /// When one of its units has last started, reloaded or ended, on the monotonic clock. Only systemd knows.
     pub changed_at: Option<Duration>,
-    /// When its youngest daemon has started, likewise.
+    /// When its youngest daemon has started, on the monotonic clock.
     pub started_at: Option<Duration>,
 }
 
@@ -62,7 +62,7 @@ pub struct Restarts {
 }
 
 impl Restarts {
-    /// Whether the present process is younger than the short-lived ones before it became.
+    /// Whether the restarts may go on: they came at short intervals, and the present process has not outlived that interval yet.
     pub fn may_continue(&self) -> bool {
         self.interval
             .is_some_and(|interval| self.uptime < interval && interval <= SHORT_LIFETIME)

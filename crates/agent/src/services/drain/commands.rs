@@ -9,7 +9,7 @@ use super::record::Record;
 use super::undrain::{DrainError, undrain, undrain_all};
 use dsau_base::sys::Paths;
 
-/// By the keys of the services.
+/// The result for each service, by its key.
 type Results = BTreeMap<String, Result<(), DrainError>>;
 
 /// `cfagent --drain`: drains all services that run or are meant to. If that succeeds, no run undrains them.

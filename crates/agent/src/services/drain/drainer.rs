@@ -19,22 +19,23 @@ use dsau_base::sys::Paths;
 pub(crate) struct Drainer {
     pub spec: Spec,
     pub paths: Paths,
-    /// Found at the first change of any file; `None` if the service needs no drain.
+    /// The paths whose change interrupts the service, or `None` if it needs no drain. They are looked up at the first change of any file.
     scope: OnceCell<Option<RestartScope>>,
 }
 
-/// The drains of one process. That of an earlier one is repeated: it may have been cut off, or undone by a reboot or by hand.
+/// The drains of this process. A drain by an earlier process is repeated: it may have been cut off, or undone by a reboot or by hand.
 #[derive(Debug, Default)]
 pub(crate) struct Drains {
-    /// By key.
+    /// The result of each drain, by the key of the service.
     pub results: BTreeMap<String, Result<(), Failure>>,
-    /// The keys of the services with `drain=` that it has started.
+    /// The keys of the services with `drain=` that this process has started.
     pub started: BTreeSet<String>,
     /// A revision has been withdrawn, so a failure is only a warning.
     pub is_way_back: bool,
 }
 
-/// `None` if the service takes no requests, or belongs to a cluster. Its promise reports a status that is not available.
+/// The status of a service that may be taking requests. `None` if it is stopped, belongs to a cluster package, or has no status; the
+/// promise of the service reports that error.
 pub(super) fn serving_status(spec: &Spec, paths: &Paths) -> Option<Status> {
     let status = manager_of(spec, paths).status().ok()?;
     (!status.stopped && !status.is_clustered).then_some(status)
@@ -55,17 +56,11 @@ impl Drainer {
     }
 
     pub fn is_interrupted_by(&self, path: &Path) -> bool {
-        let find = || {
-            Some(RestartScope::of(
-                &self.spec,
-                &self.paths,
-                serving_status(&self.spec, &self.paths)?,
-            ))
-        };
-        self.scope
-            .get_or_init(find)
-            .as_ref()
-            .is_some_and(|scope| scope.contains(path))
+        let scope = self.scope.get_or_init(|| {
+            let status = serving_status(&self.spec, &self.paths)?;
+            Some(RestartScope::of(&self.spec, &self.paths, status))
+        });
+        scope.as_ref().is_some_and(|scope| scope.contains(path))
     }
 
     /// Its unit file or start script, and the files that its start commands name. Empty if it needs no drain.
@@ -90,7 +85,7 @@ impl Drainer {
 }
 
 impl Drains {
-    /// Returns `None` if this process has tried it before.
+    /// Drains a service. Returns `None` if this process has tried that before.
     pub fn drain_once(&mut self, spec: &Spec, paths: &Paths, is_dry: bool) -> Option<Result<(), Failure>> {
         if self.results.contains_key(spec.key()) {
             return None;
@@ -105,7 +100,8 @@ impl Drains {
     }
 }
 
-/// A command that fails may have done half of its work, so the undrain stays owed.
+/// Records the service as drained, and then runs its drain commands. A command that fails may have done half of its work, so the
+/// record stays and the undrain is owed in any case.
 pub(super) fn drain(spec: &Spec, paths: &Paths) -> Result<(), Failure> {
     Record::update(&paths.state(), |record| record.add(spec)).map_err(|error| {
         let exit = Exit::NotStarted(format!("cannot update {}: {error}", paths.state().display()));

@@ -1,4 +1,5 @@
-//! The file `drains` in the state directory. It outlasts the rule of a service, unlike the rest of its state.
+//! The file `drains` in the state directory, which says which services are drained. Unlike the rest of the state of a service, an entry
+//! here outlasts the rule of the service.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,7 +12,7 @@ use dsau_transfer::state::Store;
 
 const FILE: &str = "drains";
 
-/// Both tables go by the keys of the services.
+/// Both maps are indexed by the keys of the services.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Record {
@@ -28,7 +29,7 @@ pub(super) struct Drained {
     pub spec: Spec,
     /// The undrain commands of all rules that have drained it.
     pub owed: Vec<String>,
-    /// By `cfagent --drain`.
+    /// `cfagent --drain` has drained it, so no run undrains it.
     pub is_held: bool,
     /// It is not meant to run, so no health check can bring it back.
     pub is_retired: bool,
@@ -37,9 +38,9 @@ pub(super) struct Drained {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DrainState {
     InService,
-    /// Until a run finds it healthy.
+    /// Drained until a run finds it healthy.
     Drained,
-    /// Until `cfagent --undrain`.
+    /// Drained until `cfagent --undrain`.
     Held,
     /// It was drained for its stop, and no other service has taken its place.
     Retired,
@@ -62,18 +63,21 @@ impl Record {
         Store::open(state)?.update(FILE, change).map(drop)
     }
 
-    /// If the record is damaged, any of these services may be drained.
+    /// Stores the rules of this run. If the record is damaged, any of these services may be drained, so all are recorded as drained.
     pub fn set_rules(state: &Path, rules: &BTreeMap<String, Spec>) -> io::Result<()> {
         let is_damaged = Record::read(state).is_err();
         Record::update(state, |record| {
             record.rules.clone_from(rules);
             if is_damaged {
-                rules.values().for_each(|spec| record.add(spec));
+                for spec in rules.values() {
+                    record.add(spec);
+                }
             }
         })
     }
 
-    /// A service that was down may be unknown to its balancer, or may replace one that was drained for its stop.
+    /// Owes an undrain to a service that has been started. It may be unknown to its balancer, or may replace a service that was drained
+    /// for its stop.
     pub fn note_start(state: &Path, spec: &Spec) -> io::Result<()> {
         Record::update(state, |record| record.add(spec))
     }
@@ -83,12 +87,14 @@ impl Record {
         self.drained
             .entry(key.into())
             .and_modify(|drained| drained.is_retired = is_retired);
-        for rule in self.rules.clone().values().filter(|rule| is_retired && rule.running) {
-            self.add(rule);
+        if is_retired {
+            for rule in self.rules.clone().values().filter(|rule| rule.running) {
+                self.add(rule);
+            }
         }
     }
 
-    /// After the undrain of a rule. It also counts for the retired services with the same commands.
+    /// Removes a service after its undrain, and with it the retired services that owe only commands of the same rule.
     pub(super) fn remove(&mut self, rule: &Spec) {
         let is_covered =
             |other: &Drained| other.is_retired && other.owed.iter().all(|command| rule.undrain.contains(command));
@@ -96,13 +102,14 @@ impl Record {
             .retain(|key, other| key != rule.key() && !is_covered(other));
     }
 
-    /// `cfagent --drain` holds the whole host, so it also holds a service that comes later.
+    /// Records a service as drained. `cfagent --drain` holds the whole host, so a service that is added later is held too.
     pub(super) fn add(&mut self, spec: &Spec) {
         let is_held = self.drained.values().any(|drained| drained.is_held);
         let drained = self.drained.entry(spec.key().into()).or_default();
         drained.owed.retain(|command| !spec.undrain.contains(command));
         drained.owed.extend_from_slice(&spec.undrain);
-        (drained.spec, drained.is_retired) = (spec.clone(), false);
+        drained.spec = spec.clone();
+        drained.is_retired = false;
         drained.is_held = is_held;
     }
 }

@@ -38,7 +38,8 @@ impl DrainError {
     }
 }
 
-/// Returns the result for each service that is neither held nor retired, by its key. `watches` are those of the run, if there is one.
+/// Undrains the services that are ready, and returns the result for each one that is neither held nor retired, by its key. `watches`
+/// are those of the run, if there is one.
 pub(crate) fn undrain_all(
     paths: &Paths,
     watches: &mut BTreeMap<String, Watch>,
@@ -58,11 +59,12 @@ pub(crate) fn undrain_all(
         }
     }
 
-    let unready = record
+    // A command that two services share would bring both back, so it waits until both are ready.
+    let unready: Vec<_> = record
         .drained
         .iter()
-        .filter(|(key, drained)| drained.is_held || results.get(*key).is_some_and(Result::is_err));
-    let unready = Vec::from_iter(unready);
+        .filter(|(key, drained)| drained.is_held || results.get(*key).is_some_and(Result::is_err))
+        .collect();
     for (key, result) in results.iter_mut().filter(|(_, result)| result.is_ok()) {
         let drained = &record.drained[key];
         let shares = |other: &Drained| other.owed.iter().any(|command| drained.owed.contains(command));
@@ -74,7 +76,7 @@ pub(crate) fn undrain_all(
     Ok(results)
 }
 
-/// Finds the drained services that are stopped, and are meant to be.
+/// Records as retired the drained services that are stopped, and that no rule wants to run.
 fn note_retired(paths: &Paths) -> io::Result<()> {
     let record = Record::read(&paths.state())?;
     for (key, drained) in record.drained.iter().filter(|(_, drained)| !drained.is_held) {

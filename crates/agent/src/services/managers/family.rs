@@ -1,4 +1,5 @@
-//! The units behind the name of a service, and their joint state.
+//! The units behind the name of a service, and their joint state. A *group* is a target, or a service without a process of its own;
+//! its *parts* are the units that have `PartOf=` it, or to which it passes a reload on.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -55,7 +56,7 @@ pub fn active_units(timeout: Duration) -> Result<BTreeSet<String>, Failed> {
         .collect())
 }
 
-/// [`quiet_command::program`] keeps too little of the output for this.
+/// Runs a program and returns its lines. [`quiet_command::program`] keeps too few of them for the lists of systemctl.
 fn output_of(words: &[&str], timeout: Duration) -> Result<Vec<String>, Failed> {
     let mut lines = Vec::new();
     let command = Command {
@@ -84,7 +85,7 @@ fn existing(lines: &[String]) -> Vec<Unit> {
     units
 }
 
-/// A oneshot without `RemainAfterExit=` is a job, and no part.
+/// The parts of a group, at any depth. A oneshot without `RemainAfterExit=` is a job, and does not count as a part.
 fn parts_of(group: &Unit, timeout: Duration) -> Result<Vec<Unit>, Failed> {
     const LINKS: &[&str] = &["ConsistsOf", "PropagatesReloadTo"];
     let mut parts = Vec::new();
@@ -134,8 +135,9 @@ impl Family {
     /// Asks the start scripts of generated units for which systemd knows no process.
     pub fn ask_scripts(&mut self, timeout: Duration) {
         for unit in self.parts.iter_mut().chain([&mut self.main]) {
-            let script = unit.script().filter(|_| unit.is_active() && !unit.has_main_process());
-            unit.is_dead_by_script = script.is_some_and(|path| script::reports_dead(path, timeout));
+            let lacks_process = unit.is_active() && !unit.has_main_process();
+            unit.is_dead_by_script =
+                lacks_process && unit.script().is_some_and(|path| script::reports_dead(path, timeout));
         }
     }
 
@@ -161,25 +163,23 @@ impl Family {
             .filter(|unit| !unit.id().is_empty())
     }
 
-    /// The socket, if it starts the service on demand. A service that is enabled itself is expected to run. A socket that is
-    /// not enabled proves nothing by being active if the service starts it. A stopped service that cannot be enabled needs its socket.
+    /// The socket, if it starts the service on demand.
     pub fn activating_socket(&self) -> Option<&Unit> {
         let service = &self.main;
-        let is_used = |socket: &&Unit| {
-            let is_dependency = service.pulls_in(socket) && service.text("UnitFileState") == "disabled";
-            let is_only_way = service.text("UnitFileState") == "static"
-                && service.is_stopped()
-                && socket.text("UnitFileState") == "disabled";
-            socket.is_enabled()
-                || !service.exists()
-                || is_only_way
-                || socket.state() != State::Inactive && !is_dependency
-        };
-        self.socket
-            .as_ref()
-            .filter(|socket| socket.exists() || !service.exists())
-            .filter(is_used)
-            .filter(|_| !service.is_enabled())
+        let socket = self.socket.as_ref()?;
+        // A service that is enabled itself is expected to run.
+        if service.is_enabled() || (service.exists() && !socket.exists()) {
+            return None;
+        }
+
+        // If the service starts the socket, an active socket proves nothing.
+        let is_dependency = service.pulls_in(socket) && service.text("UnitFileState") == "disabled";
+        let is_listening = socket.state() != State::Inactive && !is_dependency;
+        // A stopped service that cannot be enabled needs its socket.
+        let is_only_way = service.text("UnitFileState") == "static"
+            && service.is_stopped()
+            && socket.text("UnitFileState") == "disabled";
+        (socket.is_enabled() || !service.exists() || is_only_way || is_listening).then_some(socket)
     }
 
     /// The unit that is started and enabled.

@@ -17,7 +17,7 @@ const DIR: &str = "/run/dsau-services";
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct History {
-    /// By unit.
+    /// The restart counters, by the names of the units.
     pub counters: BTreeMap<String, Counter>,
     /// No run has found it running since one started or reloaded it.
     pub is_unproven: bool,
@@ -79,6 +79,7 @@ impl History {
             .map(drop)
     }
 
+    /// The automatic restarts of a unit since its counter was recorded; `None` if there were none.
     pub fn restarts_of(&self, unit: &Unit, now: Duration) -> Option<Restarts> {
         let counter = self.counters.get(unit.id());
         let since = unit.active_since()?;

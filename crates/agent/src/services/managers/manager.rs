@@ -88,7 +88,7 @@ pub trait Manager {
     }
 
     /// Records the last [`Manager::status`] for later runs.
-    fn remember(&mut self, _finding: ServiceCondition) -> io::Result<()> {
+    fn remember(&mut self, _condition: ServiceCondition) -> io::Result<()> {
         Ok(())
     }
 

@@ -27,7 +27,7 @@ pub fn dirs(paths: &Paths) -> [PathBuf; 3] {
     DIRS.map(|dir| paths.at(dir))
 }
 
-/// The second part is empty, or begins with `@`.
+/// Splits `web@red` into `web` and `@red`. Without an `@`, the second part is empty.
 fn split_instance(stem: &str) -> (&str, &str) {
     stem.split_at(stem.find('@').unwrap_or(stem.len()))
 }

@@ -12,10 +12,13 @@ use crate::services::decisions::spec::Spec;
 use crate::services::decisions::status::{Status, Step};
 use dsau_base::sys::Paths;
 
+/// The exit status of a script for an action that it does not have.
+const LSB_UNIMPLEMENTED: i32 = 3;
+
 pub struct Script {
     /// The name and the path of the script; none if it is not installed.
     script: Option<(String, PathBuf)>,
-    /// As the rule has it.
+    /// The name as the rule spells it.
     name: String,
     key: String,
     history: History,
@@ -54,13 +57,14 @@ impl Script {
     fn is_enabled(&self, name: &str) -> Option<bool> {
         self.tool("update-rc.d").or_else(|| self.tool("chkconfig"))?;
         let dirs = ["S", "2", "3", "4", "5"].map(|level| self.paths.at(&format!("/etc/rc{level}.d")));
-        Some(
-            dirs.iter()
-                .flat_map(std::fs::read_dir)
-                .flatten()
-                .flatten()
-                .any(|link| matches!(link.file_name().as_bytes(), [b'S', _, _, rest @ ..] if rest == name.as_bytes())),
-        )
+        // A start link is named `S`, two digits, and the name of the script.
+        let has_start_link = dirs
+            .iter()
+            .flat_map(std::fs::read_dir)
+            .flatten()
+            .flatten()
+            .any(|link| matches!(link.file_name().as_bytes(), [b'S', _, _, rest @ ..] if rest == name.as_bytes()));
+        Some(has_start_link)
     }
 
     fn set_enabled(&self, name: &str, step: Step) -> Result<(), Failed> {
@@ -84,6 +88,7 @@ impl Manager for Script {
             });
         };
 
+        // In the LSB, the statuses 1 to 4 mean dead with a PID file, dead with a lock file, not running, and unknown.
         let running = match self.call(script, &["status"]) {
             Ok(()) => true,
             Err(Failed {
@@ -105,9 +110,9 @@ impl Manager for Script {
         })
     }
 
-    fn remember(&mut self, finding: ServiceCondition) -> io::Result<()> {
-        let is_unproven = finding == ServiceCondition::Loaded;
-        if finding == ServiceCondition::Failed || self.history.is_unproven == is_unproven {
+    fn remember(&mut self, condition: ServiceCondition) -> io::Result<()> {
+        let is_unproven = condition == ServiceCondition::Loaded;
+        if condition == ServiceCondition::Failed || self.history.is_unproven == is_unproven {
             return Ok(());
         }
         self.history.is_unproven = is_unproven;
@@ -122,9 +127,9 @@ impl Manager for Script {
     }
 
     fn forget_if_removed(&mut self) -> Result<(), Failed> {
-        match self.tool("update-rc.d").filter(|_| self.script.is_none()) {
-            Some(tool) => self.call(&tool, &[&self.name, "remove"]),
-            None => Ok(()),
+        match self.tool("update-rc.d") {
+            Some(tool) if self.script.is_none() => self.call(&tool, &[&self.name, "remove"]),
+            _ => Ok(()),
         }
     }
 
@@ -153,9 +158,10 @@ pub fn with_settings(paths: &Paths, script: &Path) -> Vec<PathBuf> {
     ]
 }
 
-/// `reload` is optional. Many scripts print their usage and exit with 1 or 2 instead of 3.
+/// Whether a script lacks the optional action `reload`. The LSB has status 3 for that, but many scripts print their usage and exit
+/// with 1 or 2.
 fn is_unimplemented(failed: &Failed) -> bool {
-    failed.exit == Exit::Status(3) || prints_usage(failed)
+    failed.exit == Exit::Status(LSB_UNIMPLEMENTED) || prints_usage(failed)
 }
 
 fn prints_usage(failed: &Failed) -> bool {

@@ -1,4 +1,4 @@
-//! A service under systemd, through systemctl(1).
+//! A service under systemd, through systemctl(1). `family` explains groups and their parts.
 
 mod boot;
 mod load;
@@ -15,7 +15,7 @@ use super::manager::{Manager, ServiceCondition};
 use super::unit::{Kind, State, Unit};
 use crate::quiet_command::{self, Exit, Failed};
 use crate::services::decisions::spec::Spec;
-use crate::services::decisions::status::{Obstacle, Restarts, Status, Step, outliving};
+use crate::services::decisions::status::{Obstacle, Status, Step, outliving};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{Place, make_dir};
 
@@ -25,7 +25,7 @@ pub struct Systemd {
     spec: Spec,
     paths: Paths,
     timeout: Duration,
-    /// Seconds since the epoch, with a fraction.
+    /// When this manager was created, in the form that `journalctl --since` takes.
     since: String,
     family: Family,
     history: History,
@@ -39,7 +39,7 @@ pub struct Systemd {
     excused: BTreeSet<String>,
     /// The parts that the group no longer wants since the unit files were read again.
     retired: BTreeSet<String>,
-    /// Those that it wants only since then.
+    /// The parts that the group wants only since the unit files were read again.
     added: BTreeSet<String>,
 }
 
@@ -105,6 +105,7 @@ impl Systemd {
             .filter(|part| self.family.needs(part) || self.history.parts.contains(part.id()))
     }
 
+    /// Whether the state of a part counts for that of the service.
     fn counts(&self, part: &Unit) -> bool {
         !self.excused.contains(part.id()) && !self.retired.contains(part.id())
     }
@@ -120,13 +121,12 @@ impl Systemd {
             if self.excused.contains(part.id()) {
                 let _ = self.start("start", part);
             } else if self.retired.contains(part.id()) && (self.spec.has_removals() || !part.is_active()) {
-                let _ = self
-                    .systemctl("stop", [part])
-                    .and(self.systemctl("reset-failed", [part]));
+                let _ = self.systemctl("stop", [part]);
+                let _ = self.systemctl("reset-failed", [part]);
             }
         }
 
-        // A new part judges the files that brought it.
+        // A new part is not excused: if it fails, the files that brought it are to blame.
         self.excused = &self.excused - &self.added;
         Ok(())
     }
@@ -170,7 +170,7 @@ impl Systemd {
         self.history.parts.iter().map(String::as_str).filter(is_lost)
     }
 
-    /// The messages since the manager was created.
+    /// The messages in the journal of systemd that fit these matches, since this manager was created.
     fn journal(&self, matches: &[String]) -> Vec<String> {
         let _ = quiet_command::program(&["journalctl", "--sync"], self.timeout);
         let mut words = vec![
@@ -297,11 +297,10 @@ impl Manager for Systemd {
         let (running, stopped): (Vec<_>, Vec<_>) = self.needed_parts().partition(|part| part.is_active());
         let is_partial =
             running.iter().any(|part| !part.is_target()) && self.family.main.is_active() && !self.has_lost_part();
-        stopped
-            .iter()
-            .filter(|_| is_partial)
-            .map(|part| part.id().into())
-            .collect()
+        if !is_partial {
+            return BTreeSet::new();
+        }
+        stopped.iter().map(|part| part.id().into()).collect()
     }
 
     fn excuse_stopped_parts(&mut self) -> bool {
@@ -328,7 +327,8 @@ impl Manager for Systemd {
             failed.output.insert(0, ids(&units).join(" "));
             failed
         })?;
-        // This start must not hide that one of them ends soon after each.
+
+        // A unit that has crashed early before may do so again, and this start must not hide that.
         let Some(lifetime) = lifetime else { return Ok(()) };
 
         std::thread::sleep(outliving(lifetime));
@@ -382,7 +382,10 @@ impl Manager for Systemd {
     }
 
     fn unmet_conditions(&self) -> Option<Vec<String>> {
-        let unit = Some(self.family.leader()).filter(|unit| unit.state() == State::Inactive)?;
+        let unit = self.family.leader();
+        if unit.state() != State::Inactive {
+            return None;
+        }
         // systemd unloads a skipped unit that no other one refers to. Then only the journal knows.
         let message = self
             .journal(&[format!("UNIT={}", unit.id())])
@@ -399,23 +402,26 @@ impl Manager for Systemd {
         Some(named.map_or_else(|| unit.conditions(), |rest| vec![format!("Condition{rest}")]))
     }
 
-    fn remember(&mut self, finding: ServiceCondition) -> io::Result<()> {
+    fn remember(&mut self, condition: ServiceCondition) -> io::Result<()> {
         let mut history = self.history.clone();
         let now = monotonic_now();
-        match finding {
+        match condition {
             ServiceCondition::Loaded | ServiceCondition::Running => {
                 let counter = |unit: &Unit| {
-                    let is_open = |restarts: Restarts| restarts.may_continue();
-                    let keeps_old = finding == ServiceCondition::Running
-                        && self.history.restarts_of(unit, now).is_some_and(is_open);
-                    let old = self.history.counters.get(unit.id()).filter(|_| keeps_old);
-                    (
-                        unit.id().to_string(),
-                        old.cloned().unwrap_or_else(|| Counter::of(unit, now)),
-                    )
+                    // While the restarts may go on, they keep being counted from the old value.
+                    let keeps_old = condition == ServiceCondition::Running
+                        && self
+                            .history
+                            .restarts_of(unit, now)
+                            .is_some_and(|restarts| restarts.may_continue());
+                    let counter = match self.history.counters.get(unit.id()) {
+                        Some(old) if keeps_old => old.clone(),
+                        _ => Counter::of(unit, now),
+                    };
+                    (unit.id().to_string(), counter)
                 };
                 history.counters = self.workers().map(counter).collect();
-                history.is_unproven = finding == ServiceCondition::Loaded;
+                history.is_unproven = condition == ServiceCondition::Loaded;
                 history.parts.clear();
                 history.sockets.clear();
                 history.outdated = None;
@@ -439,13 +445,14 @@ impl Manager for Systemd {
         let wanted = self.family.wanted_parts();
         // The new unit may have no process.
         self.history.has_forked_daemon &= !self.family.main.flag("NeedDaemonReload");
-        // After the reload they would be no parts, and have no stop command.
+        // Parts that have lost their files are stopped first. After the daemon-reload they would be unlisted, and have no stop command.
         let is_removed = |part: &&Unit| part.has_lost_file() && !part.is_stopped() && !part.is_clustered();
         self.systemctl("stop", self.family.parts.iter().filter(is_removed))?;
         self.daemon_reload()?;
         if !wanted.is_empty() {
-            let now = Family::load(&self.spec.units(), self.timeout)?.wanted_parts();
-            (self.retired, self.added) = (&wanted - &now, &now - &wanted);
+            let wanted_now = Family::load(&self.spec.units(), self.timeout)?.wanted_parts();
+            self.retired = &wanted - &wanted_now;
+            self.added = &wanted_now - &wanted;
         }
         Ok(())
     }
@@ -480,9 +487,10 @@ impl Manager for Systemd {
         }
 
         // The lines of the service itself, or else those of systemd about it.
-        let mut lines = Some(about("_SYSTEMD_UNIT"))
-            .filter(|lines| !lines.is_empty())
-            .unwrap_or_else(|| about("UNIT"));
+        let mut lines = about("_SYSTEMD_UNIT");
+        if lines.is_empty() {
+            lines = about("UNIT");
+        }
         crate::reporting::redaction::remove_secret_files(&mut lines, quiet_command::MAX_LINE);
         lines
     }

@@ -297,12 +297,11 @@ impl Unit {
 
     /// The file by which its cluster package lets it run on this node.
     pub fn permit(&self) -> Option<PathBuf> {
-        permit_in(
-            self.text("DropInPaths")
-                .split(' ')
-                .find(|path| path.ends_with(dsau_base::sys::PACKAGE_DROP_IN))?
-                .as_ref(),
-        )
+        let drop_in = self
+            .text("DropInPaths")
+            .split(' ')
+            .find(|path| path.ends_with(dsau_base::sys::PACKAGE_DROP_IN))?;
+        permit_in(Path::new(drop_in))
     }
 
     /// Whether its last start did nothing, because a `Condition...=` was false.
@@ -351,7 +350,7 @@ impl Unit {
         self.time("ActiveExit")?.checked_sub(self.active_since()?)
     }
 
-    /// They may have wildcards.
+    /// The paths of `EnvironmentFile=`, which may have wildcards.
     pub fn environment_files(&self) -> impl Iterator<Item = PathBuf> {
         self.values("EnvironmentFiles")
             .iter()

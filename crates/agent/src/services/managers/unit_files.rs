@@ -102,11 +102,10 @@ fn entries_of(unit: &str) -> Vec<String> {
     }
 
     let prefix = template.unwrap_or(stem);
-    entries.extend(
-        prefix
-            .match_indices('-')
-            .map(|(at, _)| format!("{}.{suffix}.d", &prefix[..=at])),
-    );
+    // The drop-ins of `a-b-c.service` also include those in `a-.service.d` and `a-b-.service.d`.
+    for (dash, _) in prefix.match_indices('-') {
+        entries.push(format!("{}.{suffix}.d", &prefix[..=dash]));
+    }
     entries
 }
 

@@ -27,7 +27,7 @@ impl Wrapper {
     /// `None` for any other unit, and if systemd does not answer. The status of the unit itself then reports that.
     pub fn find(spec: &Spec, paths: &Paths) -> Option<Wrapper> {
         let guarded = Vec::from_iter(package_services(paths).map(|(name, _)| name));
-        if guarded.is_empty() || !family::show(&spec.units(), spec.timeout).ok()?.iter().any(only_groups) {
+        if guarded.is_empty() || !family::show(&spec.units(), spec.timeout).ok()?.iter().any(does_no_work) {
             return None;
         }
 
@@ -76,7 +76,7 @@ fn is_socket_of(unit: &Unit, service: &Unit) -> bool {
 }
 
 /// Whether a unit does no work of its own. One that does, such as a firewall, has to run on a standby too.
-fn only_groups(unit: &Unit) -> bool {
+fn does_no_work(unit: &Unit) -> bool {
     let is_no_op = |command: &String| {
         let program = command.strip_prefix("{ path=").and_then(|rest| rest.split(' ').next());
         command.is_empty() || program.is_some_and(|path| path.rsplit('/').next() == Some("true"))
@@ -89,8 +89,11 @@ fn only_groups(unit: &Unit) -> bool {
 
 /// The parts that belong to packages, if nothing else has to run with the main unit.
 fn wrapped_units(family: &Family) -> BTreeSet<&str> {
-    let has_own_part = family.parts.iter().any(|part| family.needs(part) && !only_groups(part));
-    if !only_groups(&family.main) || family.main.is_clustered() || has_own_part {
+    let has_own_part = family
+        .parts
+        .iter()
+        .any(|part| family.needs(part) && !does_no_work(part));
+    if !does_no_work(&family.main) || family.main.is_clustered() || has_own_part {
         return BTreeSet::new();
     }
 
@@ -166,8 +169,8 @@ impl Manager for Wrapper {
         self.here().find_map(|unit| unit.obstacle(step))
     }
 
-    fn remember(&mut self, finding: ServiceCondition) -> io::Result<()> {
-        self.here_mut().try_for_each(|unit| unit.remember(finding))
+    fn remember(&mut self, condition: ServiceCondition) -> io::Result<()> {
+        self.here_mut().try_for_each(|unit| unit.remember(condition))
     }
 
     fn start_dependents(&mut self) -> Result<(), Failed> {

@@ -63,18 +63,17 @@ pub fn dismiss_rejections(state: &Path) -> io::Result<Vec<String>> {
         let mut watch = Watch::open(state, &key, Scope::Below(Vec::new()));
         watch.lock()?;
         watch.dismiss()?;
-        dismissed.extend(
-            key.split(METHOD_MARK)
-                .next()
-                .map(String::from)
-                .filter(|_| watch.record.rejection.is_some()),
-        );
+        if watch.record.rejection.is_some()
+            && let Some(service) = key.split(METHOD_MARK).next()
+        {
+            dismissed.push(service.to_string());
+        }
     }
     dismissed.dedup();
     Ok(dismissed)
 }
 
-/// Removes the states whose names `is_known` denies.
+/// Removes the state of each service for which `is_known` returns false.
 pub fn forget_states(state: &Path, is_known: impl Fn(&str) -> bool) -> io::Result<()> {
     for key in keys(state)?.into_iter().filter(|key| !is_known(key)) {
         fsx::remove_tree(&Dir::open(&state.join(DIR))?, key.as_str().into(), &mut |_, _, _| ())?;

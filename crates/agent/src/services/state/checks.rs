@@ -41,7 +41,7 @@ impl AcceptedChecks {
         AcceptedChecks::read(&state.join(DIR).join(key))
     }
 
-    /// After a withdrawal has stopped the service with this key: the files that it has now are none that a rule has run it with.
+    /// Records that a withdrawal has stopped the service with this key. No rule has run it with the files that the withdrawal restores.
     pub fn note_stop(state: &Path, key: &str) -> io::Result<()> {
         if AcceptedChecks::of_service(state, key).is_none_or(|checks| checks.is_stopped) {
             return Ok(());
@@ -82,7 +82,9 @@ impl AcceptedChecks {
                 .retain(|check| passed.validate || old.validate.contains(check));
             new.health.retain(|check| passed.health || old.health.contains(check));
             if !passed.health {
-                (new.timeout, new.health_timeout, new.settle) = (old.timeout, old.health_timeout, old.settle);
+                new.timeout = old.timeout;
+                new.health_timeout = old.health_timeout;
+                new.settle = old.settle;
             }
         }
 

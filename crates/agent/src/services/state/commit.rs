@@ -16,13 +16,14 @@ const FILE: &str = "accepted-services";
 
 type Keys = BTreeSet<String>;
 
+/// Lists the services as accepted, before their journals are cleared.
 pub fn begin(state: &Path, keys: &Keys) -> io::Result<()> {
     Store::open(state)?
         .update(FILE, |listed: &mut Keys| listed.extend(keys.iter().cloned()))
         .map(drop)
 }
 
-/// After the journals are cleared.
+/// Takes the services off the list, after their journals are cleared.
 pub fn end(state: &Path, keys: &Keys) -> io::Result<()> {
     Store::open(state)?
         .update(FILE, |listed: &mut Keys| listed.retain(|key| !keys.contains(key)))

@@ -1,4 +1,5 @@
-//! Keeps a run from repeating the changes that a service has rejected, and releases them if the run wants others.
+//! Keeps a run from repeating the changes that a service has rejected. Such a change is *held*: it is not made. If the run turns out to
+//! want other changes than the rejected ones, the held promises are *released* and run again. `rejection` has the stored form.
 
 use std::collections::{BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
@@ -37,12 +38,16 @@ impl Watch {
 
     /// Whether the change is held. `intent` is `None` for a promise that only needs the object.
     fn hold(&mut self, path: &str, intent: Option<Intent<'_>>, promises: &[PromiseId]) -> bool {
-        let Some(rejection) = self.record.rejection.as_ref().filter(|_| self.hold.is_active) else {
+        let Some(rejection) = &self.record.rejection else {
             return false;
         };
+        if !self.hold.is_active {
+            return false;
+        }
 
         let is_rejected = intent.is_some_and(|intent| rejection.has_intent(path, &intent.text()));
-        if (!is_rejected || self.hold.held.has_new_change) && !self.hold.held.blocks(path) {
+        let repeats_rejection = is_rejected && !self.hold.held.has_new_change;
+        if !repeats_rejection && !self.hold.held.blocks(path) {
             return false;
         }
 
@@ -65,16 +70,16 @@ impl Watch {
         let Some(rejection) = &self.record.rejection else {
             return false;
         };
+        // If a promise behind the rejected changes was skipped or has failed, this run cannot tell whether it wants them.
         let is_incomplete = rejection.causes.iter().any(|cause| unchecked.contains(cause));
-        if self.hold.is_active {
-            !self.hold.held.has_new_change
-                && changed.iter().all(|path| rejection.has_state(path))
-                && (is_incomplete
-                    || (self.has_held() || !changed.is_empty())
-                        && rejection.missed(changed, &self.hold.held).is_empty())
-        } else {
-            changed.is_empty() && is_incomplete
+        if !self.hold.is_active {
+            return changed.is_empty() && is_incomplete;
         }
+        if self.hold.held.has_new_change || !changed.iter().all(|path| rejection.has_state(path)) {
+            return false;
+        }
+        let has_any_change = self.has_held() || !changed.is_empty();
+        is_incomplete || (has_any_change && rejection.missed(changed, &self.hold.held).is_empty())
     }
 
     pub fn has_held(&self) -> bool {
@@ -172,12 +177,12 @@ impl Watches {
 
     /// The watched paths of `sharer` whose change `holder` has rejected in an earlier run, and still rejects.
     pub fn withheld(&self, holder: &Watch, sharer: &Watch) -> Vec<PathBuf> {
-        let is_in_force = |_: &&Rejection| {
-            holder.hold.is_active && holder.repeats_rejection(&holder.journal.touched(), &self.unchecked)
-        };
-        let Some(rejection) = holder.record.rejection.as_ref().filter(is_in_force) else {
+        let Some(rejection) = &holder.record.rejection else {
             return Vec::new();
         };
+        if !holder.hold.is_active || !holder.repeats_rejection(&holder.journal.touched(), &self.unchecked) {
+            return Vec::new();
+        }
         rejection
             .files
             .keys()

@@ -58,12 +58,12 @@ impl OtherRules {
         self.select(|id| id.leads_to(&self.own))
     }
 
-    /// Those of `calls`, and of the methods that these call.
+    /// The rules of `calls`, and of the methods that these call.
     pub fn of_methods(&self, calls: &BTreeSet<AgentId>) -> Vec<Spec> {
         self.select(|id| self.own.call_towards(id).is_some_and(|call| calls.contains(&call)))
     }
 
-    /// Those of the agent's methods, also if it has not come to their calls yet.
+    /// The rules of the agent's methods, even if it has not come to their calls yet.
     pub fn of_all_methods(&self) -> Vec<Spec> {
         self.select(|id| self.own.leads_to(id))
     }
@@ -78,12 +78,12 @@ impl OtherRules {
         specs
     }
 
-    /// Those of all other agents.
+    /// The rules of all other agents.
     pub fn all(&self) -> Vec<Spec> {
         self.select(|id| *id != self.own)
     }
 
-    /// Changes with the rules of the agent's methods; empty without any.
+    /// A digest of the rules of the agent's methods; empty if there are none.
     pub fn digest_of_methods(&self) -> String {
         let specs = self.of_all_methods();
         let digest = |spec: &Spec| blake3::hash(&serde_json::to_vec(spec).unwrap_or_default()).to_string();

@@ -20,11 +20,11 @@ use dsau_transfer::state::Store;
 
 /// In the directory of the service.
 const FILE: &str = "provisions";
-/// Of one service.
+/// The most files that are listed for one service.
 pub const MAX_FILES: usize = 10_000;
 /// In bytes. A larger file is not recorded.
 const MAX_SIZE: u64 = 4 << 20;
-/// Of one file. A revert brings an earlier one back.
+/// The most versions that are recorded for one file. A revert brings an earlier version back.
 const MAX_VERSIONS: usize = 4;
 const MAX_REVISIONS: usize = 8;
 /// The times of files lag behind the clock by less than this.
@@ -56,7 +56,7 @@ pub enum Origin {
     All,
     Group,
     Host,
-    /// None.
+    /// No class directory, or an unknown one.
     Other,
 }
 
@@ -66,7 +66,7 @@ pub struct Provision {
     pub origin: Origin,
     /// With staging: the IDs of their latest revisions.
     pub revisions: Vec<String>,
-    /// Without: from the beginning of the first to the end of the last, in seconds since the epoch.
+    /// Without staging: from the beginning of the first run to the end of the last, in seconds since the epoch.
     pub period: Option<(u64, u64)>,
 }
 
@@ -80,6 +80,7 @@ impl Provision {
                 || self.period.zip(other.period).is_some_and(overlaps))
     }
 
+    /// Adds the earlier runs that have provided the same version.
     fn after(mut self, earlier: Provision) -> Provision {
         let older: Vec<_> = earlier
             .revisions
@@ -133,7 +134,9 @@ impl Provisions {
     pub fn record(dir: &Path, files: &[PathBuf], provided: impl Fn(&Path) -> Option<Provision>) -> io::Result<()> {
         let old = Provisions::read(dir);
         let entry = |path: &PathBuf| {
-            path.symlink_metadata().ok().filter(|meta| meta.size() <= MAX_SIZE)?;
+            if path.symlink_metadata().ok()?.size() > MAX_SIZE {
+                return None;
+            }
             let mut versions = old.0.get(&key_of_path(path)).cloned().unwrap_or_default();
             if let Some(mut provision) = provided(path) {
                 let state = state_of(path);
@@ -177,14 +180,16 @@ pub fn files_in(trees: &BTreeSet<PathBuf>, excluded: &BTreeSet<PathBuf>) -> Vec<
     let tops: BTreeSet<_> = trees.iter().flat_map(|tree| expand(tree)).collect();
     let mut queue = tops.clone();
     let mut files = BTreeSet::new();
-    while let Some(path) = queue.pop_first().filter(|_| files.len() <= MAX_FILES) {
+    while files.len() <= MAX_FILES
+        && let Some(path) = queue.pop_first()
+    {
         let resolved = resolve_parent(&path).unwrap_or_default();
-        if is_ignored(path.file_name().unwrap_or_default().as_bytes()) && !trees.contains(&path)
-            || resolved
-                .ancestors()
-                .chain(path.ancestors())
-                .any(|dir| excluded.contains(dir))
-        {
+        let has_ignored_name = is_ignored(path.file_name().unwrap_or_default().as_bytes()) && !trees.contains(&path);
+        let is_excluded = resolved
+            .ancestors()
+            .chain(path.ancestors())
+            .any(|dir| excluded.contains(dir));
+        if has_ignored_name || is_excluded {
             continue;
         }
 
@@ -211,7 +216,7 @@ pub fn files_in(trees: &BTreeSet<PathBuf>, excluded: &BTreeSet<PathBuf>) -> Vec<
     Vec::from_iter(files)
 }
 
-/// Of the content of a file, or of the target of a link.
+/// The digest of the content of a file, or of the target of a link.
 pub fn digest_of(path: &Path) -> io::Result<[u8; 32]> {
     let meta = path.symlink_metadata()?;
     if meta.is_symlink() {

@@ -20,7 +20,7 @@ use crate::services::links;
 use dsau_transfer::fsx;
 use dsau_transfer::state::key_of;
 
-/// Objects below the watched paths that count for [`Rejection::baseline`].
+/// The most objects below the watched paths that count for [`Rejection::baseline`].
 const MAX_BASELINE: usize = 100_000;
 /// Files there change by themselves, and each retry interrupts the service. So they do not count if only a link leads to them.
 const VOLATILE: &[&str] = &[
@@ -84,7 +84,7 @@ pub struct Rejection {
     pub causes: BTreeSet<String>,
     /// A digest of the rules and of the watched files after the revert. Once it differs, the changes get another try.
     pub baseline: String,
-    /// By path.
+    /// What the promises intended for each path, in the form of [`Intent::text`].
     #[serde(default)]
     pub intents: BTreeMap<String, BTreeSet<String>>,
     /// Paths that change only in consequence of other changes. No promise asks for them while those are held.
@@ -158,15 +158,19 @@ impl Rejection {
                 // A directory is only removed once it is empty.
                 || (state == MISSING && held.has_below(path))
         };
-        let missed = self.files.iter().filter(|(path, state)| !is_covered(path, state));
-        missed.map(|(path, _)| path.clone()).collect()
+        self.files
+            .iter()
+            .filter(|(path, state)| !is_covered(path, state))
+            .map(|(path, _)| path.clone())
+            .collect()
     }
 }
 
 /// The changes that a rejection has kept from being made in this run.
 #[derive(Debug, Default)]
 pub(super) struct Held {
-    /// True where more than mode and owner was held: later promises do not find the object that they expect.
+    /// The paths of the held changes. The value is true if more than mode and owner was held, so that later promises do not find the
+    /// object that they expect.
     pub paths: BTreeMap<String, bool>,
     pub promises: BTreeSet<PromiseId>,
     /// The promises that have run, but have read a path whose change is held.

@@ -70,6 +70,7 @@ pub struct Observed {
     pub holds: bool,
 }
 
+/// One service during a phase: its stored state, and what the phase has done with it so far.
 #[derive(Debug)]
 pub struct Watch {
     pub journal: Journal,
@@ -106,7 +107,7 @@ pub struct Watches {
     pub by_key: BTreeMap<String, Watch>,
     /// The lock keys of promises that were skipped or failed: this run cannot tell what they would change.
     pub unchecked: HashSet<String>,
-    /// The numbers of their rules.
+    /// The numbers of the rules of the `unchecked` promises.
     pub unchecked_rules: HashSet<usize>,
     /// The members of downloads that a copy has yet to install, each with its depth in its download.
     pub missing_members: BTreeMap<PathBuf, usize>,
@@ -126,18 +127,18 @@ pub struct Watches {
     pub restored: BTreeSet<String>,
     /// By key: the locks that keep cluster packages from reacting to the steps of a service.
     pub claims: BTreeMap<String, Vec<LockGuard>>,
-    /// By path.
+    /// What the promises of this run intend for each path.
     pub(super) stated: BTreeMap<String, Stated>,
 }
 
 impl Watch {
-    /// A damaged record counts as an owed reload.
+    /// Reads the state of a service. A damaged record counts as an owed reload.
     pub fn open(state: &Path, key: &str, scope: Scope) -> Watch {
         Watch::of(Journal::new(state.join(DIR).join(key), scope), Owner::Policy)
     }
 
     /// For a method; `call` identifies it and its arguments. If a caller watches the service, its journal is among the `lent` ones.
-    pub fn in_method(state: &Path, key: &str, scope: Scope, (call, lent): (&str, &[Journal])) -> Watch {
+    pub fn in_method(state: &Path, key: &str, scope: Scope, call: &str, lent: &[Journal]) -> Watch {
         let dir = state.join(DIR).join(key);
         if let Some(journal) = lent
             .iter()
@@ -229,6 +230,7 @@ impl Watch {
             };
         }
 
+        // A method shares these fields with all agents, but has a rejection of its own.
         let shared = |record: &Record| (record.owed, record.is_reload_enough, record.was_off);
         if shared(new) != shared(&before) {
             write(self.journal.dir(), &|record| {
@@ -245,7 +247,7 @@ impl Watch {
 
     /// Whether the service has files to load: from this run, or from an earlier one that did not finish.
     pub fn has_changes(&self) -> bool {
-        self.journal.is_touched() || !self.is_loaded() && !self.journal.is_empty() || self.record.owed.is_some()
+        self.journal.is_touched() || (!self.is_loaded() && !self.journal.is_empty()) || self.record.owed.is_some()
     }
 
     /// The spec with the checks that have accepted the files which it runs with, if these are known.
@@ -278,7 +280,8 @@ impl Watch {
         &mut self,
         failure: Failure,
         changed: &BTreeSet<PathBuf>,
-        (spec, paths): (&Spec, &Paths),
+        spec: &Spec,
+        paths: &Paths,
         spared: &Scope,
     ) -> io::Result<()> {
         let mut rejection = Rejection::of(failure, changed, self.journal.causes());
@@ -288,7 +291,7 @@ impl Watch {
         let behind = changed.iter().flat_map(|link| scope.behind(link));
         let linked = linked_files(&Vec::from_iter(changed.clone()));
 
-        // Likewise in a directory that the revert renames back.
+        // The fault may also be corrected in a directory that the revert renames back.
         let moves = self.journal.moves();
         let staged = moves
             .iter()
@@ -301,7 +304,8 @@ impl Watch {
         let keys = changed.iter().flat_map(|link| spared.behind(link));
         let staged_keys = moves.iter().flat_map(|(from, to)| spared.before_move(from, to));
         rejection.environment.extend(keys.chain(staged_keys));
-        // They have changed only after the release.
+
+        // These paths have changed only after the held promises were released, so no promise asks for them while those are held.
         rejection.dependents = std::mem::take(&mut self.hold.missed);
         rejection.dependents.extend(moves.iter().map(|(_, to)| key_of_path(to)));
         if let Some(earlier) = self
@@ -327,7 +331,7 @@ impl Watch {
                     }
                 }
             }
-            // It would pass for a change that has been withdrawn.
+            // A rejection without files would pass for a change that has been withdrawn.
             record.rejection.take_if(|rejection| rejection.files.is_empty());
         })
     }

@@ -1,4 +1,4 @@
-//! A service that no rule has run yet stays off if it rejects its first files. Those that it had before are often the defaults of its
+//! A service that no rule has run yet stays off if it rejects its first files. Its previous files are often the defaults of its
 //! package, which nobody has meant to load: Debian's `nftables.conf` flushes the tables of all other programs.
 
 use std::io;
@@ -11,7 +11,8 @@ impl Promise<'_, '_> {
         services::manager_of(self.spec, self.run.query.paths).status().ok()
     }
 
-    /// Before new files are tried. After a first attempt, or an interrupted run, its state may be the result of that.
+    /// Records whether the service is off, before new files are tried. After a first attempt or an interrupted run the record is kept,
+    /// because the present status may be the result of that attempt.
     pub(super) fn note_first_start(&mut self) -> io::Result<()> {
         let has_tried = std::mem::replace(&mut self.watch.has_tried, true);
         let is_known = self.watch.record.was_off && (has_tried || self.watch.inherited == Inherited::Journal);
@@ -25,7 +26,8 @@ impl Promise<'_, '_> {
         self.watch.update(|record| record.was_off = was_off)
     }
 
-    /// Changes the spec for the previous files of such a service. One that somebody has started since is left running.
+    /// Changes the spec so that a service that was off is not started with its previous files. If somebody has started it since the
+    /// rejection, it is left running.
     pub(super) fn keep_off(&self, spec: &mut Spec) {
         if !self.watch.record.was_off || self.progress == Progress::Loading {
             return;

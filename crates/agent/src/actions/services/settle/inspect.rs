@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use super::Promise;
 use crate::actions::shellcommands;
 use crate::services::machine::{Facts, Rejected};
-use crate::services::{ConfigChange, Failure, Inherited};
+use crate::services::{ConfigChange, Failure, Inherited, Watch};
 
 impl Promise<'_, '_> {
     pub(super) fn change_of(&self, paths: &BTreeSet<PathBuf>) -> Option<ConfigChange> {
@@ -30,12 +30,13 @@ impl Promise<'_, '_> {
         let mut earlier = watch.journal.earlier_paths()?;
         let owes_restart = watch.record.owed.is_some() && !watch.record.is_reload_enough;
         let restart = spec.restart && (owes_restart || watch.has_held() || spec.restarts_for(&(&paths | &earlier)));
-        // Then the other logs are those of methods, which record what they have loaded.
+        // Unless a run was interrupted, the earlier logs of the journal are those of methods, which record what they have loaded.
         if watch.inherited != Inherited::Journal {
             earlier.clear();
         }
 
-        let mut others = self.run.effects.state.services.by_key.values();
+        let others = &self.run.effects.state.services.by_key;
+        let is_watched_by = |other: &Watch| paths.iter().any(|path| other.journal.scope().contains(path));
         let facts = Facts {
             change: self.change_of(&paths),
             owed: watch.record.owed,
@@ -43,7 +44,7 @@ impl Promise<'_, '_> {
             restart,
             rejected: self.rejected(&paths, is_for_caller),
             early_load: watch.journal.early_load(),
-            is_shared: others.any(|other| paths.iter().any(|path| other.journal.scope().contains(path))),
+            is_shared: others.values().any(is_watched_by),
             aborted_by,
             is_optional: spec.optional,
             is_assigned: self.run.is_pushed() || self.run.effects.state.trial.revision().is_some(),
@@ -74,17 +75,19 @@ impl Promise<'_, '_> {
         if let Some(member) = self.missing_member() {
             return Some(Failure::Incomplete(member));
         }
-        // Policies without `drain=` may rely on a reload although the command for a single file has failed.
-        let skipped = usize::from(!self.spec.drains());
+        // The first class of a path is that of the file itself. Policies without `drain=` may rely on a reload although the command for a
+        // single file has failed, so that class counts only with `drain=`.
+        let skipped = if self.spec.drains() { 0 } else { 1 };
         let classes = self
             .changed
             .iter()
-            .flat_map(|path| self.run.query.changed_classes(path).into_iter().skip(skipped));
-        shellcommands::unfinished_step(self.run, classes.collect(), self.watch.inherited == Inherited::Journal)
-            .map(Failure::Command)
+            .flat_map(|path| self.run.query.changed_classes(path).into_iter().skip(skipped))
+            .collect();
+        let is_resumed = self.watch.inherited == Inherited::Journal;
+        shellcommands::unfinished_step(self.run, classes, is_resumed).map(Failure::Command)
     }
 
-    /// What a download lacks of which other members are among the changed paths.
+    /// A member of a download that was not installed, although other members of that download are among the changed paths.
     fn missing_member(&self) -> Option<String> {
         let has_changed = |top: &Path| {
             self.changed
@@ -92,8 +95,10 @@ impl Promise<'_, '_> {
                 .next()
                 .is_some_and(|path| path.starts_with(top))
         };
-        let mut missing = self.run.effects.state.services.missing_members.iter();
-        let (path, _) = missing.find(|(path, depth)| path.ancestors().nth(**depth).is_some_and(has_changed))?;
+        let missing = &self.run.effects.state.services.missing_members;
+        let (path, _) = missing
+            .iter()
+            .find(|(path, depth)| path.ancestors().nth(**depth).is_some_and(has_changed))?;
         Some(path.display().to_string())
     }
 
@@ -102,10 +107,10 @@ impl Promise<'_, '_> {
         let mut changed = self.watch.journal.touched();
         let scope = self.watch.journal.scope();
         let files = &self.run.effects.files;
-        // A link, or a directory that is renamed into place.
+        // A path above the watched ones counts only if it may bring them along: as a link, or as a directory that is renamed into place.
         let may_bring =
             |path: &PathBuf| matches!(files.node(path), Ok(Some(node)) if node.meta.is_link() || node.is_on_disk());
-        changed.retain(|path| scope.awaited_below(path).is_none() || may_bring(path) && !path.exists());
+        changed.retain(|path| scope.awaited_below(path).is_none() || (may_bring(path) && !path.exists()));
         changed
     }
 }

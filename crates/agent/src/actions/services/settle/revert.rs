@@ -1,4 +1,4 @@
-//! The way back of a service that has failed with its new files.
+//! Reverts the changes of a service that has failed with its new files.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -14,7 +14,7 @@ use crate::services::machine::{Assessment, Reverted};
 use crate::services::{self, Failure, Inherited, PromiseId, Step, Watch};
 use crate::{Level, Query};
 
-/// Changed paths that a message names.
+/// The most changed paths that a message names.
 const NAMED_PATHS: usize = 3;
 
 fn list(paths: &BTreeSet<PathBuf>) -> String {
@@ -29,14 +29,16 @@ fn list(paths: &BTreeSet<PathBuf>) -> String {
     }
 }
 
-/// Whether a service gives up its own changes if another one rejects this shared path. On a site that is not strict it tries them
-/// with the old version, unless there is none: they may refer to the file, and some daemons notice that only at their next start.
-fn aborts(query: &Query<'_>, sharer: &Watch, path: &Path) -> bool {
+/// Whether the service `sharer` gives up its own changes if another service rejects this shared path. On a site that is not strict,
+/// it tries its changes with the old version of the path instead, unless there is no old version: its changes may refer to the file,
+/// and some daemons notice that it is missing only at their next start.
+fn joins_revert(query: &Query<'_>, sharer: &Watch, path: &Path) -> bool {
     (query.site_rules().reverts_sharers_together || !path.exists())
         && sharer.journal.scope().awaited_below(path).is_none()
 }
 
 impl Promise<'_, '_> {
+    /// Finds out what a revert would achieve. Files that decide logins are not reverted, so they are taken out of the changed paths.
     pub(super) fn assess(&mut self) -> Assessment {
         let spared = users::managed_files(self.run, &self.watch.journal);
         let staying: BTreeSet<_>;
@@ -55,47 +57,49 @@ impl Promise<'_, '_> {
             can_revert,
             staying: self.change_of(&staying),
             is_exposed: can_revert
-                && (self.spec.needs_daemon_reload(self.run.query.paths, &self.changed) || self.has_stirred()),
+                && (self.spec.needs_daemon_reload(self.run.query.paths, &self.changed) || self.has_changed_state()),
         }
     }
 
     pub(super) fn reject(&mut self, failure: Failure) {
         self.progress = Progress::Rejected;
         let spared = users::managed_files(self.run, &self.watch.journal);
+        // The files must be reverted even if the rejection cannot be recorded.
         let _ = self
             .watch
-            .reject(failure, &self.changed, (self.spec, self.run.query.paths), &spared);
+            .reject(failure, &self.changed, self.spec, self.run.query.paths, &spared);
     }
 
+    /// Stops the service if it was off before these files, or if the revert will remove its unit file.
     pub(super) fn stop_if_new(&mut self) {
         let mut manager = services::manager_of(self.spec, self.run.query.paths);
         let is_stoppable = manager
             .status()
             .is_ok_and(|status| !status.stopped && !status.is_clustered);
         let changed_unit = manager.unit_file().filter(|file| self.changed.contains(file));
-        if !is_stoppable || changed_unit.is_none() && !self.watch.record.was_off {
+        if !is_stoppable || (changed_unit.is_none() && !self.watch.record.was_off) {
             return;
         }
 
         let changes = self.watch.journal.net_changes(&Default::default()).unwrap_or_default();
         let is_new = |file: &Path| {
-            let mut changes = changes.iter();
-            changes.any(|change| change.path() == file && *change.was() == ObjectState::Nothing)
+            changes
+                .iter()
+                .any(|change| change.path() == file && *change.was() == ObjectState::Nothing)
                 && !self.spec.has_other_unit_file(self.run.query.paths, file)
         };
-        // After a failure, the step that follows the revert tries again.
-        if (self.watch.record.was_off || changed_unit.as_deref().is_some_and(is_new))
-            && manager
-                .perform(Step::Stop)
-                .and(manager.stop_companions(&is_new))
-                .is_ok()
-        {
-            report::steps(self.run, &self.spec.name, &[Step::Stop]);
+        if self.watch.record.was_off || changed_unit.as_deref().is_some_and(is_new) {
+            // After a failure, the step that follows the revert tries again.
+            let stopped = manager.perform(Step::Stop);
+            let companions_stopped = manager.stop_companions(&is_new);
+            if stopped.is_ok() && companions_stopped.is_ok() {
+                report::steps(self.run, &self.spec.name, &[Step::Stop]);
+            }
         }
     }
 
     /// Whether the service has started or reloaded during this run, as it does with a unit that it requires.
-    fn has_stirred(&self) -> bool {
+    fn has_changed_state(&self) -> bool {
         let status = services::manager_of(self.spec, self.run.query.paths).status();
         status.is_ok_and(|status| status.changed_at > Some(self.watch.since))
     }
@@ -116,7 +120,7 @@ impl Promise<'_, '_> {
         for other in self.run.effects.state.services.by_key.values_mut() {
             if restored
                 .intersection(&other.journal.touched())
-                .any(|path| aborts(query, other, path))
+                .any(|path| joins_revert(query, other, path))
             {
                 other.aborted_by = Some(self.spec.key().into());
             }
@@ -133,7 +137,7 @@ impl Promise<'_, '_> {
                 watches
                     .withheld(other, self.watch)
                     .iter()
-                    .any(|path| aborts(query, self.watch, path))
+                    .any(|path| joins_revert(query, self.watch, path))
             };
             watches
                 .by_key

@@ -14,14 +14,14 @@ use dsau_base::sys::Paths;
 /// Where `systemctl enable` creates links.
 const LINK_DIR: &str = "/etc/systemd/system";
 
+/// The entries of [`LINK_DIR`] that can be read.
+fn link_dir_entries(paths: &Paths) -> impl Iterator<Item = DirEntry> {
+    paths.at(LINK_DIR).read_dir().into_iter().flatten().flatten()
+}
+
 /// The links by which units start others.
 pub fn boot_links(paths: &Paths) -> impl Iterator<Item = DirEntry> {
-    paths
-        .at(LINK_DIR)
-        .read_dir()
-        .into_iter()
-        .flatten()
-        .flatten()
+    link_dir_entries(paths)
         .map(|dir| dir.path())
         .filter(|dir| {
             dir.extension()
@@ -43,22 +43,20 @@ pub fn enabled_instances(template: &Spec, paths: &Paths) -> Vec<Spec> {
 
 /// The links by which units have other names, or lie elsewhere.
 pub fn alias_links(paths: &Paths) -> impl Iterator<Item = PathBuf> {
-    paths
-        .at(LINK_DIR)
-        .read_dir()
-        .into_iter()
-        .flatten()
-        .flatten()
+    link_dir_entries(paths)
         .map(|entry| entry.path())
         .filter(|path| path.is_symlink())
 }
 
 impl Systemd {
-    /// They would enable a later unit with this name.
+    /// Removes the boot links to the removed unit files of the service. They would enable a later unit with the same name.
     pub(super) fn remove_dead_links(&self) -> Result<(), Failed> {
         let names = self.spec.units();
-        let links = boot_links(&self.paths).filter(|link| names.iter().any(|name| link.file_name() == name.as_str()));
-        for link in links.map(|link| link.path()).filter(|link| !link.exists()) {
+        let dead_links = boot_links(&self.paths)
+            .filter(|link| names.iter().any(|name| link.file_name() == name.as_str()))
+            .map(|link| link.path())
+            .filter(|link| !link.exists());
+        for link in dead_links {
             std::fs::remove_file(&link).map_err(|error| Failed {
                 exit: Exit::Status(1),
                 output: vec![format!("cannot remove {}: {error}", link.display())],
@@ -74,22 +72,20 @@ impl Systemd {
         let is_named = |name: &OsStr| self.spec.units().iter().any(|candidate| name == candidate.as_str());
         // Without `WantedBy=` the alias is what starts it at boot.
         let needs_alias = !is_named(main.id().as_ref()) && main.has_install_setting("WantedBy");
-        let mut links: Vec<_> = self
-            .paths
-            .at(LINK_DIR)
-            .read_dir()
-            .into_iter()
-            .flatten()
-            .flatten()
+        let mut links: Vec<_> = link_dir_entries(&self.paths)
             .filter_map(|entry| {
                 let name = entry.file_name();
                 let target = entry.path().read_link().ok()?;
-                (target.file_name() == Some(&name) || needs_alias && is_named(&name)).then(|| (target, entry.path()))
+                (target.file_name() == Some(&name) || (needs_alias && is_named(&name))).then(|| (target, entry.path()))
             })
             .collect();
 
-        let socket = self.family.socket.iter().filter(|_| !self.spec.has_socket_rule);
-        let result = self.systemctl("disable", socket.chain([main]));
+        let socket = if self.spec.has_socket_rule {
+            None
+        } else {
+            self.family.socket.as_ref()
+        };
+        let result = self.systemctl("disable", socket.into_iter().chain([main]));
         links.retain(|(_, path)| !path.is_symlink());
         for (target, path) in &links {
             std::os::unix::fs::symlink(target, path).map_err(|error| Failed {
@@ -131,15 +127,7 @@ impl Systemd {
 
     /// systemctl calls a unit enabled that has the link of its alias, but not the one that starts it.
     fn has_only_alias(&self, unit: &Unit) -> bool {
-        let has_link = || {
-            self.paths
-                .at(LINK_DIR)
-                .read_dir()
-                .into_iter()
-                .flatten()
-                .flatten()
-                .any(|dir| dir.path().join(unit.id()).is_symlink())
-        };
+        let has_link = || link_dir_entries(&self.paths).any(|dir| dir.path().join(unit.id()).is_symlink());
         unit.names(&["Names"]).len() > 1 && unit.has_install_setting("WantedBy") && !has_link()
     }
 }

@@ -17,6 +17,7 @@ use dsau_base::sys::{clock, wait};
 const JOB_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Systemd {
+    /// Starts or restarts a service that this socket starts on demand. An idle service stays idle.
     pub(super) fn load_on_demand(&self, step: Step, socket: &Unit) -> Result<(), Failed> {
         let service = &self.family.main;
         let has_new_units = self.before_reload.is_some();
@@ -24,17 +25,19 @@ impl Systemd {
         let is_affected = has_new_units && !service.stores_descriptors();
         let is_listed = sockets.iter().any(|changed| changed.id() == socket.id());
         if service.is_clustered() && service.is_active() {
-            sockets.extend(Some(socket).filter(|_| has_new_units && !is_listed));
+            if has_new_units && !is_listed {
+                sockets.push(socket);
+            }
             return self.restart_with(&sockets, &[service]);
         }
-        if !is_listed && (!socket.is_active() || step == Step::Restart && is_affected) {
+        if !is_listed && (!socket.is_active() || (step == Step::Restart && is_affected)) {
             sockets.push(socket);
         }
         if service.stores_descriptors() && service.is_active() {
             return self.restart_with(&sockets, &[service]);
         }
 
-        let daemon = Some(service).filter(|unit| unit.exists() || !unit.is_stopped());
+        let daemon = (service.exists() || !service.is_stopped()).then_some(service);
         if !sockets.is_empty() {
             self.restart_triggers(&sockets, daemon.as_slice())?;
         }
@@ -72,7 +75,7 @@ impl Systemd {
         };
 
         let is_used = |socket: &&Unit| {
-            socket.is_active() || socket.is_enabled() || socket.state() == State::Failed && is_pending(socket)
+            socket.is_active() || socket.is_enabled() || (socket.state() == State::Failed && is_pending(socket))
         };
         self.family
             .sockets()
@@ -93,7 +96,10 @@ impl Systemd {
                 !socket.flag("Accept") && (socket.is_active() || socket.is_enabled() || family.main.pulls_in(socket));
             socket.exists() && (serves_daemon || family.activating_socket().is_some())
         };
-        let Some(socket) = family.socket.as_ref().filter(|_| self.is_sshd()).filter(is_used) else {
+        if !self.is_sshd() {
+            return Ok(());
+        }
+        let Some(socket) = family.socket.as_ref().filter(is_used) else {
             return Ok(());
         };
         self.history.sockets.insert(socket.id().into());
@@ -105,7 +111,7 @@ impl Systemd {
         self.family.sockets().filter(has_changed).collect()
     }
 
-    /// Leaves the daemons stopped: systemd refuses to start a socket whose service is running.
+    /// Restarts sockets or paths, and leaves their daemons stopped: systemd refuses to start a socket whose service is running.
     fn restart_triggers(&self, triggers: &[&Unit], daemons: &[&Unit]) -> Result<(), Failed> {
         let restart = |first: &[&Unit]| {
             self.systemctl("stop", first.iter().chain(daemons).copied())?;
@@ -140,8 +146,10 @@ impl Systemd {
 
     pub(super) fn load_trigger(&mut self, step: Step) -> Result<(), Failed> {
         let trigger = &self.family.main;
-        let is_affected = |_: &&Unit| step == Step::Restart || trigger.is_socket();
-        let daemons: Vec<&Unit> = self.family.triggered_daemons().filter(is_affected).collect();
+        let mut daemons = Vec::new();
+        if step == Step::Restart || trigger.is_socket() {
+            daemons.extend(self.family.triggered_daemons());
+        }
         let result = self.restart_with(&[trigger], &daemons);
         self.restarted = daemons.iter().map(|daemon| daemon.id().into()).collect();
         result
@@ -190,7 +198,10 @@ impl Systemd {
     /// systemctl does not wait for the jobs that a group passes on to its parts.
     fn await_parts(&mut self) -> Result<(), Failed> {
         wait::try_until(self.timeout, JOB_INTERVAL, || {
-            Ok(self.family.parts.is_empty() || self.status().map(|_| !self.family.parts.iter().any(Unit::has_job))?)
+            if !self.family.parts.is_empty() {
+                self.status()?;
+            }
+            Ok(!self.family.parts.iter().any(Unit::has_job))
         })?;
         let Some(part) = self.family.parts.iter().find(|part| part.has_job()) else {
             return Ok(());

@@ -18,7 +18,7 @@ impl Systemd {
         self.check_path_units()
     }
 
-    /// systemctl succeeds whatever becomes of it. The run may have removed a file that its script uses.
+    /// Fails if the stop command of the unit has failed, which systemctl does not report. The run may have removed a file that it uses.
     fn check_stop_command(&self) -> Result<(), Failed> {
         let main = &self.family.main;
         if !self.spec.has_removals() || !main.is_active() {
@@ -37,7 +37,8 @@ impl Systemd {
         })
     }
 
-    /// A daemon keeps the descriptors of a stopped socket. Its own rule restarts it, unless that would start the socket again.
+    /// Before a socket stops: marks its daemons as outdated, because they keep its descriptors. The rule of such a daemon then restarts it.
+    /// A daemon whose restart would start the socket again is left out.
     fn outdate_daemons(&self) -> Result<(), Failed> {
         let socket = &self.family.main;
         let dir = History::dir(&self.paths);
