@@ -50,11 +50,11 @@ impl PolicySnapshot {
     }
 
     pub fn load(store: &Store, name: &str) -> io::Result<PolicySnapshot> {
-        store.read(name).map(|(generation, _)| generation)
+        store.read(name).map(|(snapshot, _)| snapshot)
     }
 
-    /// Stores this snapshot if it differs from the stored one, and gives what is stored then. Files that only the stored one
-    /// has are kept while they exist: they may be imported at other times.
+    /// Stores this snapshot if it differs from the stored one, and returns what is stored then. Files that only the stored snapshot has
+    /// are kept while they exist, because the policy may import them at other times.
     pub fn keep(&self, store: &Store, name: &str) -> io::Result<PolicySnapshot> {
         let kept = PolicySnapshot::load(store, name)?;
         let mut whole = self.clone();
@@ -66,7 +66,7 @@ impl PolicySnapshot {
         if whole.files.len() == kept.files.len() && whole.files.iter().all(|file| kept.files.contains(file)) {
             return Ok(kept);
         }
-        store.update(name, |generation: &mut PolicySnapshot| generation.clone_from(&whole))?;
+        store.update(name, |snapshot: &mut PolicySnapshot| snapshot.clone_from(&whole))?;
         Ok(whole)
     }
 
@@ -104,11 +104,11 @@ impl PolicySnapshot {
 
     /// Files whose content differs now.
     pub fn changed(&self) -> Vec<PathBuf> {
-        let same =
+        let is_unchanged =
             |file: &&SnapshotFile| std::fs::read(file.path()).is_ok_and(|content| key_of(&content) == file.content);
         self.files
             .iter()
-            .filter(|file| !same(file))
+            .filter(|file| !is_unchanged(file))
             .map(SnapshotFile::path)
             .collect()
     }
@@ -149,7 +149,7 @@ pub struct Reader<'w> {
     secure: bool,
     /// The files that were read.
     pub read: PolicySnapshot,
-    /// Also has those that came from the snapshot.
+    /// All files that were asked for, including those that came from the snapshot.
     pub used: UsedFiles,
     inputs: PathBuf,
     planned: Planned,
@@ -174,9 +174,9 @@ impl<'w> Reader<'w> {
     }
 
     /// Reads from a snapshot. A file that it lacks is read as it is now, if nobody else can write it.
-    pub fn replaying(world: &'w mut dyn World, generation: PolicySnapshot) -> Self {
+    pub fn replaying(world: &'w mut dyn World, snapshot: PolicySnapshot) -> Self {
         Reader {
-            replay: Some(generation),
+            replay: Some(snapshot),
             ..Reader::recording(world, 0, true)
         }
     }
@@ -313,7 +313,7 @@ mod tests {
 
     #[test]
     fn id_depends_on_content_only() {
-        let generation = |files: &[(&str, &str)]| PolicySnapshot {
+        let snapshot = |files: &[(&str, &str)]| PolicySnapshot {
             since: files.len() as i64,
             files: files
                 .iter()
@@ -324,11 +324,11 @@ mod tests {
                 })
                 .collect(),
         };
-        let one = generation(&[("a", "x"), ("b", "y")]).id();
+        let one = snapshot(&[("a", "x"), ("b", "y")]).id();
         assert_eq!(one.len(), CurrentPolicy::ID);
-        assert_eq!(generation(&[("b", "y"), ("a", "x")]).id(), one);
+        assert_eq!(snapshot(&[("b", "y"), ("a", "x")]).id(), one);
         for other in [&[("a", "x"), ("b", "z")][..], &[("a", "x")], &[("a", "xb"), ("", "y")]] {
-            assert_ne!(generation(other).id(), one);
+            assert_ne!(snapshot(other).id(), one);
         }
     }
 

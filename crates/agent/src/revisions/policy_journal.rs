@@ -1,5 +1,5 @@
-//! The journal of a policy update. New policy files come together or not at all: each is complete under a temporary name
-//! before the first gets its own, and the renames are written down here. When a run is killed between them, the next one
+//! The journal of a policy update. New policy files are installed together or not at all: each is complete under a temporary name
+//! before the first is renamed into place, and the renames are written down here. If a run is killed between two of them, the next run
 //! completes them before it reads any policy.
 
 use std::io;

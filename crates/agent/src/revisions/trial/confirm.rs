@@ -6,11 +6,11 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use super::outcome::Withdrawal;
 use super::record::Record;
+use super::revert::revert_marked;
 use super::stack::{Generations, Stack};
 use super::state::{Event, State};
-use super::withdraw::revert_marked;
-use super::withdrawal::Withdrawal;
 use crate::changes::undo::Undo;
 use crate::revisions::last_good::{self, PolicySnapshot};
 use crate::services;
@@ -50,7 +50,7 @@ pub struct Fetch {
     pub errors: Vec<String>,
 }
 
-/// The record of the top generation, if that has this revision.
+/// The record of the top generation. Fails unless that generation has the `wanted` revision and is not being reverted.
 fn record_of(generations: &Generations, stack: &Stack, wanted: u64) -> Result<Record, ConfirmError> {
     let is_reverted = stack.leftovers.last().is_some_and(|last| last.number == wanted);
     match stack.generations.last() {
@@ -65,14 +65,11 @@ fn record_of(generations: &Generations, stack: &Stack, wanted: u64) -> Result<Re
 }
 
 fn check_services(paths: &Paths, record: &Record) -> Result<(), ConfirmError> {
-    record
-        .services
-        .values()
-        .filter(|service| service.is_loaded())
-        .try_for_each(|service| {
-            let checked = services::check_health(&service.spec, paths);
-            checked.map_err(|failure| ConfirmError::Unhealthy(service.spec.name.clone(), failure.to_string()))
-        })
+    for service in record.services.values().filter(|service| service.is_loaded()) {
+        services::check_health(&service.spec, paths)
+            .map_err(|failure| ConfirmError::Unhealthy(service.spec.name.clone(), failure.to_string()))?;
+    }
+    Ok(())
 }
 
 /// A policy file that the old update.conf fetched, and that is still in use, must be fetched by the new one.
@@ -125,7 +122,7 @@ pub fn verify(paths: &Paths, wanted: u64) -> Result<(), ConfirmError> {
 /// The watchdog. Returns when the revision is confirmed or reverted.
 pub fn await_confirmation(paths: &Paths) -> Result<Option<Withdrawal>, ConfirmError> {
     let state = paths.state();
-    // The deadline by the monotonic clock, in case the other one is set back.
+    // The deadline, and when this process first saw it. The timeout is also measured from then, in case the system clock is set back.
     let mut seen: Option<(i64, Instant)> = None;
     loop {
         let generations = Generations::of(&state);
@@ -141,16 +138,17 @@ pub fn await_confirmation(paths: &Paths) -> Result<Option<Withdrawal>, ConfirmEr
         let mut time = clock::milliseconds();
         if let State::Waiting { timeout, deadline } = before {
             seen = seen.filter(|(known, _)| *known == deadline);
-            if seen.get_or_insert((deadline, Instant::now())).1.elapsed() >= timeout {
+            let (_, first_seen) = seen.get_or_insert((deadline, Instant::now()));
+            if first_seen.elapsed() >= timeout {
                 time = deadline;
             }
         }
 
-        // The lock is free, so no run is applying it.
+        // This process holds the lock of the stack, so no run is applying the generation.
         top.state = before.after(Event::Idle(time));
         if top.state == State::Reverting {
             // An agent that has not reached its server yet must not change files meanwhile.
-            if let Ok(_alone) = AgentLock::take(&state, clock::seconds())? {
+            if let Ok(_agent_lock) = AgentLock::take(&state, clock::seconds())? {
                 let undo = Undo::below(&state, clock::seconds());
                 let mut withdrawal = revert_marked(paths, &undo, &generations, stack);
                 undo.close();

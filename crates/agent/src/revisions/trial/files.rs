@@ -12,7 +12,7 @@ use dsau_base::sys::Paths;
 
 #[derive(Default)]
 pub(super) struct RevertedFiles {
-    /// Without backups and policy files.
+    /// The reverted paths for the report, which leaves out backups and policy files.
     pub changes: Vec<(String, ChangeKind)>,
     pub remains: Vec<Remnant>,
     /// The paths that are not as before.
@@ -25,10 +25,12 @@ pub(super) struct RevertedFiles {
     pub lacks_policy: bool,
 }
 
-/// A change that is not reverted, with the reason; without one, its directory is missing and may come back with the object.
+/// A change that is not reverted yet, and the reason. There is no reason if the object seems reverted only because its directory is
+/// missing: the revert of another change may bring the directory back, and the object with it.
 type Pending = (NetChange, Option<String>);
 
-/// The next update phase fetches the policy, its values and its roles in any case.
+/// Whether a change appears in reports. Backups do not, nor do the policy, its values and its roles, which the next update phase
+/// fetches in any case.
 pub(super) fn is_shown(paths: &Paths, change: &NetChange) -> bool {
     let path = change.path();
     let inputs = paths.inputs();
@@ -54,7 +56,8 @@ pub(super) fn obstacle(change: &NetChange) -> Option<String> {
     }
 }
 
-/// Takes out the changes whose files hold the old content of one that stays: its backup, or the copy that `disable` has made.
+/// Takes out the keepers: the changes whose files hold the old content of a file that stays, as its backup does, or the copy that
+/// `disable` has made. Reverting a keeper would remove that content.
 fn split_off_keepers<'a>(changes: &mut Vec<NetChange>, staying: impl Iterator<Item = &'a NetChange>) -> Vec<NetChange> {
     let contents: BTreeSet<_> = staying.filter_map(NetChange::old_identity).collect();
     let is_keeper = |change: &mut NetChange| change.is_new_name() && change.holds_any(&contents);
@@ -64,19 +67,22 @@ fn split_off_keepers<'a>(changes: &mut Vec<NetChange>, staying: impl Iterator<It
 impl RevertedFiles {
     pub fn of(paths: &Paths, changes: Vec<NetChange>) -> RevertedFiles {
         let mut reverted = RevertedFiles::default();
+
+        // First everything but the keepers of the changes that look blocked.
         let (blocked, mut free): (Vec<_>, Vec<_>) = changes.into_iter().partition(|change| obstacle(change).is_some());
         let mut keepers = split_off_keepers(&mut free, blocked.iter());
         free.extend(blocked);
         let pending = reverted.revert_all(paths, free);
+
+        // Then the keepers that are not needed after all, and once more the changes that are left.
         let kept = split_off_keepers(&mut keepers, pending.iter().map(|(change, _)| change));
         keepers.extend(pending.into_iter().map(|(change, _)| change));
+        let mut pending = reverted.revert_all(paths, keepers);
+        for change in kept {
+            pending.push((change, Some("it has the old content of a file that stays".into())));
+        }
 
-        let pending = reverted.revert_all(paths, keepers);
-        let why_kept = || Some("it has the old content of a file that stays".to_string());
-        for (change, why) in pending
-            .into_iter()
-            .chain(kept.into_iter().map(|change| (change, why_kept())))
-        {
+        for (change, why) in pending {
             let Some(why) = why else { continue };
             if is_shown(paths, &change) {
                 reverted.remains.push(Remnant::file(&change.path(), why));
@@ -102,6 +108,7 @@ impl RevertedFiles {
         Err(io::Error::new(error.kind(), text))
     }
 
+    /// Reverts changes in passes, until a pass makes no progress. Returns those that are left.
     fn revert_all(&mut self, paths: &Paths, changes: Vec<NetChange>) -> Vec<Pending> {
         let mut pending: Vec<Pending> = changes.into_iter().map(|change| (change, None)).collect();
         loop {
@@ -121,31 +128,35 @@ impl RevertedFiles {
         }
     }
 
+    /// Returns the change if it is not reverted.
     fn revert(&mut self, paths: &Paths, change: NetChange, batch: &mut RestoreBatch) -> Option<Pending> {
         let path = change.path();
         self.postponed.remove(&path);
-        let result = if change.judges_itself() {
-            let result = change.revert(batch);
-            result
-                .as_ref()
-                .err()
-                .and_then(|_| obstacle(&change))
-                .map_or(Ok(result), Err)
-        } else {
-            obstacle(&change).map_or_else(|| Ok(change.revert(batch)), Err)
-        };
+        if !change.judges_itself()
+            && let Some(why) = obstacle(&change)
+        {
+            return Some((change, Some(why)));
+        }
+        let result = change.revert(batch);
+        // The verdict explains a refusal better than the error does.
+        if result.is_err()
+            && change.judges_itself()
+            && let Some(why) = obstacle(&change)
+        {
+            return Some((change, Some(why)));
+        }
+
         let why = match result {
-            Err(why) => Some(why),
-            Ok(Err(error)) if is_transient(&error) => {
+            Err(error) if is_transient(&error) => {
                 let why = error.to_string();
                 self.postponed.insert(path, error);
                 Some(why)
             }
-            Ok(Err(error)) => Some(error.to_string()),
-            Ok(Ok(Restored::Stays)) => Some("the directory is not empty".into()),
-            Ok(Ok(Restored::Already)) if path.parent().is_some_and(|dir| !dir.exists()) => None,
-            Ok(Ok(Restored::Already)) => return None,
-            Ok(Ok(Restored::Back)) => {
+            Err(error) => Some(error.to_string()),
+            Ok(Restored::Stays) => Some("the directory is not empty".into()),
+            Ok(Restored::Already) if path.parent().is_some_and(|dir| !dir.exists()) => None,
+            Ok(Restored::Already) => return None,
+            Ok(Restored::Back) => {
                 self.note_restored(paths, &change);
                 self.restored.insert(path);
                 return None;
@@ -160,7 +171,7 @@ impl RevertedFiles {
         }
 
         let path = change.path().display().to_string();
-        // The other name of a backup is in an undo log.
+        // A restored file is a copy, so it loses its hard links. That does not matter for a backup, whose other name is in an undo log.
         if matches!(change.was(), ObjectState::File(file) if file.is_linked)
             && !change.is_of_permissions()
             && !change.has_backup_name()
@@ -171,14 +182,10 @@ impl RevertedFiles {
             ));
         }
 
-        let is_removal = *change.was() == ObjectState::Nothing;
-        self.changes.push((
-            path,
-            if is_removal {
-                ChangeKind::Removed
-            } else {
-                ChangeKind::Reverted
-            },
-        ));
+        let kind = match change.was() {
+            ObjectState::Nothing => ChangeKind::Removed,
+            _ => ChangeKind::Reverted,
+        };
+        self.changes.push((path, kind));
     }
 }

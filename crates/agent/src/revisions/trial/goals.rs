@@ -7,15 +7,16 @@ use super::record::{Record, Service};
 use crate::services::{self, Neighbours, Spec};
 use dsau_base::sys::Paths;
 
+/// A service, and what is known about the state to which it returns.
 pub(super) struct Goal {
-    /// With its latest rule, and its status before the earliest generation.
+    /// The service with its latest rule, and with its status before the earliest withdrawn generation.
     pub service: Service,
     /// The rule of the generation that the host returns to.
     earlier: Option<Spec>,
 }
 
-/// By their keys. `withdrawn` has the latest first. A service that only the `earlier` rules watch is among them: it may have loaded
-/// the new files at a restart.
+/// The goals of the services, by their keys. `withdrawn` has the latest record first. A service that only the `earlier` rules watch has
+/// a goal too, because it may have loaded the new files at a restart.
 pub(super) fn goals<'a>(withdrawn: impl Iterator<Item = &'a Record>, earlier: &Record) -> BTreeMap<String, Goal> {
     let mut goals = BTreeMap::new();
     for (key, service) in withdrawn.flat_map(|record| &record.services) {
@@ -24,7 +25,8 @@ pub(super) fn goals<'a>(withdrawn: impl Iterator<Item = &'a Record>, earlier: &R
             earlier: None,
         });
         if service.before.is_some() {
-            (goal.service.before, goal.service.was_on_demand) = (service.before, service.was_on_demand);
+            goal.service.before = service.before;
+            goal.service.was_on_demand = service.was_on_demand;
             goal.service.has_neighbours = service.has_neighbours;
         }
     }
@@ -61,13 +63,16 @@ impl Goal {
         self.earlier.as_ref().is_some_and(|earlier| earlier.running)
     }
 
-    /// The state and the checks of its earlier rule, else the state that it had. The checks of a withdrawn rule say nothing about
-    /// the old files. What is not known stays as it is now.
+    /// The spec to which the service returns: the state and the checks of its earlier rule, or else the state that it had. The checks of a
+    /// withdrawn rule say nothing about the old files. What is not known stays as it is now.
     pub fn spec(&self, paths: &Paths) -> Spec {
         let mut spec = self.service.spec.clone();
-        (spec.validate, spec.health) = Default::default();
+        spec.validate.clear();
+        spec.health.clear();
+
+        // `None` stands for unknown.
         let (running, enabled) = match (self.service.before, &self.earlier) {
-            // The earlier rule has not brought it up, and it may have rejected the files of that rule. Only a run can tell.
+            // It was stopped and disabled in spite of any earlier rule, whose files it may have rejected. Only a run can tell.
             (Some((false, Some(false))), _) => (Some(false), Some(false)),
             // An optional rule was skipped if the service was not there.
             (Some((running, _)), Some(earlier)) if running || !earlier.optional => {
@@ -76,21 +81,25 @@ impl Goal {
             (Some((running, enabled)), _) => (Some(running), enabled),
             (None, _) => (None, None),
         };
-        let status = enabled
-            .is_none()
-            .then(|| services::manager_of(&spec, paths).status().ok())
-            .flatten();
+        let status = if enabled.is_none() {
+            services::manager_of(&spec, paths).status().ok()
+        } else {
+            None
+        };
         spec.running = running.or(status.map(|status| status.running)).unwrap_or(spec.running);
         spec.enabled = enabled
             .or(status.and_then(|status| status.enabled))
             .unwrap_or(spec.running);
 
         if let Some(earlier) = &self.earlier {
-            (spec.validate, spec.health) = (earlier.validate.clone(), earlier.health.clone());
-            (spec.health_timeout, spec.settle) = (earlier.health_timeout, earlier.settle);
+            spec.validate = earlier.validate.clone();
+            spec.health = earlier.health.clone();
+            spec.health_timeout = earlier.health_timeout;
+            spec.settle = earlier.settle;
             spec.restart |= earlier.restart;
             if !spec.drains() {
-                (spec.drain, spec.undrain) = (earlier.drain.clone(), earlier.undrain.clone());
+                spec.drain = earlier.drain.clone();
+                spec.undrain = earlier.undrain.clone();
             }
         }
         spec

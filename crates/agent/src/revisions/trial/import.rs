@@ -32,7 +32,7 @@ struct Pending {
 }
 
 impl Generations {
-    /// Whether that version has run since this one. Its runs have made the journals here useless.
+    /// Whether version 0.3 has left state that is not imported yet. Its runs have made any journals of the generations useless.
     pub fn has_old_state(&self) -> bool {
         [OLD_APPLIED, OLD_PENDING]
             .iter()
@@ -51,7 +51,7 @@ impl Generations {
         old.lock()?;
         let pending: Option<Pending> = Store::peek(&self.state.join(OLD_PENDING)).ok().flatten();
         let applied: Option<Applied> = Store::peek(&self.state.join(OLD_APPLIED)).ok().flatten();
-        let known = |number: u64, id: &str, state| Generation {
+        let new_generation = |number: u64, id: &str, state| Generation {
             name: number,
             number,
             id: id.to_string(),
@@ -62,17 +62,14 @@ impl Generations {
         if let Some(pending) = pending {
             let timeout = pending.timeout;
             let waiting = |deadline| State::Waiting { timeout, deadline };
-            let generation = known(
-                pending.number,
-                &pending.id,
-                pending.deadline.map_or(State::Running { timeout }, waiting),
-            );
+            let state = pending.deadline.map_or(State::Running { timeout }, waiting);
+            let generation = new_generation(pending.number, &pending.id, state);
             self.import_trial(&mut stack, generation, pending, &old)?;
         } else {
             stack.generations.clear();
             self.set_incomplete(None);
             if let Some(applied) = applied.filter(|applied| !applied.is_reverted) {
-                let generation = self.push(&mut stack, known(applied.number, &applied.id, State::Kept))?;
+                let generation = self.push(&mut stack, new_generation(applied.number, &applied.id, State::Kept))?;
                 self.set_incomplete(Some(&generation));
             }
             self.save(&stack)?;
@@ -100,18 +97,17 @@ impl Generations {
             }
         };
 
-        let service = |(key, (spec, before))| {
-            (
-                key,
-                Service {
-                    applies: true,
-                    before,
-                    ..Service::of(spec)
-                },
-            )
-        };
+        let mut services = BTreeMap::new();
+        for (key, (spec, before)) in pending.services {
+            let service = Service {
+                applies: true,
+                before,
+                ..Service::of(spec)
+            };
+            services.insert(key, service);
+        }
         let record = Record {
-            services: pending.services.into_iter().map(service).collect(),
+            services,
             commands: pending.commands,
             has_effect: true,
             ..Record::default()

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use super::goals::Goal;
-use super::record::{Record, SavedCommand, classes_of};
+use super::record::{Record, classes_of};
 use crate::changes::undo::{NetChange, Scope, Verdict};
 use crate::services::{ConfigChange, Watch};
 use dsau_base::sys::Paths;
@@ -14,7 +14,8 @@ use dsau_base::sys::Paths;
 pub(super) struct Loads {
     /// What each service has to load, by its key.
     pub services: BTreeMap<String, ConfigChange>,
-    /// The same for those that have done so, in case that a command of the earlier policy changes what they depend on.
+    /// What the services have loaded that have reverted their files by themselves. They must load it again if a command of the earlier
+    /// policy changes what they depend on.
     pub recovered: BTreeMap<String, ConfigChange>,
     /// The lines of the commands that have run with the restored files.
     pub repeated: BTreeSet<Vec<u8>>,
@@ -27,7 +28,7 @@ fn has_recovered(paths: &Paths, key: &str) -> bool {
     rejection.is_some_and(|rejection| !rejection.is_doubtful) && !watch.has_changes()
 }
 
-/// What reverting these changes means for a service. One that was reloaded may have any version of the files.
+/// What a service has to load when these changes are reverted. If the generation has acted on it, it may have any version of the files.
 fn change_for(paths: &Paths, goal: &Goal, changes: &[&NetChange]) -> Option<ConfigChange> {
     let service = &goal.service;
     let all = changes.iter().map(|change| change.path()).collect();
@@ -72,6 +73,7 @@ impl Loads {
             return loads;
         }
 
+        // A change is void if the journal ends as it began, which is so for the files that a service has restored.
         let (void, effective): (Vec<_>, Vec<_>) = all.into_iter().partition(|change| change.is_void());
         if !loads.find_repeated(record, &void, &effective) {
             return loads;
@@ -84,7 +86,8 @@ impl Loads {
         loads
     }
 
-    /// Returns false if a command must still run for a file that a service has restored. The service has to load its result.
+    /// Finds the commands that need not run again. Returns false if a command must still run for a file that a service has restored,
+    /// because the service then has to load its result.
     fn find_repeated(&mut self, record: &Record, void: &[&NetChange], effective: &[&NetChange]) -> bool {
         let of_void = classes_defined_by(record, void);
         let of_effective = classes_defined_by(record, effective);
@@ -92,9 +95,9 @@ impl Loads {
         let mut has_due = false;
 
         for command in &record.commands {
-            // A class without files comes from an earlier command.
+            // A command that no restored file triggers may depend on an earlier command, and then has to run again if that one does.
             let follows_due = has_due && !command.is_triggered(&of_void);
-            if is_repeated(record, command) && !command.is_triggered(&of_effective) && !follows_due {
+            if record.repeated.contains(&command.line) && !command.is_triggered(&of_effective) && !follows_due {
                 self.repeated.insert(command.line.clone());
             } else {
                 has_due = true;
@@ -103,8 +106,4 @@ impl Loads {
         }
         is_complete
     }
-}
-
-fn is_repeated(record: &Record, command: &SavedCommand) -> bool {
-    record.repeated.contains(&command.line)
 }

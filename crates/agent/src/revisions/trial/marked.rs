@@ -7,7 +7,6 @@ use super::goals::{Goal, goals, neighbours};
 use super::loads::Loads;
 use super::record::{Record, Reverted, SavedCommand};
 use super::stack::{Generation, Generations, Stack};
-use super::state::State;
 use crate::changes::undo::{NetChange, Undo};
 use crate::records::leftovers::Remnant;
 use crate::services::{ConfigChange, Neighbours};
@@ -16,7 +15,7 @@ use crate::services::{ConfigChange, Neighbours};
 pub(super) struct Marked {
     pub generations: Vec<(Generation, Record)>,
     pub goals: BTreeMap<String, Goal>,
-    /// That of the generation below them.
+    /// The record of the generation below them.
     pub earlier: Option<Record>,
     /// The units around their services stay as they are.
     pub spares_neighbours: bool,
@@ -24,7 +23,10 @@ pub(super) struct Marked {
 
 impl Marked {
     pub fn of(generations: &Generations, stack: &Stack) -> Marked {
-        let (marked, kept): (Vec<_>, Vec<_>) = stack.generations.iter().partition(|one| one.state == State::Reverting);
+        let (marked, kept): (Vec<_>, Vec<_>) = stack
+            .generations
+            .iter()
+            .partition(|generation| generation.is_reverting());
         let with_record = |generation: &Generation| (generation.clone(), generations.record(generation));
         let marked: Vec<_> = marked.into_iter().rev().map(with_record).collect();
         let earlier = match kept.last() {
@@ -73,7 +75,7 @@ impl Marked {
         commands
     }
 
-    /// The services that may work with their restored files only after commands of the earlier policy, with what they have to load.
+    /// The services whose restored files may work only after commands of the earlier policy have run, each with what it has to load.
     pub fn awaiting_commands(&self) -> BTreeMap<String, ConfigChange> {
         if !self.generations.iter().any(|(_, record)| record.needs_earlier_commands) {
             return BTreeMap::new();
@@ -103,31 +105,34 @@ impl Marked {
 }
 
 impl Reverted {
-    /// `staying` are the paths that are not restored, and `remains` the lines about them.
+    /// `incomplete` is the number of the revision if its journal is incomplete. `staying` are the paths that are not restored, and
+    /// `file_remains` the lines about them.
     pub(super) fn of(
         record: &Record,
         incomplete: Option<u64>,
         staying: &BTreeSet<PathBuf>,
-        remains: Vec<Remnant>,
+        file_remains: Vec<Remnant>,
     ) -> Reverted {
         let classes = record.classes_restored(staying);
-        let gap = |number| format!("what revision {number} added may remain: its journal is missing or incomplete");
-        let killed = record
-            .is_interrupted()
-            .then(|| "the command or package at which its run was killed, if any".to_string());
         let unrepeated = record.commands.iter().filter(|command| !command.is_triggered(&classes));
         let mut programs = record.irreversible.clone();
         programs.extend(unrepeated.map(|command| format!("shellcommands {}", command.program())));
 
+        let mut remains = Vec::new();
+        if let Some(number) = incomplete {
+            remains.push(Remnant::other(format!(
+                "what revision {number} added may remain: its journal is missing or incomplete"
+            )));
+        }
+        if record.is_interrupted() {
+            remains.push(Remnant::other(
+                "the command or package at which its run was killed, if any".to_string(),
+            ));
+        }
+        remains.extend(programs.into_iter().map(Remnant::from_stored));
+        remains.extend(file_remains);
         Reverted {
-            remains: incomplete
-                .map(gap)
-                .into_iter()
-                .chain(killed)
-                .map(Remnant::other)
-                .chain(programs.into_iter().map(Remnant::from_stored))
-                .chain(remains)
-                .collect(),
+            remains,
             classes,
             ..Reverted::default()
         }

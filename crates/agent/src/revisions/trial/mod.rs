@@ -15,12 +15,14 @@
 //! | `stack` | the generations on the disk, their lock and their limits |
 //! | `import` | the trial of version 0.3 |
 //! | `session` | what a run records in its generation: [`Trial`] |
-//! | `open`, `promises` | the beginning and the end of that; what each promise adds |
-//! | `withdraw` | reverting generations |
-//! | `shortcut` | leaving them without the state in between |
-//! | `marked`, `withdrawal`, `preview` | for both: the generations to leave; the result; the dry run |
-//! | `files`, `goals`, `restorer` | their files; the earlier state of their services; the steps to it |
-//! | `loads` | what their services have to load, and what these have taken back by themselves |
+//! | `open`, `promises` | how a run opens and closes its generation; what each promise adds to the record |
+//! | `revert` | leaving withdrawn generations by reverting them: [`withdraw()`] |
+//! | `shortcut` | leaving them straight for the next revision, without the state in between |
+//! | `marked` | for both ways: the generations to leave |
+//! | `outcome` | for both ways: what was done and what remains ([`Withdrawal`]), and the steps that they share |
+//! | `preview` | for both ways: the dry run |
+//! | `files`, `goals`, `restorer` | reverting the files of a generation; the earlier state of its services; the steps to that state |
+//! | `loads` | what these services have to load, and what they have already reverted by themselves |
 //! | `confirm` | the proofs of a trial, and the watchdog that ends it without them |
 
 mod confirm;
@@ -30,26 +32,26 @@ mod import;
 mod loads;
 mod marked;
 mod open;
+mod outcome;
 mod preview;
 mod promises;
 mod record;
 mod restorer;
+mod revert;
 mod session;
 mod shortcut;
 mod stack;
 mod state;
-mod withdraw;
-mod withdrawal;
 
 pub use confirm::{ConfirmError, Fetch, await_confirmation, confirm, verify};
 pub(crate) use files::is_transient;
 pub(crate) use open::resume;
+pub use outcome::Withdrawal;
 pub(crate) use preview::preview;
 pub(crate) use promises::PromiseEnd;
+pub(crate) use revert::{is_due, withdraw, withdrawn_trials};
 pub use session::RevisionOutcome;
 pub(crate) use session::{Entered, Trial};
 pub(crate) use shortcut::{Promised, Shortcut, Way, revert_update_conf, way};
 pub(crate) use stack::has_revision;
 pub use stack::{Leftovers, is_pending};
-pub(crate) use withdraw::{is_due, withdraw, withdrawn_trials};
-pub use withdrawal::Withdrawal;

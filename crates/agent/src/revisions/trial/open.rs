@@ -1,4 +1,4 @@
-//! Begins and ends a run's use of its generation.
+//! Opens the generation that a run applies, keeps its record up to date on the disk, and closes it at the end of the run.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use bstr::BString;
 
+use super::outcome::save_ledgers;
 use super::record::{INTERRUPTED, Record, Service};
 use super::stack::{FollowUp, Generation, Generations, Stack, generation_of, is_pending};
 use super::state::{Event, State};
-use super::withdrawal::save_ledgers;
 use crate::changes::undo::Journal;
 use crate::options::RunOptions;
 use crate::services::Spec;
@@ -19,7 +19,7 @@ use dsau_base::sys::process::{self, Argv, Command};
 use dsau_transfer::fsx::Revision;
 use dsau_transfer::state::{Durability, Store};
 
-/// Runs whose changes one journal records.
+/// The most runs whose changes one journal records.
 const MAX_RUNS: usize = 50;
 /// The files in the inputs directory that have an effect by themselves.
 const EFFECTIVE_POLICY: [&str; 2] = ["update.conf", "cfservd.conf"];
@@ -42,9 +42,11 @@ pub(super) struct Open {
     pub is_recording: bool,
     /// The digests of the parts of the current promise; they settle with it.
     pub parts: Vec<u64>,
+    /// A command or a service may have changed the files in the journal.
     pub ran_programs: bool,
     /// The highest durability that a promise of this run needs.
     pub durability: Durability,
+    /// The first reason that this run has found against a confirmation.
     pub objection: Option<String>,
     /// [`Undo::changes`] when the main phase began.
     pub changes_before: u64,
@@ -69,7 +71,8 @@ pub fn resume(state: &Path, program: &[BString]) -> io::Result<()> {
 }
 
 impl Open {
-    /// `None`: a generation must be withdrawn first.
+    /// Continues the top generation if it has this revision, and otherwise puts a new one on the stack. Returns `None` if a generation
+    /// must be withdrawn first.
     pub fn begin(state: &Path, revision: &Revision, options: &RunOptions) -> io::Result<Option<Open>> {
         let generations = Generations::of(state);
         let mut stack = generations.peek();
@@ -77,6 +80,7 @@ impl Open {
             (top.name, top.number, top.state) == (generation_of(revision), revision.number, State::Kept)
                 && top.id == revision.id
         };
+        // A run that finds its generation kept, and has no revert to follow up, leaves the stack as it is and needs no lock.
         let is_settled = stack.generations.last().is_some_and(is_current) && stack.follow_up.is_none();
         let is_locked = !is_settled || generations.has_old_state();
         if is_locked {
@@ -91,7 +95,9 @@ impl Open {
         let generation = match stack.generations.last_mut().filter(|top| top.is(revision)) {
             Some(top) => {
                 is_amended = top.id != revision.id;
-                (top.name, top.number, top.id) = (generation_of(revision), revision.number, revision.id.clone());
+                top.name = generation_of(revision);
+                top.number = revision.number;
+                top.id = revision.id.clone();
                 top.state = top.state.after(Event::Served {
                     timeout: revision.confirm_timeout,
                     is_pushed: options.pushed,
@@ -131,6 +137,7 @@ impl Open {
         }))
     }
 
+    /// Begins a new generation. A trial that has expired begins again only in a push.
     fn push(
         generations: &Generations,
         stack: &mut Stack,
@@ -155,7 +162,7 @@ impl Open {
         let generation = generations.push(stack, generation)?;
         save_ledgers(&generations.state, &generations.dir_of(&generation))?;
 
-        // No generation below implies its record.
+        // A missing record is derived from the generation below. The first generation has none below it, so it needs a stored record.
         if stack.generations.len() == 1 {
             let record = Record {
                 objection: Some(INTERRUPTED.into()),
@@ -201,8 +208,8 @@ impl Open {
         Ok(())
     }
 
-    /// Whether the changes of a promise belong to the revision. Those of a routine that earlier revisions had, too, do only in its
-    /// first run.
+    /// Whether the changes of a promise belong to the revision. In the first whole run all do. After that, those of a promise that has
+    /// succeeded are repairs of drift, and so are those of a routine action (such as `tidy`) that earlier revisions had too.
     pub fn records(&self, promise: u64, is_routine: bool) -> bool {
         let record = &self.record;
         let is_old = is_routine && record.inherited.contains(&promise) && !record.failing.contains(&promise);
@@ -214,6 +221,7 @@ impl Open {
         self.is_recording || self.journal.is_touched()
     }
 
+    /// Adds a service to the record, or updates its spec there.
     pub fn watch(&mut self, spec: Spec) -> &mut Service {
         let service = self.record.services.entry(spec.key().to_string());
         let service = service.or_insert_with(|| Service::of(spec.clone()));
@@ -221,10 +229,13 @@ impl Open {
         service
     }
 
-    pub fn object(&mut self, objection: impl FnOnce() -> String) {
+    /// Notes a reason against a confirmation, unless the run has found one before.
+    pub fn note_objection(&mut self, objection: impl FnOnce() -> String) {
         self.objection.get_or_insert_with(objection);
     }
 
+    /// Completes the journal and the record, and lets the time for a confirmation begin. `is_whole`: the run has gone through the whole
+    /// policy.
     pub fn finish(&mut self, paths: &Paths, is_whole: bool, fetched: BTreeSet<PathBuf>) -> io::Result<()> {
         let journaled = self.journal.finish(self.ran_programs);
         if journaled.is_err() {
@@ -252,23 +263,29 @@ impl Open {
             self.generations.set_ended(&self.generation);
         }
         if self.is_locked {
-            let before = self.generations.lock()?;
-            let mut stack = before.clone();
-            if let Some(top) = stack
-                .generations
-                .last_mut()
-                .filter(|top| matches!(top.state, State::Running { .. }))
-            {
-                top.state = top.state.after(Event::Idle(jiff::Timestamp::now().as_millisecond()));
-            }
-
-            stack.follow_up.take_if(|_| is_whole);
-            self.generations.trim(&stack)?;
-            if stack != before {
-                self.generations.save(&stack)?;
-            }
+            self.update_stack(is_whole)?;
         }
         journaled.and(saved)
+    }
+
+    /// Starts the deadline of a trial, ends the follow-up of a revert, and removes the journals beyond the limits.
+    fn update_stack(&self, is_whole: bool) -> io::Result<()> {
+        let before = self.generations.lock()?;
+        let mut stack = before.clone();
+        if let Some(top) = stack.generations.last_mut()
+            && matches!(top.state, State::Running { .. })
+        {
+            top.state = top.state.after(Event::Idle(jiff::Timestamp::now().as_millisecond()));
+        }
+        if is_whole {
+            stack.follow_up = None;
+        }
+
+        self.generations.trim(&stack)?;
+        if stack != before {
+            self.generations.save(&stack)?;
+        }
+        Ok(())
     }
 
     fn save_at_end(&mut self) -> io::Result<()> {

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use super::files::{is_shown, obstacle};
 use super::loads::Loads;
 use super::marked::Marked;
-use super::record::{Reverted, SavedCommand};
+use super::outcome::Withdrawal;
+use super::record::Reverted;
 use super::shortcut::Shortcut;
 use super::stack::Generations;
-use super::withdrawal::Withdrawal;
 use crate::changes::undo::{NetChange, Undo, Verdict};
 use crate::records::leftovers::Remnant;
 use crate::reporting::event::ChangeKind;
@@ -16,7 +16,7 @@ use crate::services::{self, Failure, Files, Step};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::Revision;
 
-/// What [`super::withdraw()`] would do, and the files that it would restore, in their order. With a shortcut, what that would. Changes nothing.
+/// What [`super::withdraw()`] or the `shortcut` would do, and the files that it would restore, in their order. Changes nothing.
 pub fn preview(
     paths: &Paths,
     withdrawn: &[u64],
@@ -31,19 +31,23 @@ pub fn preview(
     let mut files = Vec::new();
     let mut restored = BTreeSet::new();
 
-    shortcut.inspect(|shortcut| drop(shortcut.take_services(&mut marked)));
+    if let Some(shortcut) = shortcut {
+        shortcut.take_services(&mut marked);
+    }
     for (generation, record) in &mut marked.generations {
         let mut changes = generations
             .journal(generation)
             .net_changes(&Undo::default())
             .unwrap_or_default();
-        shortcut.inspect(|shortcut| shortcut.spare(paths, &mut changes));
+        if let Some(shortcut) = shortcut {
+            shortcut.spare(paths, &mut changes);
+        }
 
         let loads = Loads::of(paths, &marked.goals, record, &changes);
         let mut staying = BTreeSet::new();
         let mut remains = Vec::new();
         for change in changes.into_iter().filter(|change| is_shown(paths, change)) {
-            // What a later generation has changed too is as that one found it by the time it is reverted.
+            // If a later generation has changed the path too, the disk says nothing: the revert of that generation comes first.
             let is_again = restored.contains(&change.path());
             if !is_again && let Some(why) = obstacle(&change) {
                 remains.push(Remnant::file(&change.path(), why));
@@ -64,33 +68,26 @@ pub fn preview(
         record.reverted = Some(reverted.with(loads));
     }
 
-    withdrawal.changes.extend(
-        marked
-            .commands()
-            .into_iter()
-            .filter(|saved| shortcut.is_none_or(|shortcut| shortcut.must_repeat(&marked, saved)))
-            .map(SavedCommand::program)
-            .map(|program| (program, ChangeKind::Executed)),
-    );
+    for command in marked.commands() {
+        if shortcut.is_none_or(|shortcut| shortcut.must_repeat(&marked, command)) {
+            withdrawal.changes.push((command.program(), ChangeKind::Executed));
+        }
+    }
 
     for (goal, change) in marked.services() {
         let spec = goal.spec_after(paths, &restored);
         withdrawal.drain(&spec, paths, change, true);
-        let result = services::forecast(
+        let mut result = services::forecast(
             &spec,
             services::manager_of(&spec, paths).as_mut(),
             change,
             Files::Previous,
         );
-        // The revert brings its start script back.
-        let start = (result.failure == Some(Failure::NotInstalled)).then_some(Step::Start);
-        withdrawal.add_steps(
-            result
-                .steps
-                .into_iter()
-                .chain(start)
-                .map(|step| (spec.name.clone(), step)),
-        );
+        // A service that is missing now gets its start script back with the revert.
+        if result.failure == Some(Failure::NotInstalled) {
+            result.steps.push(Step::Start);
+        }
+        withdrawal.add_steps(result.steps.into_iter().map(|step| (spec.name.clone(), step)));
     }
     withdrawal.add_steps(marked.neighbours().plan(paths).unwrap_or_default());
     (withdrawal, files)

@@ -13,11 +13,11 @@ use crate::reporting::outcome::PromiseOutcome;
 use dsau_base::text::stable_words;
 use dsau_transfer::state::{Durability, key_of};
 
-/// Promises whose digests a record keeps.
+/// The most promises whose digests a record keeps.
 const MAX_PROMISES: usize = 200_000;
-/// Files that a record names for each promise that defines classes.
+/// The most files that a record names for each promise that defines classes.
 const MAX_SOURCES: usize = 20;
-/// Irreversible changes that a record names.
+/// The most irreversible changes that a record names.
 const MAX_IRREVERSIBLE: usize = 100;
 
 /// A promise that has ended.
@@ -25,7 +25,7 @@ pub struct PromiseEnd<'a> {
     /// Its lock key.
     pub key: &'a str,
     pub action: &'a str,
-    /// Without arguments of commands.
+    /// Its name for messages; for a command, without the arguments.
     pub name: &'a str,
     /// Its path or command line.
     pub object: &'a BStr,
@@ -48,7 +48,7 @@ pub struct PromiseEnd<'a> {
     pub has_changed: bool,
     /// Its action makes changes on any ordinary day, as `tidy` does.
     pub is_routine: bool,
-    /// What its records need, so that it does nothing twice.
+    /// How durable the records of the promise must be, so that it does nothing twice.
     pub durability: Durability,
 }
 
@@ -57,7 +57,7 @@ fn digest(key: &[u8]) -> u64 {
     hash.as_bytes().first_chunk().copied().map_or(0, u64::from_le_bytes)
 }
 
-/// Whether a path or command line has this path, or one below it.
+/// Whether a path or command line mentions this path, or a path below it.
 fn names_path(text: &BStr, path: &Path) -> bool {
     let path = path.as_os_str().as_encoded_bytes();
     let is_of_name = |byte: &u8| byte.is_ascii_alphanumeric() || b"._-".contains(byte);
@@ -70,26 +70,26 @@ impl Open {
     fn note_sources(&mut self, end: &PromiseEnd<'_>) {
         let recent = self.journal.take_recent();
         let sources = &mut self.record.sources;
-        if end.defined.is_empty() || recent.is_empty() && end.triggers.is_empty() {
+        if end.defined.is_empty() || (recent.is_empty() && end.triggers.is_empty()) {
             return;
         }
 
+        // The empty path stands for unknown files. It never stays after a revert, so the class is then defined again in any case.
         let mut files: BTreeSet<PathBuf> = recent
             .into_iter()
             .filter(|path| !path.is_dir())
             .take(MAX_SOURCES)
             .collect();
         for trigger in &end.triggers {
-            // The empty path never stays, so the class is defined again in any case.
-            files.extend(
-                sources
-                    .get(&key_of(trigger))
-                    .cloned()
-                    .unwrap_or_else(|| [PathBuf::new()].into()),
-            );
+            match sources.get(&key_of(trigger)) {
+                Some(known) => files.extend(known.iter().cloned()),
+                None => files.extend([PathBuf::new()]),
+            }
         }
 
-        files.extend((files.len() >= MAX_SOURCES).then(PathBuf::new));
+        if files.len() >= MAX_SOURCES {
+            files.insert(PathBuf::new());
+        }
         for class in &end.defined {
             sources.entry(key_of(class)).or_default().extend(files.iter().cloned());
         }
@@ -103,7 +103,7 @@ impl Open {
         })
     }
 
-    /// Records a failure; returns why it is not excused.
+    /// Records a failure. Returns why it speaks against the revision, or `None` if the promise has failed in the same way before.
     fn note_failure(&mut self, promise: u64, end: &PromiseEnd<'_>) -> Option<&'static str> {
         let errors: BTreeSet<u64> = end
             .errors
@@ -121,8 +121,10 @@ impl Open {
             Some("fails, and did not before")
         } else if end.errors.iter().any(is_new) {
             Some("has a new error")
+        } else if !end.triggers.is_empty() || self.has_changed_input(end) {
+            Some("fails after a change")
         } else {
-            (!end.triggers.is_empty() || self.has_changed_input(end)).then_some("fails after a change")
+            None
         };
 
         if self.has_room() {
@@ -155,14 +157,15 @@ impl Trial {
         }
     }
 
-    /// Before something may run that no revert takes back. If the run is killed, its record must say so.
+    /// To be called before something runs that no revert takes back. If the run is killed there, its record must say so.
     pub fn begin_irreversible(&mut self) {
         if let Some(open) = self.open.as_mut().filter(|open| open.is_unwritten()) {
             open.save_as_running();
         }
     }
 
-    /// The current promise has a part that depends on a class. With a new part it counts as one that has never succeeded.
+    /// Notes that the current promise has a part that depends on a class. If that part is new, the changes of the promise belong to the
+    /// revision, as if the promise had never succeeded.
     pub fn note_part(&mut self, name: &[u8]) {
         let Some(open) = &mut self.open else { return };
         let part = digest(name);
@@ -178,6 +181,7 @@ impl Trial {
         }
     }
 
+    /// Records the result of a promise: its effect, an objection if it has newly failed, and what a revert cannot take back.
     pub fn end_promise(&mut self, end: &PromiseEnd<'_>) {
         let promise = digest(end.key.as_bytes());
         let title = || format!("{} {}", end.action, end.name);
@@ -200,19 +204,25 @@ impl Trial {
             open.record.has_effect = is_new || !end.is_routine || open.has_changed_input(end);
         }
 
-        let objection = has_failed.then(|| open.note_failure(promise, end)).flatten();
+        let objection = if has_failed {
+            open.note_failure(promise, end)
+        } else {
+            None
+        };
         if let Some(why) = objection {
-            open.object(|| format!("{} {why}", title()));
+            open.note_objection(|| format!("{} {why}", title()));
         }
 
         // A new failure may have come halfway.
         let may_have_acted = end.has_acted || objection.is_some();
-        if !end.is_reversible && may_have_acted && (records || is_triggered && open.is_affected()) {
+        if !end.is_reversible && may_have_acted && (records || (is_triggered && open.is_affected())) {
             open.ran_programs = true;
-            open.record.needs_earlier_commands |= end.action == "shellcommands" && (is_new || end.needs_policy);
+            let is_command = end.action == "shellcommands";
+            open.record.needs_earlier_commands |= is_command && (is_new || end.needs_policy);
             open.record.has_triggered_processes |= is_triggered && end.action == "processes";
-            // A reload that the earlier revision has, too, is undone by running it again.
-            if !(is_triggered && !is_new && end.action == "shellcommands") {
+            // A triggered command that the earlier revision has too, such as a reload, is undone by running it again.
+            let is_repeatable = is_command && is_triggered && !is_new;
+            if !is_repeatable {
                 let doubt = if end.has_acted {
                     ""
                 } else {
@@ -234,13 +244,13 @@ impl Trial {
         let Some(open) = &mut self.open else { return };
         let refusal = digest(&[path.as_os_str().as_encoded_bytes(), content].concat());
         open.record.failing.insert(refusal);
-        if !open
+        let is_known = open
             .record
             .failed_before
             .as_ref()
-            .is_some_and(|before| before.contains(&refusal))
-        {
-            open.object(|| format!("the new content of {} is invalid", path.display()));
+            .is_some_and(|before| before.contains(&refusal));
+        if !is_known {
+            open.note_objection(|| format!("the new content of {} is invalid", path.display()));
         }
     }
 
@@ -253,7 +263,7 @@ impl Trial {
     /// A service has rejected a change.
     pub fn note_revert(&mut self, object: &dyn std::fmt::Display) {
         if let Some(open) = &mut self.open {
-            open.object(|| format!("the change to {object} was reverted"));
+            open.note_objection(|| format!("the change to {object} was reverted"));
         }
     }
 
@@ -264,7 +274,7 @@ impl Trial {
         }
     }
 
-    /// A module has run. Most only define classes, and their status means nothing, so only a new or changed one counts.
+    /// A module has run. Most modules only define classes, and their exit status means nothing, so only a new or changed module counts.
     pub fn note_module(&mut self, name: &BStr, program: PathBuf, status: i32) {
         let Some(open) = &mut self.open else { return };
         let module = digest(name);
@@ -278,7 +288,7 @@ impl Trial {
             open.record.has_effect = true;
             open.note_irreversible(title);
             if status != 0 && open.record.is_new_failure(module) {
-                open.object(|| format!("module {name} ends with status {status}, and did not before"));
+                open.note_objection(|| format!("module {name} ends with status {status}, and did not before"));
             }
         }
 

@@ -1,4 +1,5 @@
-//! What a generation has done besides changing files, and what its runs have shown.
+//! The record of a generation: what it has done besides changing files, and what its runs have shown. An *objection* is a reason for
+//! which the host refuses to confirm the generation. Promises and error messages are known here by their digests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -26,13 +27,13 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Record {
-    /// By their keys.
+    /// The services that it watches, by their keys.
     pub services: BTreeMap<String, Service>,
     /// The other units that steps on these services have changed.
     pub neighbours: Neighbours,
     /// Commands that changed files triggered. They load the old files after a revert.
     pub commands: Vec<SavedCommand>,
-    /// The lines of those that the revert of a service has repeated since they last ran.
+    /// The lines of those commands that the revert of a service has repeated since they last ran.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub repeated: BTreeSet<Vec<u8>>,
     /// The escaped classes that have triggered a command, also one that is not saved.
@@ -60,13 +61,13 @@ pub(super) struct Record {
     pub settled: BTreeSet<u64>,
     /// Digests of the commands that a changed golden file would have triggered in its first run.
     pub idle_steps: BTreeSet<u64>,
-    /// Both of these for earlier generations.
+    /// `settled` and `idle_steps` of the earlier generations.
     pub inherited: BTreeSet<u64>,
     /// Digests of the promises that failed when they last ran.
     pub failing: BTreeSet<u64>,
     /// For those promises: digests of their error messages.
     pub errors: BTreeMap<u64, BTreeSet<u64>>,
-    /// All these digests at the end of the generation before; `None` if they are unknown.
+    /// The digests in `failing` and `errors` at the end of the generation before; `None` if they are unknown.
     pub failed_before: Option<BTreeSet<u64>>,
     /// Why its last run does not allow a confirmation.
     pub objection: Option<String>,
@@ -86,10 +87,10 @@ pub(super) struct Reverted {
     /// The same for the services that have reverted and loaded their files by themselves.
     #[serde(default)]
     pub recovered: BTreeMap<String, ConfigChange>,
-    /// The lines of the commands that these have repeated.
+    /// The lines of the commands that the reverts of those services have repeated.
     #[serde(default)]
     pub repeated: BTreeSet<Vec<u8>>,
-    /// The reverted paths that services watch, as far as JSON can hold them.
+    /// The reverted paths that services watch, except those that are not UTF-8, which JSON cannot hold.
     #[serde(default)]
     pub watched: BTreeSet<PathBuf>,
     /// The classes whose files were restored.
@@ -101,9 +102,10 @@ pub(super) struct Service {
     pub spec: Spec,
     /// The class of its rule has held.
     pub applies: bool,
-    /// Whether it was running and enabled before the generation acted on it; `None` if it has not.
+    /// [`Status::running`](crate::services::Status::running) and `enabled` before the generation acted on the service; `None` if the
+    /// generation has not acted on it.
     pub before: Option<(bool, Option<bool>)>,
-    /// It was its socket that did.
+    /// `before` is the state of its socket, which started the service on demand.
     #[serde(default)]
     pub was_on_demand: bool,
     /// The effects of its steps are in [`Record::neighbours`]. False in the records of version 0.3.0 and of killed runs.
@@ -157,8 +159,9 @@ impl SavedCommand {
 
     pub fn command(&self) -> Command {
         let line = BString::from(self.line.clone());
+        let timeout = self.timeout.unwrap_or(COMMAND_TIMEOUT);
         Command {
-            timeout: self.timeout.or(Some(COMMAND_TIMEOUT)).filter(|_| !self.background),
+            timeout: if self.background { None } else { Some(timeout) },
             umask: self.umask,
             uid: self.uid,
             gid: self.gid,
@@ -184,12 +187,12 @@ impl Record {
         self.objection.as_deref() == Some(INTERRUPTED)
     }
 
-    /// See [`Record::implied_successor`].
+    /// Whether the record is not stored, but derived by [`Record::implied_successor`].
     pub fn is_implied(&self) -> bool {
         self.objection.as_deref() == Some(UNRECORDED)
     }
 
-    /// Whether it has the earlier state of a service by its rule.
+    /// Whether the generation has acted on the service with this key, and so has recorded its earlier state.
     pub fn has_acted_on(&self, key: &str) -> bool {
         self.services.get(key).is_some_and(|service| service.before.is_some())
     }
@@ -201,7 +204,8 @@ impl Record {
             .is_some_and(|before| !before.contains(&digest))
     }
 
-    /// Its classes without those whose files all stay. A command that set up a new directory, too, must not run again.
+    /// The classes that a revert defines again: all but those whose files all stay. A command that has set up a new directory, which
+    /// therefore stays, must not run again.
     pub fn classes_restored(&self, staying: &BTreeSet<PathBuf>) -> BTreeSet<String> {
         let is_restored = |class: &&String| self.sources.get(*class).is_none_or(|files| !files.is_subset(staying));
         self.classes.iter().filter(is_restored).cloned().collect()
@@ -232,8 +236,8 @@ impl Record {
         paths
     }
 
-    /// Whether it adds no more to an implied record than that a run has ended without a failure. Without that, the next run counts as
-    /// the first one, and a revert is the same.
+    /// Whether this record adds no more to the implied record `earlier` than that a run has ended without a failure. Such a record need
+    /// not be synced: if it is lost, the next run counts as the first one, and a revert does the same.
     pub fn only_completes(&self, earlier: &Record, journaled: &BTreeSet<PathBuf>) -> bool {
         if !earlier.is_implied() {
             return false;
@@ -270,7 +274,7 @@ impl Record {
             && self.secrets == other.secrets
     }
 
-    /// The record of the next generation as long as none is stored; with the paths in its journal.
+    /// The record of the next generation as long as none is stored. `journaled` are the paths in the journal of that generation.
     pub fn implied_successor(&self, journaled: &BTreeSet<PathBuf>) -> Record {
         Record {
             objection: Some(UNRECORDED.into()),
@@ -290,7 +294,7 @@ impl Record {
         let failures = self.failing.iter().chain(self.errors.values().flatten());
         Record {
             inherited,
-            // A lock may keep one from running.
+            // A lock may keep a failing promise from running in the next generation, and it must still be known to fail then.
             failing: self.failing.clone(),
             errors: self.errors.clone(),
             failed_before: self.is_applied.then(|| failures.copied().collect()),

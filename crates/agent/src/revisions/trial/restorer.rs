@@ -5,7 +5,7 @@ use std::io;
 use std::path::PathBuf;
 
 use super::goals::Goal;
-use super::withdrawal::Withdrawal;
+use super::outcome::Withdrawal;
 use crate::quiet_command::Failed;
 use crate::records::leftovers::Remnant;
 use crate::services::machine::{self, Action, Event, Load, Report, State, Write};
@@ -14,9 +14,9 @@ use dsau_base::sys::Paths;
 
 pub(super) struct Restorer<'a> {
     paths: &'a Paths,
-    /// Those of the generations, and then those of its own steps.
+    /// The earlier state of the units that the generations have changed as a side effect. Its own steps add those that they stop.
     neighbours: Neighbours,
-    /// The services that get a state of their own.
+    /// The keys of the services that return to a recorded state of their own, and so do not count as neighbours.
     keys: BTreeSet<String>,
     /// Why an owed reload is not recorded. The other services are restored all the same.
     unrecorded: Option<io::Error>,
@@ -36,7 +36,8 @@ impl<'a> Restorer<'a> {
         }
     }
 
-    /// Before the files are reverted, which may remove the start script or unit that is needed to stop a service.
+    /// Stops the services and units that are not to run. This precedes the revert of the files, which may remove the start script or
+    /// unit that is needed to stop a service.
     pub fn stop_first<'g>(&mut self, goals: impl Iterator<Item = &'g Goal>, out: &mut Withdrawal) {
         let acted_on = Vec::from_iter(goals.filter(|goal| goal.service.before.is_some()));
         for goal in &acted_on {
@@ -66,6 +67,8 @@ impl<'a> Restorer<'a> {
         }
     }
 
+    /// Brings the services and their neighbours to their earlier state, after the files in `reverted` are restored. Fails only if an owed
+    /// reload cannot be recorded; other failures go to `out`.
     pub fn restore_all<'g>(
         &mut self,
         services: impl Iterator<Item = (&'g Goal, Option<ConfigChange>)>,
@@ -80,12 +83,12 @@ impl<'a> Restorer<'a> {
 
         // A service may depend on a unit that is restored after it.
         let needs_retry = results.iter().any(Option::is_some);
-        let steps = needs_retry
-            .then(|| self.neighbours.restore(self.paths).ok())
-            .flatten()
-            .unwrap_or_default()
-            .steps;
+        let mut steps = Vec::new();
+        if needs_retry && let Ok(restored) = self.neighbours.restore(self.paths) {
+            steps = restored.steps;
+        }
         if steps.is_empty() {
+            // Nothing has happened since the last service was tried, so it gets no second try.
             results.pop();
         }
         out.add_steps(steps);
@@ -94,7 +97,8 @@ impl<'a> Restorer<'a> {
             if failure.blames_files() && !failure.precedes_load() {
                 let first = (goal.service.spec.name.clone(), failure.to_string());
                 out.failures.retain(|failure| *failure != first);
-                self.restore(goal, change.filter(|_| failure.leaves_reload()), reverted, out);
+                let change = if failure.leaves_reload() { change } else { None };
+                self.restore(goal, change, reverted, out);
             }
         }
         report(self.neighbours.restore(self.paths), out);
@@ -139,7 +143,7 @@ impl<'a> Restorer<'a> {
         self.neighbours.add_later(lost);
     }
 
-    /// A reload that fails stays owed.
+    /// Brings one service to a spec, and notes the other units that this stops. A reload that fails stays owed.
     fn activate(
         &mut self,
         goal: &Goal,
@@ -153,8 +157,12 @@ impl<'a> Restorer<'a> {
         let mut recorded = Ok(());
 
         // Without the record of what the revision has started, stopping that would look like a side effect.
-        let is_stop_safe = spec.running || goal.service.has_neighbours || goal.service.before.is_none();
-        let mut begin = |_| survey = survey.take().or_else(|| is_stop_safe.then(|| Survey::take(paths)));
+        let needs_survey = spec.running || goal.service.has_neighbours || goal.service.before.is_none();
+        let mut begin = |_| {
+            if needs_survey && survey.is_none() {
+                survey = Some(Survey::take(paths));
+            }
+        };
         out.drain(spec, paths, change, false);
         let restart = spec.restart;
         machine::drive(State::Idle, Event::Withdrawn(Load { change, restart }), |action| {
@@ -175,6 +183,7 @@ impl<'a> Restorer<'a> {
             }
             None
         });
+
         if let Some(survey) = survey {
             self.add_losses(survey.and_then(|survey| survey.losses(spec, paths)), out);
         }

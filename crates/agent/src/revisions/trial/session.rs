@@ -26,7 +26,7 @@ pub enum Entered {
     Apply,
     /// It applies the revision, which cannot be reverted exactly for this reason.
     ApplyUnrecorded(io::Error),
-    /// Nothing, until an earlier generation is reverted.
+    /// It may do nothing until an earlier generation is reverted.
     WithdrawFirst,
 }
 
@@ -65,7 +65,7 @@ pub struct Trial {
     pub(crate) promised: Option<Promised>,
 }
 
-fn unlisted(failed: Failed) -> io::Error {
+fn survey_error(failed: Failed) -> io::Error {
     io::Error::other(format!(
         "Cannot list the units for a rollback: systemctl failed {failed}"
     ))
@@ -76,12 +76,12 @@ impl Trial {
         self.revision.as_ref()
     }
 
-    /// For a run that takes no part in the generation.
+    /// Notes the served revision in a run that takes no part in its generation.
     pub fn see(&mut self, revision: &Revision) {
         self.revision.get_or_insert_with(|| revision.clone());
     }
 
-    /// To be called before anything is copied from a revision; after an error nothing may be.
+    /// Opens the generation of a revision. To be called before anything is copied from it; after an error nothing may be copied.
     pub fn enter(
         &mut self,
         paths: &Paths,
@@ -93,17 +93,16 @@ impl Trial {
             return Ok(Entered::Apply);
         }
         if self.is_reverting {
-            if !Generations::of(&paths.state())
-                .peek()
-                .returns_to(&options.withdraw, revision)
-            {
+            let stack = Generations::of(&paths.state()).peek();
+            if !stack.returns_to(&options.withdraw, revision) {
                 return Err(io::Error::other("the withdrawn revision must be reverted first"));
             }
             self.see(revision);
             return Ok(Entered::Apply);
         }
 
-        // The server may name another generation than the one that the run has continued. An error has marked that as incomplete.
+        // The server may name another generation than the one that the run has continued, so that one is closed first. If this fails,
+        // the generation has been marked as incomplete.
         let _ = self.finish(paths, undo, false);
         let has_continued = self.open.take().is_some();
         let state = &paths.state();
@@ -117,8 +116,9 @@ impl Trial {
             Err(error) if revision.confirm_timeout.is_none() => {
                 let generations = Generations::of(state);
                 // The generation may have begun before the error, or in an earlier run.
-                let marker =
-                    generations.incomplete_marker(generations.peek().generations.last().filter(|top| top.is(revision)));
+                let stack = generations.peek();
+                let begun = stack.generations.last().filter(|top| top.is(revision));
+                let marker = generations.incomplete_marker(begun);
                 undo.set_missing(Some(MissingJournal::Optional { marker }));
                 Entered::ApplyUnrecorded(error)
             }
@@ -181,7 +181,7 @@ impl Trial {
             let stack = Generations::of(state).peek();
             // A real run reverts what is withdrawn, and then comes here again.
             let is_due = !options.dry_run && stack.clone().mark(&[], Some(served)) > 0;
-            self.ahead_with = stack.later_than(served).filter(|_| !is_due);
+            self.ahead_with = if is_due { None } else { stack.later_than(served) };
         }
         self.ahead_with
     }
@@ -197,7 +197,7 @@ impl Trial {
             .is_some_and(|revision| revision.confirm_timeout.is_some())
     }
 
-    /// When the main phase begins. Returns the classes that the changes of a reverted generation had defined.
+    /// To be called when the main phase begins. Returns the classes that the changes of a reverted generation had defined.
     pub fn begin_main(&mut self, undo: &Undo) -> Vec<BString> {
         let Some(open) = &mut self.open else { return Vec::new() };
         if std::mem::take(&mut open.is_amended) && !open.record.is_closed {
@@ -216,7 +216,7 @@ impl Trial {
         self.open.as_ref().is_some_and(|open| !open.record.is_applied)
     }
 
-    /// Whether the host has not had a whole run with its revision since that arrived, or since a revert. No lock delays that.
+    /// Whether the host has had no whole run with its revision since that arrived, or since a revert. No lock may delay such a run.
     pub fn is_due(&self) -> bool {
         let is_due = |open: &Open| !open.record.is_applied || open.follow_up.is_some();
         self.open.as_ref().is_some_and(is_due)
@@ -237,8 +237,10 @@ impl Trial {
 
     /// Takes [`super::stack::FollowUp::reloads`], if this phase watches services.
     pub fn take_reloads(&mut self) -> BTreeMap<String, ConfigChange> {
-        let open = self.open.as_mut().filter(|_| !self.watched.is_empty());
-        let follow_up = open.and_then(|open| open.follow_up.as_mut());
+        if self.watched.is_empty() {
+            return BTreeMap::new();
+        }
+        let follow_up = self.open.as_mut().and_then(|open| open.follow_up.as_mut());
         follow_up
             .map(|follow_up| std::mem::take(&mut follow_up.reloads))
             .unwrap_or_default()
@@ -249,12 +251,13 @@ impl Trial {
         self.fetched.insert(path);
     }
 
-    /// Before the files of these services change.
+    /// Records the services that the run watches. To be called before their files change.
     pub fn watch_services(&mut self, specs: Vec<Spec>) -> io::Result<()> {
         self.watched.extend_from_slice(&specs);
-        let Some(open) = self.open.as_mut().filter(|_| !specs.is_empty()) else {
+        let Some(open) = &mut self.open else { return Ok(()) };
+        if specs.is_empty() {
             return Ok(());
-        };
+        }
         for spec in specs {
             open.watch(spec);
         }
@@ -289,7 +292,8 @@ impl Trial {
         untouched.filter(is_absent).cloned().collect()
     }
 
-    /// After packages were installed. Those stay after a revert, but a service that came with them is stopped and disabled.
+    /// Records which of the `absent` services have come with the packages that were just installed. The packages stay after a revert,
+    /// but these services are stopped and disabled.
     pub fn note_installed(&mut self, absent: Vec<Spec>, paths: &Paths) -> io::Result<()> {
         let Some(open) = &mut self.open else { return Ok(()) };
         for spec in absent {
@@ -301,7 +305,7 @@ impl Trial {
         Ok(())
     }
 
-    /// Before a service is started, stopped or reloaded.
+    /// Records the status to which a revert returns a service. To be called before it is started, stopped or reloaded.
     pub fn note_status(&mut self, spec: &Spec, status: Status, paths: &Paths) -> io::Result<()> {
         let Some(open) = self.open.as_mut().filter(|open| open.is_affected()) else {
             return Ok(());
@@ -316,18 +320,18 @@ impl Trial {
         }
         open.save()?;
         if self.survey.is_none() {
-            self.survey = Some(Survey::take(paths).map_err(unlisted)?);
+            self.survey = Some(Survey::take(paths).map_err(survey_error)?);
         }
         Ok(())
     }
 
-    /// After these steps.
+    /// Records the other units that the steps on a service have changed since [`Trial::note_status`].
     pub fn note_neighbours(&mut self, spec: &Spec, paths: &Paths) -> io::Result<()> {
         let (Some(survey), Some(open)) = (self.survey.take(), &mut self.open) else {
             return Ok(());
         };
 
-        let mut neighbours = survey.changes(spec, paths).map_err(unlisted)?;
+        let mut neighbours = survey.changes(spec, paths).map_err(survey_error)?;
         neighbours.forget(|key| open.record.has_acted_on(key));
         let has_none = neighbours == Neighbours::default();
         open.record.neighbours.add_later(neighbours);
@@ -341,29 +345,32 @@ impl Trial {
         open.save()
     }
 
-    /// After changes have defined classes.
+    /// Records the classes that changes have defined.
     pub fn note_classes<'c>(&mut self, classes: impl Iterator<Item = &'c BString>) {
         if let Some(open) = self.open.as_mut().filter(|open| open.journal.is_touched()) {
             open.record.classes.extend(classes.map(|class| key_of(class)));
         }
     }
 
-    /// Before a command runs that a changed file has triggered.
+    /// Records a command that a changed file has triggered, before it runs. Without `command`, a revert cannot repeat it by itself.
     pub fn note_command(&mut self, line: &[u8], command: Option<&Command>, triggers: &[BString]) -> io::Result<()> {
         let Some(open) = self.open.as_mut().filter(|open| open.journal.is_touched()) else {
             return Ok(());
         };
-        let saved = command
-            .map(|command| SavedCommand::of(line, command, triggers.iter().map(|class| key_of(class)).collect()));
-        open.record.classes.extend(triggers.iter().map(|class| key_of(class)));
-        open.record.triggers.extend(triggers.iter().map(|class| key_of(class)));
+        let triggers: BTreeSet<String> = triggers.iter().map(|class| key_of(class)).collect();
+        open.record.classes.extend(triggers.iter().cloned());
+        open.record.triggers.extend(triggers.iter().cloned());
         open.record.repeated.remove(line);
-        let saved = saved.filter(|saved| !open.record.commands.contains(saved));
-        open.record.commands.extend(saved);
+        if let Some(command) = command {
+            let saved = SavedCommand::of(line, command, triggers);
+            if !open.record.commands.contains(&saved) {
+                open.record.commands.push(saved);
+            }
+        }
         open.save()
     }
 
-    /// After the revert of a service has repeated such a command with success.
+    /// Records that the revert of a service has repeated a triggered command with success.
     pub fn note_repeated(&mut self, line: &[u8]) {
         if let Some(open) = &mut self.open {
             open.record.repeated.insert(line.to_vec());
@@ -394,7 +401,8 @@ impl Trial {
         open.finish(paths, is_whole, std::mem::take(&mut self.fetched))
     }
 
-    /// Releases the generation, and gives what the master should know. Leftovers of the generations `asked` are always included.
+    /// Releases the generation, and returns what the master should know. The leftovers of the generations in `asked` are included even
+    /// if they were reported before. With `is_reported`, all leftovers count as reported from here on.
     pub fn outcome(&mut self, state: &Path, asked: &[u64], is_reported: bool) -> Option<RevisionOutcome> {
         let record = self.open.take().map(|open| open.record);
         if record.is_none() && asked.is_empty() && !self.is_ahead() {
@@ -409,7 +417,9 @@ impl Trial {
             && leftovers.iter().any(|left| !left.is_reported)
             && let Ok(mut stack) = generations.lock()
         {
-            stack.leftovers.iter_mut().for_each(|left| left.is_reported = true);
+            for leftover in &mut stack.leftovers {
+                leftover.is_reported = true;
+            }
             // After an error they are reported once more.
             let _ = generations.save(&stack);
         }

@@ -2,7 +2,8 @@
 //! none, if the host has never had the next one, or drift that the generations have repaired.
 //!
 //! A dry run shows the result of the revert and the next revision together. Only what would then differ from now is reverted, and the
-//! run of that revision loads it with its own changes. The journals of the services have both, so that a rejection restores all. If it is new to the host, it takes over the journals.
+//! run of that revision loads it with its own changes. The journals of the services record both, so that a rejection
+//! restores everything. If the revision is new to the host, it takes over the journals of the withdrawn generations.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
@@ -12,11 +13,11 @@ use super::files::{RevertedFiles, is_shown};
 use super::goals::Goal;
 use super::loads::Loads;
 use super::marked::{Marked, net_changes};
+use super::outcome::{Withdrawal, revert_changes};
 use super::record::{INTERRUPTED, Record, Reverted, SavedCommand, classes_of};
 use super::restorer::Restorer;
 use super::stack::{Generation, Generations, Stack, generation_of};
 use super::state::State;
-use super::withdrawal::{Withdrawal, revert_changes};
 use crate::changes::planned::{Node, Planned};
 use crate::changes::undo::{NetChange, ObjectState, Undo};
 use crate::records::ledger::Ledger;
@@ -29,7 +30,7 @@ use dsau_transfer::fsx::Revision;
 /// What the rules of a dry run have promised.
 #[derive(Debug, Default)]
 pub struct Promised {
-    /// By their keys.
+    /// The keys of the services that have a rule.
     pub services: BTreeSet<String>,
     /// Action and name of each promise.
     pub titles: BTreeSet<String>,
@@ -45,7 +46,7 @@ pub enum Way {
     Revert,
     /// A revert leads to the next revision with drift, so a shortcut is better.
     PreferShortcut,
-    /// The host has never had the next revision. If it cannot fetch that, it keeps the one with this number, unless that is on trial.
+    /// The host has never had the next revision. If it cannot fetch that, it keeps its present revision `number`, unless that is on trial.
     Shortcut { number: u64, is_on_trial: bool },
 }
 
@@ -85,13 +86,14 @@ fn has_repaired_drift(paths: &Paths, generations: &Generations, generation: &Gen
         .any(|change| is_drift(change) && !is_explained(&change.path()))
 }
 
-/// `target` is the generation that takes the place of the withdrawn ones, if the master has named it and has not `served` it yet.
+/// Chooses how to leave the withdrawn generations. `target` is the generation that takes their place, if the master has named it but
+/// has not `served` it yet.
 pub fn way(paths: &Paths, undo: &Undo, withdrawn: &[u64], served: Option<&Revision>, target: Option<u64>) -> Way {
     let generations = Generations::of(&paths.state());
     let before = generations.peek();
     let count = before.clone().mark(withdrawn, served);
     let (below, marked) = before.generations.split_at(before.generations.len() - count);
-    let Some(top) = marked.last().filter(|top| top.state != State::Reverting) else {
+    let Some(top) = marked.last().filter(|top| !top.is_reverting()) else {
         return Way::Revert;
     };
 
@@ -101,7 +103,7 @@ pub fn way(paths: &Paths, undo: &Undo, withdrawn: &[u64], served: Option<&Revisi
     });
     let next = served.or(named.as_ref());
     match below.last() {
-        // It is ahead of a restored master.
+        // The generation below is later than the next revision, as after a restore of the master.
         Some(below) if next.is_some_and(|next| !below.is(next) && next.precedes(below.name)) => Way::Revert,
         Some(below) if next.is_none_or(|next| below.is(next)) => {
             let has_drift = marked
@@ -126,7 +128,7 @@ pub fn revert_update_conf(paths: &Paths, undo: &Undo, withdrawn: &[u64]) {
         .generations
         .iter()
         .rev()
-        .filter(|one| one.state == State::Reverting)
+        .filter(|generation| generation.is_reverting())
     {
         let mut changes = net_changes(&generations, generation, undo);
         changes.retain(|change| change.path() == path && matches!(change.was(), ObjectState::File(_)));
@@ -167,7 +169,10 @@ fn watch_all(paths: &Paths, goals: &BTreeMap<String, Goal>) -> io::Result<BTreeM
 
 fn has_same_content(one: &Node, other: &Node) -> bool {
     let digest = |node: &Node| node.digest().ok().flatten();
-    one.target == other.target && (!one.meta.is_file() || digest(one).is_some_and(|own| Some(own) == digest(other)))
+    if one.target != other.target {
+        return false;
+    }
+    !one.meta.is_file() || digest(one).is_some_and(|own| Some(own) == digest(other))
 }
 
 impl Shortcut {
@@ -184,14 +189,15 @@ impl Shortcut {
             (Ok(Some(now)), Ok(Some(then))) if kind(&now) == kind(&then) => {
                 let is_new_directory = now.meta.is_dir() && *change.was() == ObjectState::Nothing;
                 let is_whole = self.promised.copies.contains(&path) || has_same_content(&now, &then);
-                is_new_directory || is_whole && (now.meta.is_link() || permissions(&now) == permissions(&then))
+                is_new_directory || (is_whole && (now.meta.is_link() || permissions(&now) == permissions(&then)))
             }
             (Ok(None), Ok(None)) => true,
             _ => false,
         }
     }
 
-    /// Keeps the changes that must be reverted. The update phase replaces the policy.
+    /// Leaves in `changes` only those that must be reverted, and their backups. Policy files are not among them, because the update phase
+    /// replaces these.
     pub(super) fn spare(&self, paths: &Paths, changes: &mut Vec<NetChange>) {
         let reverted: BTreeSet<_> = changes
             .iter()
@@ -199,11 +205,11 @@ impl Shortcut {
             .map(NetChange::path)
             .collect();
         changes.retain(|change| {
-            reverted.contains(&change.path()) || change.is_backup() && reverted.contains(&change.main_path())
+            reverted.contains(&change.path()) || (change.is_backup() && reverted.contains(&change.main_path()))
         });
     }
 
-    /// Takes out the services that the revision has a rule for. Their run sets their state, and that of the units around them.
+    /// Takes out and returns the services that the revision has a rule for. Its run sets their state, and that of the units around them.
     pub(super) fn take_services(&self, marked: &mut Marked) -> BTreeMap<String, Goal> {
         let (own, others): (BTreeMap<_, _>, _) = std::mem::take(&mut marked.goals)
             .into_iter()
@@ -213,6 +219,7 @@ impl Shortcut {
         own
     }
 
+    /// Whether a line begins with the action and name of a promise of the revision, followed by a space, a colon or nothing.
     fn has_promise(&self, line: &str) -> bool {
         line.match_indices([' ', ':'])
             .map(|(end, _)| end)
@@ -256,7 +263,7 @@ impl Shortcut {
             && !self.has_promise(&format!("shellcommands {}", command.program()))
     }
 
-    /// After an error or a crash the next run begins again: the generations stay withdrawn until the end.
+    /// Takes the shortcut. After an error or a crash the next run begins again, because the generations stay withdrawn until the end.
     pub fn take(&self, paths: &Paths, undo: &Undo, withdrawn: &[u64]) -> io::Result<Withdrawal> {
         let generations = Generations::of(&paths.state());
         let mut stack = generations.open()?;
@@ -268,40 +275,35 @@ impl Shortcut {
         };
 
         let top = top.clone();
-        let first = generations.dir_of(first);
+        let first_dir = generations.dir_of(first);
         let own = self.take_services(&mut marked);
         let watches = watch_all(paths, &own)?;
         let mut restorer = Restorer::new(paths, marked.neighbours(), marked.goals.values());
         restorer.stop_first(marked.goals.values(), &mut withdrawal);
 
-        // With the revert in it, the journal still leads from the first state to the last.
+        // A revision that is new to the host takes over the top journal. That must also record this revert, so that it still leads from
+        // the first state to the last.
         let journal = generations.journal(&top);
         journal.set_optional();
         if !self.is_known {
             undo.attach(&journal);
         }
-        watches.values().for_each(|watch| undo.attach(&watch.journal));
+        for watch in watches.values() {
+            undo.attach(&watch.journal);
+        }
 
-        let restored = self.revert_files(paths, undo, &generations, (&mut marked, &own), &mut withdrawal);
+        let restored = self.revert_files(paths, undo, &generations, &mut marked, &own, &mut withdrawal);
         undo.flush();
-        watches.values().for_each(|watch| undo.detach(&watch.journal));
+        for watch in watches.values() {
+            undo.detach(&watch.journal);
+        }
         undo.detach(&journal);
         if journal.finish(false).is_err() {
             generations.set_incomplete(Some(&top));
         }
 
         let restored = restored?;
-        let saved = Ledger::of(&first);
-        for path in &restored {
-            // A service may bring a removed file back, and a later run must then know whose it is.
-            let is_watched = watches.values().any(|watch| watch.journal.has_touched_path(path));
-            if !is_watched || path.symlink_metadata().is_ok() {
-                self.ledger.set(path, saved.get(path)?)?;
-            }
-        }
-
-        self.ledger.progress().clone_from(&saved.progress());
-        self.ledger.save()?;
+        self.restore_ledger(&Ledger::of(&first_dir), &restored, &watches)?;
         rewrites::following(&paths.state(), || {
             withdrawal.repeat_commands(&marked, &mut stack, |command| self.must_repeat(&marked, command));
             restorer.restore_all(marked.services(), &restored, &mut withdrawal)
@@ -319,13 +321,32 @@ impl Shortcut {
         Ok(withdrawal)
     }
 
+    /// Gives the restored paths the entries that they had in the ledger before the generations.
+    fn restore_ledger(
+        &self,
+        saved: &Ledger,
+        restored: &BTreeSet<PathBuf>,
+        watches: &BTreeMap<String, Watch>,
+    ) -> io::Result<()> {
+        for path in restored {
+            // A service may bring a removed file back, and a later run must then know whose it is.
+            let is_watched = watches.values().any(|watch| watch.journal.has_touched_path(path));
+            if !is_watched || path.symlink_metadata().is_ok() {
+                self.ledger.set(path, saved.get(path)?)?;
+            }
+        }
+        self.ledger.progress().clone_from(&saved.progress());
+        self.ledger.save()
+    }
+
     /// Returns the restored paths. The services in `own` are only drained for them.
     fn revert_files(
         &self,
         paths: &Paths,
         undo: &Undo,
         generations: &Generations,
-        (marked, own): (&mut Marked, &BTreeMap<String, Goal>),
+        marked: &mut Marked,
+        own: &BTreeMap<String, Goal>,
         withdrawal: &mut Withdrawal,
     ) -> io::Result<BTreeSet<PathBuf>> {
         let mut all = BTreeSet::new();
@@ -336,7 +357,7 @@ impl Shortcut {
             let loads = Loads::of(paths, &marked.goals, record, &changes);
             withdrawal.drain_before(paths, &marked.goals, &loads, &changes);
             let mut restored: BTreeSet<_> = changes.iter().map(NetChange::path).collect();
-            let files = revert_changes(paths, undo, generations, (generation, record), changes);
+            let files = revert_changes(paths, undo, generations, generation, record, changes);
             files.check()?;
             restored.retain(|path| !files.staying.contains(path));
             withdrawal.changes.extend(files.changes);
@@ -347,7 +368,7 @@ impl Shortcut {
         Ok(all)
     }
 
-    /// Makes the marked generations that of the revision, which no run has applied yet.
+    /// Turns the marked generations into generations of the revision, which no run has applied yet.
     fn rename(&self, generations: &Generations, marked: Marked, mut stack: Stack) -> io::Result<()> {
         let first = marked.earlier.unwrap_or_default().successor();
         let top = marked.generations.first().map_or(0, |(top, _)| top.slot);
@@ -356,9 +377,11 @@ impl Shortcut {
             old.irreversible.retain(|line| self.has_promise(line));
             let record = Record {
                 services: old.services,
-                neighbours: Some(old.neighbours)
-                    .filter(|_| marked.spares_neighbours)
-                    .unwrap_or_default(),
+                neighbours: if marked.spares_neighbours {
+                    old.neighbours
+                } else {
+                    Default::default()
+                },
                 commands: old.commands,
                 triggers: old.triggers,
                 needs_earlier_commands: old.needs_earlier_commands,
@@ -366,20 +389,22 @@ impl Shortcut {
                 sources: old.sources,
                 irreversible: old.irreversible,
                 secrets: old.secrets,
-                objection: Some(INTERRUPTED.into()).filter(|_| generation.slot == top),
+                objection: (generation.slot == top).then(|| INTERRUPTED.into()),
                 ..first.clone()
             };
             generations.save_record(&generation, &record)?;
         }
 
+        // Only the top generation can be on trial. Those below it get the default state, `Kept`.
         let mut state = State::first(self.revision.confirm_timeout);
         for generation in stack
             .generations
             .iter_mut()
             .rev()
-            .filter(|one| one.state == State::Reverting)
+            .filter(|generation| generation.is_reverting())
         {
-            (generation.name, generation.number) = (generation_of(&self.revision), self.revision.number);
+            generation.name = generation_of(&self.revision);
+            generation.number = self.revision.number;
             generation.id.clone_from(&self.revision.id);
             generation.state = std::mem::take(&mut state);
         }

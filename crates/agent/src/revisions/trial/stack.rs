@@ -22,7 +22,7 @@ const RECORD: &str = "record";
 const INCOMPLETE: &str = "incomplete";
 /// An empty file in the directory of a generation: it is reverted with all above it, but the stack could not be saved.
 const RESTORED: &str = "restored";
-/// Likewise: the run that its record shows as interrupted has ended.
+/// An empty file in the directory of a generation: the run that its record shows as interrupted has ended.
 const ENDED: &str = "ended";
 /// The file in which version 0.3 kept the revision of the last run.
 pub(super) const OLD_APPLIED: &str = "revision";
@@ -31,7 +31,7 @@ pub(super) const OLD_PENDING: &str = "confirm/state";
 
 /// Three rollbacks must be possible after a rollout was stopped. One more generation is kept without its journal, for its rules.
 const MAX_JOURNALS: usize = 4;
-/// Bytes of old content in all journals. A journal on trial is kept in any case.
+/// The most bytes of old content in all journals. A journal on trial is kept in any case.
 const MAX_BYTES: u64 = 1 << 30;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -65,9 +65,9 @@ pub(super) struct Stack {
     /// The oldest first.
     pub generations: Vec<Generation>,
     pub next_slot: u64,
-    /// Of the last reverts, the oldest first.
+    /// What the last reverts have left, the oldest first.
     pub leftovers: Vec<Leftovers>,
-    /// After a revert, until a run has gone through the whole policy.
+    /// Set after a revert, until a run has gone through the whole policy.
     pub follow_up: Option<FollowUp>,
 }
 
@@ -82,7 +82,8 @@ pub(super) struct FollowUp {
     pub reloads: BTreeMap<String, ConfigChange>,
 }
 
-/// A master of version 0.3 names no generations, and a later one uses the number for those that it took over.
+/// The name of the generation that serves a revision. A master of version 0.3 names no generations, and a later one uses the number
+/// of the revision for those that it took over.
 pub(super) fn generation_of(revision: &Revision) -> u64 {
     match revision.generation {
         0 => revision.number,
@@ -91,7 +92,7 @@ pub(super) fn generation_of(revision: &Revision) -> u64 {
 }
 
 impl Generation {
-    /// As the master has served it.
+    /// Its revision, as the master has served it.
     pub fn revision(&self) -> Revision {
         Revision {
             number: self.number,
@@ -102,15 +103,22 @@ impl Generation {
         }
     }
 
+    /// Whether this is the generation of a served revision: by its name, or by the number and ID of the revision. A name that is only the
+    /// number of the revision counts only with the same ID.
     pub fn is(&self, revision: &Revision) -> bool {
-        self.name == generation_of(revision) && (revision.generation != 0 || self.id == revision.id)
-            || (self.number, &self.id) == (revision.number, &revision.id)
+        let has_same_id = self.id == revision.id;
+        let has_same_name = self.name == generation_of(revision) && (revision.generation != 0 || has_same_id);
+        has_same_name || (self.number == revision.number && has_same_id)
+    }
+
+    pub fn is_reverting(&self) -> bool {
+        self.state == State::Reverting
     }
 }
 
 impl Stack {
     /// Marks the generations to revert: the withdrawn ones, one on trial that is no longer served, and all above these. Returns
-    /// their number. An older revision alone withdraws nothing: a host that the master fails to recognize is served one.
+    /// how many there are. An older revision alone withdraws nothing: a host that the master fails to recognize is served one.
     pub fn mark(&mut self, withdrawn: &[u64], served: Option<&Revision>) -> usize {
         let withdrawn = [withdrawn, served.map_or(&[], |served| &served.withdrawn)].concat();
         let mut is_above = false;
@@ -120,23 +128,29 @@ impl Stack {
             } else if served.is_some_and(|served| !generation.is(served)) {
                 generation.state = generation.state.after(Event::Replaced);
             }
-            is_above = generation.state == State::Reverting;
+            is_above = generation.is_reverting();
         }
-        let marked = self.generations.iter().filter(|one| one.state == State::Reverting);
-        marked.count()
+        self.generations
+            .iter()
+            .filter(|generation| generation.is_reverting())
+            .count()
+    }
+
+    fn last_unmarked(&self) -> Option<&Generation> {
+        self.generations.iter().rfind(|generation| !generation.is_reverting())
     }
 
     /// Whether reverting the withdrawn generations leads to the served revision, and that needs no trial.
     pub fn returns_to(mut self, withdrawn: &[u64], served: &Revision) -> bool {
         self.mark(withdrawn, Some(served));
-        let below = self.generations.iter().rfind(|one| one.state != State::Reverting);
-        below.is_some_and(|below| below.is(served) && below.state == State::Kept)
+        self.last_unmarked()
+            .is_some_and(|below| below.is(served) && below.state == State::Kept)
     }
 
     /// The number of the last revision that is not withdrawn, if it was pushed after the served one.
     pub fn later_than(mut self, served: &Revision) -> Option<u64> {
         self.mark(&[], Some(served));
-        let kept = self.generations.iter().rfind(|one| one.state != State::Reverting)?;
+        let kept = self.last_unmarked()?;
         (!kept.is(served) && served.precedes(kept.name)).then_some(kept.number)
     }
 }
@@ -145,7 +159,7 @@ impl Stack {
 #[derive(Debug)]
 pub(super) struct Generations {
     pub state: PathBuf,
-    /// Only its lock is used.
+    /// A journal of which only the lock and the directory are used.
     lock: Journal,
 }
 
@@ -186,7 +200,7 @@ impl Generations {
         let dir = Dir::open(self.dir())?;
         for name in dir.names()? {
             let slot = name.to_string().parse::<u64>();
-            if slot.is_ok_and(|slot| stack.generations.iter().all(|one| one.slot != slot)) {
+            if slot.is_ok_and(|slot| stack.generations.iter().all(|other| other.slot != slot)) {
                 remove_tree(&dir, name.as_ref(), &mut |_, _, _| ())?;
             }
         }
@@ -221,7 +235,8 @@ impl Generations {
         Journal::new(self.dir_of(generation), Scope::Everything)
     }
 
-    /// A damaged record counts as an empty one of an incomplete generation. A missing one follows from its journal and the generation below.
+    /// Reads the record of a generation. A damaged record counts as an empty one, and marks the generation as incomplete. A missing one
+    /// is derived from the journal and from the generation below.
     pub fn record(&self, generation: &Generation) -> Record {
         let read =
             Store::peek(&self.dir_of(generation).join(RECORD)).inspect_err(|_| self.set_incomplete(Some(generation)));
@@ -230,14 +245,15 @@ impl Generations {
                 .peek()
                 .generations
                 .into_iter()
-                .rfind(|one| one.slot < generation.slot)?;
+                .rfind(|other| other.slot < generation.slot)?;
             let journaled = self.journal(generation).earlier_paths().unwrap_or_default();
             Some(self.record(&below).implied_successor(&journaled))
         };
-        let mut record: Record = read
-            .ok()
-            .and_then(|record| record.or_else(from_below))
-            .unwrap_or_default();
+        let mut record = match read {
+            Ok(Some(record)) => record,
+            Ok(None) => from_below().unwrap_or_default(),
+            Err(_) => Record::default(),
+        };
         if record.is_interrupted() && self.dir_of(generation).join(ENDED).exists() {
             record.objection = Some(UNWRITTEN.into());
         }
@@ -290,7 +306,8 @@ impl Generations {
         let mut bytes = 0;
         for (depth, generation) in stack.generations.iter().rev().enumerate() {
             let journal = self.journal(generation);
-            bytes += journal.size()?.1;
+            let (_, journal_bytes) = journal.size()?;
+            bytes += journal_bytes;
             if (depth >= MAX_JOURNALS || bytes > MAX_BYTES) && generation.state == State::Kept {
                 self.set_incomplete(Some(generation));
                 if generation.is_trimmed {
@@ -316,7 +333,11 @@ pub fn has_revision(state: &Path) -> bool {
 /// Whether a revision is on trial or being reverted, so that a watchdog must run.
 pub fn is_pending(state: &Path) -> bool {
     let stack = Generations::of(state).peek();
-    stack.generations.iter().any(|one| one.state != State::Kept) || state.join(OLD_PENDING).exists()
+    stack
+        .generations
+        .iter()
+        .any(|generation| generation.state != State::Kept)
+        || state.join(OLD_PENDING).exists()
 }
 
 #[cfg(test)]

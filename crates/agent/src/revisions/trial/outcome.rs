@@ -1,10 +1,11 @@
-//! The result of a revert or a shortcut, and the steps that add to it.
+//! The outcome of leaving withdrawn generations, by `revert` or by `shortcut`: [`Withdrawal`]. The steps that these two ways share are
+//! here too, because each of them adds to the outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::files::RevertedFiles;
 use super::goals::Goal;
@@ -12,7 +13,6 @@ use super::loads::Loads;
 use super::marked::{Marked, net_changes};
 use super::record::{Record, Reverted, SavedCommand};
 use super::stack::{Generation, Generations, Leftovers, Stack};
-use super::state::State;
 use crate::changes::undo::{NetChange, Renewal, Undo};
 use crate::quiet_command;
 use crate::records::ledger::{DIR as LEDGERS, Ledger};
@@ -23,10 +23,10 @@ use crate::services::{ConfigChange, Spec, Step, Watch};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{Dir, remove_tree};
 
-/// Reverted generations whose leftovers are remembered.
+/// The most reverted generations whose leftovers are remembered.
 const MAX_LEFTOVERS: usize = 4;
 
-/// Lines of leftovers for one generation.
+/// The most lines of leftovers for one generation.
 const MAX_REMAINS: usize = 20;
 
 /// What was reverted, or would be.
@@ -53,7 +53,8 @@ pub struct Withdrawal {
     pub(crate) has_earlier_policy: bool,
 }
 
-/// Keeps the ledgers as they are before a generation. They are replaced, never written to, so a link is a copy.
+/// Saves the ledgers, which say what copies have installed, before a generation. They are replaced and never written to, so a hard
+/// link is as good as a copy.
 pub(super) fn save_ledgers(state: &Path, generation: &Path) -> io::Result<()> {
     fs::create_dir(generation.join(LEDGERS))?;
     for entry in fs::read_dir(state.join(LEDGERS)).into_iter().flatten() {
@@ -80,21 +81,26 @@ fn limit(leftovers: &mut Vec<Leftovers>) {
             leftovers[0].remains.splice(0..0, dropped.remains);
         }
     }
-    for Leftovers { remains, .. } in leftovers.iter_mut().filter(|one| one.remains.len() > MAX_REMAINS) {
+    for Leftovers { remains, .. } in leftovers
+        .iter_mut()
+        .filter(|leftover| leftover.remains.len() > MAX_REMAINS)
+    {
         let more = remains.drain(MAX_REMAINS - 1..).count();
         remains.push(format!("and {more} more"));
     }
 }
 
-/// Reverts changes of a generation.
+/// Reverts changes of a generation. Files from which its commands have built something get a new time (see [`Renewal`]), and no copy
+/// of a secret is kept.
 pub(super) fn revert_changes(
     paths: &Paths,
     undo: &Undo,
     generations: &Generations,
-    (generation, record): (&Generation, &Record),
+    generation: &Generation,
+    record: &Record,
     changes: Vec<NetChange>,
 ) -> RevertedFiles {
-    // Its record is written after its last command.
+    // The record of the generation is written after its last command, so the time of its directory is the end of the last build.
     let written = generations.dir_of(generation).metadata();
     let built = written.map_or(0, |meta| i128::from(meta.mtime()) * 1_000_000_000);
     let restored = changes.iter().filter(|change| !change.is_void()).map(NetChange::path);
@@ -111,6 +117,16 @@ pub(super) fn revert_changes(
     undo.set_secrets(BTreeSet::new());
     undo.set_renewal(Renewal::default());
     files
+}
+
+/// The changed paths that one of these services watches, as far as they are UTF-8.
+fn watched_paths(paths: &Paths, goals: &BTreeMap<String, Goal>, changes: &[NetChange]) -> BTreeSet<PathBuf> {
+    let scopes: Vec<_> = goals.values().map(|goal| goal.service.spec.scope(paths)).collect();
+    changes
+        .iter()
+        .map(NetChange::path)
+        .filter(|path| scopes.iter().any(|scope| scope.contains(path)) && path.to_str().is_some())
+        .collect()
 }
 
 impl Withdrawal {
@@ -172,19 +188,9 @@ impl Withdrawal {
             let changes = net_changes(generations, generation, undo);
             let loads = Loads::of(paths, &marked.goals, record, &changes);
             self.drain_before(paths, &marked.goals, &loads, &changes);
-            let scopes: Vec<_> = marked
-                .goals
-                .values()
-                .map(|goal| goal.service.spec.scope(paths))
-                .collect();
-            let watched = changes
-                .iter()
-                .map(NetChange::path)
-                .filter(|path| scopes.iter().any(|scope| scope.contains(path)))
-                .filter(|path| path.to_str().is_some())
-                .collect();
+            let watched = watched_paths(paths, &marked.goals, &changes);
 
-            let mut files = revert_changes(paths, undo, generations, (generation, record), changes);
+            let mut files = revert_changes(paths, undo, generations, generation, record, changes);
             self.changes.append(&mut files.changes);
             has_policy &= !files.lacks_policy && !generations.is_incomplete(generation);
             if !files.postponed.is_empty() {
@@ -220,13 +226,14 @@ impl Withdrawal {
         self.add_leftovers(&marked, &mut stack);
         // What is left of an older revision cannot be told from the host's own files.
         let first = stack.generations.first();
-        if first.is_some_and(|first| first.state == State::Reverting && generations.is_incomplete(first)) {
+        if first.is_some_and(|first| first.is_reverting() && generations.is_incomplete(first)) {
             generations.set_incomplete(None);
         }
-        stack.generations.retain(|one| one.state != State::Reverting);
+        stack.generations.retain(|generation| !generation.is_reverting());
         generations.save(&stack)
     }
 
+    /// Lists what was not undone, here and in the stack. The failures of the withdrawal are listed with the latest generation.
     pub(super) fn add_leftovers(&mut self, marked: &Marked, stack: &mut Stack) {
         self.needs_run |= marked.goals.values().any(Goal::drains);
         let mut failures: Vec<String> = self
@@ -235,7 +242,8 @@ impl Withdrawal {
             .map(|(object, cause)| format!("{object}, with the previous files: {cause}"))
             .chain(self.remains.iter().map(Remnant::to_string))
             .collect();
-        let at = stack.leftovers.len();
+        // The latest generation comes first, so inserting each at the same index puts the oldest first.
+        let index = stack.leftovers.len();
         for (generation, record) in &marked.generations {
             let remnants = record.reverted.clone().unwrap_or_default().remains;
             let mut remains: Vec<_> = remnants.iter().map(Remnant::to_string).collect();
@@ -249,7 +257,7 @@ impl Withdrawal {
                 remains,
                 is_reported: false,
             };
-            stack.leftovers.insert(at, leftovers);
+            stack.leftovers.insert(index, leftovers);
         }
         limit(&mut stack.leftovers);
     }
@@ -259,7 +267,7 @@ impl Withdrawal {
         &mut self,
         marked: &Marked,
         stack: &mut Stack,
-        is_repeated: impl Fn(&SavedCommand) -> bool,
+        must_repeat: impl Fn(&SavedCommand) -> bool,
     ) {
         let follow_up = stack.follow_up.get_or_insert_default();
         let due = marked.commands();
@@ -275,7 +283,7 @@ impl Withdrawal {
                 .flat_map(|(_, reverted)| reverted.classes.iter().cloned()),
         );
 
-        for saved in due.into_iter().filter(|saved| is_repeated(saved)) {
+        for saved in due.into_iter().filter(|saved| must_repeat(saved)) {
             match quiet_command::run(&saved.command()) {
                 Ok(_) => {
                     follow_up.commands.insert(saved.line.clone());

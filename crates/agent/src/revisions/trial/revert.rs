@@ -6,10 +6,10 @@ use std::io;
 use std::path::Path;
 
 use super::marked::Marked;
+use super::outcome::Withdrawal;
 use super::restorer::Restorer;
 use super::stack::{Generations, Stack};
 use super::state::State;
-use super::withdrawal::Withdrawal;
 use crate::changes::undo::{Scope, Undo};
 use crate::records::{leftovers, rewrites};
 use crate::services::{ConfigChange, Watch, key_of_name};
@@ -19,7 +19,7 @@ use dsau_transfer::fsx::Revision;
 /// Whether there is something to revert.
 pub fn is_due(state: &Path, withdrawn: &[u64]) -> bool {
     let generations = Generations::of(state);
-    generations.peek().mark(withdrawn, None) > 0 || !withdrawn.is_empty() && generations.has_old_state()
+    generations.peek().mark(withdrawn, None) > 0 || (!withdrawn.is_empty() && generations.has_old_state())
 }
 
 /// The generations that a paused host reverts: those on trial that are withdrawn, and those whose revert was interrupted.
@@ -27,12 +27,13 @@ pub fn withdrawn_trials(state: &Path, withdrawn: &[u64]) -> Vec<u64> {
     let before = Generations::of(state).peek();
     let mut after = before.clone();
     after.mark(withdrawn, None);
-    let due = before
+    before
         .generations
         .iter()
         .zip(&after.generations)
-        .filter(|(before, after)| before.state != State::Kept && after.state == State::Reverting);
-    due.map(|(generation, _)| generation.name).collect()
+        .filter(|(before, after)| before.state != State::Kept && after.is_reverting())
+        .map(|(generation, _)| generation.name)
+        .collect()
 }
 
 /// Reverts the generations that are `withdrawn`, or that `served` replaces. After an error the next run continues.
@@ -43,6 +44,7 @@ pub fn withdraw(paths: &Paths, undo: &Undo, withdrawn: &[u64], served: Option<&R
     Ok(revert_marked(paths, undo, &generations, stack))
 }
 
+/// Reverts the generations that are marked in `stack`. An error is returned in [`Withdrawal::unfinished`].
 pub(super) fn revert_marked(paths: &Paths, undo: &Undo, generations: &Generations, stack: Stack) -> Withdrawal {
     let mut withdrawal = Withdrawal::default();
     withdrawal.unfinished = revert(paths, undo, generations, stack, &mut withdrawal).err();
@@ -71,6 +73,8 @@ fn revert(
         .flat_map(|(_, reverted)| &reverted.watched)
         .cloned()
         .collect();
+
+    // Some files are postponed. Only the services that have all their files back are restored, and the generations stay on the stack.
     if let Some(files) = partial {
         let ready = marked
             .services()
@@ -79,15 +83,16 @@ fn revert(
         return files.check().and(restored);
     }
 
-    // While the stack cannot be saved, each run comes here. It must not restart the services each time.
-    let is_loaded = withdrawal.changes.is_empty() && generations.is_restored(&oldest);
+    // As long as the stack cannot be saved, each run gets this far again. Only the first may repeat commands and restart services.
+    let is_done_already = withdrawal.changes.is_empty() && generations.is_restored(&oldest);
     rewrites::following(&paths.state(), || {
-        withdrawal.repeat_commands(&marked, &mut stack, |_| !is_loaded)
+        withdrawal.repeat_commands(&marked, &mut stack, |_| !is_done_already)
     });
-    if !is_loaded {
+    if !is_done_already {
         let mut reloads = marked.awaiting_commands();
         withdrawal.needs_run |= !reloads.is_empty();
-        // Only a drained service waits for those commands. The host may need any other one to fetch and run the earlier policy.
+        // Only a drained service waits for the commands of the earlier policy. The host may need any other one to fetch and run
+        // that policy.
         let deferred = owe_drained(paths, &mut reloads, withdrawal);
         let services = marked
             .services()
@@ -108,7 +113,7 @@ fn revert(
         return Err(io::Error::new(error.kind(), text));
     }
 
-    // With a full disk the push still lists them.
+    // If a full disk prevents this, the report of the push still lists what remains.
     let _ = leftovers::add_not_undone(&paths.state(), &withdrawal.remains);
     Ok(())
 }
