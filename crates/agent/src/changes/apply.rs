@@ -6,7 +6,7 @@ use bstr::ByteSlice;
 
 use super::operation::{At, Operation, Owner};
 use super::rotation;
-use super::undo::{PendingChange, Perms, Undo};
+use super::undo::{PendingChange, Perms, SET_ID_BITS, Undo};
 use dsau_transfer::fsx::{self, FileAttributes, Meta, Object, Saved, StagedFile};
 
 impl Operation<'_> {
@@ -22,7 +22,7 @@ impl Operation<'_> {
         Ok(Some(object))
     }
 
-    /// Refuses it if a journal that it depends on lacks one of its entries.
+    /// Refuses the operation if a journal that it depends on lacks one of its entries.
     pub(crate) fn admit(&self, undo: &Undo, entries: &[PendingChange]) -> io::Result<()> {
         let result = entries.iter().try_for_each(|entry| undo.admit(entry));
         match *self {
@@ -90,11 +90,17 @@ impl Operation<'_> {
             Self::Remove { at, .. } | Self::Discard { at, .. } | Self::SetAside { at, .. } => finish(own, at),
             Self::Rename { at, to, .. } => {
                 finish(own, at);
-                others.iter().for_each(|entry| finish(entry, At::of(to)));
+                for entry in others {
+                    finish(entry, At::of(to));
+                }
             }
             Self::Permissions { object, .. } => undo.finish_perms(own, opened(object).and_then(Object::meta)),
-            // The entry of a backup is completed by the replacement that follows.
-            _ => self.written().into_iter().for_each(|at| finish(own, at)),
+            // A backup writes no name. Its entry is completed by the replacement that follows.
+            _ => {
+                if let Some(at) = self.written() {
+                    finish(own, at);
+                }
+            }
         }
     }
 
@@ -137,7 +143,9 @@ impl Operation<'_> {
                 }
             }
             Self::SetAside { at, backup, .. } => at.dir.rename(at.name, at.dir, backup.name_of(at.name).as_bstr())?,
-            Self::BackUp { at, backup } => _ = fsx::save(at.dir, at.name, backup)?,
+            Self::BackUp { at, backup } => {
+                fsx::save(at.dir, at.name, backup)?;
+            }
             Self::Rotate { place, old, copies } => rotation::rotate(place, old, copies)?,
             Self::Permissions { object, old, new, .. } => set_permissions(opened(object)?, old, new)?,
             Self::Attribute {
@@ -154,14 +162,14 @@ impl Operation<'_> {
         Ok(None)
     }
 
-    /// What it destroys beyond what the logs can restore.
+    /// What the operation destroys that the logs cannot restore, in words for a message.
     pub(crate) fn loss(&self) -> Option<&'static str> {
         match *self {
             Self::Rotate { copies: 1.., .. } => Some("its rotated copies"),
-            // chown(2) clears them.
+            // chown(2) clears the capabilities of a file.
             Self::Permissions { object, old, new, .. } if (old.uid(), old.gid()) != (new.uid, new.gid) => {
-                object?.attribute("security.capability").ok()??;
-                Some("the loss of its capabilities")
+                let has_capabilities = matches!(object?.attribute("security.capability"), Ok(Some(_)));
+                has_capabilities.then_some("the loss of its capabilities")
             }
             _ => None,
         }
@@ -193,7 +201,7 @@ fn set_permissions(object: &Object, old: &Meta, new: Perms) -> io::Result<()> {
         object.chown(uid, gid)?;
     }
     // chown(2) clears the set-id bits, even if the mode was right.
-    if new.mode != old.mode() || has_new_owner && old.is_file() && new.mode & 0o6000 != 0 {
+    if new.mode != old.mode() || (has_new_owner && old.is_file() && new.mode & SET_ID_BITS != 0) {
         object.chmod(new.mode).map_err(mode_error)?;
     }
     Ok(())

@@ -31,7 +31,7 @@ impl<'a> At<'a> {
     }
 }
 
-/// Of a new object. `None` stands for what it gets by itself.
+/// The owner of a new object. `None` stands for the ID that the system gives it.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct Owner {
     pub uid: Option<u32>,
@@ -101,7 +101,7 @@ pub enum Operation<'a> {
         at: At<'a>,
         backup: &'a Backup,
     },
-    /// Empties a file in place, and keeps that many numbered copies.
+    /// Empties a file in place, and keeps as many numbered copies as `copies` says.
     Rotate {
         place: &'a Place,
         old: &'a Meta,

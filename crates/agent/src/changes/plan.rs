@@ -11,7 +11,7 @@ use super::undo::Undo;
 use dsau_transfer::fsx::{Meta, Place};
 
 impl Operation<'_> {
-    /// Also tells the journals which paths would change.
+    /// Makes the change in `files` instead of on the disk, and tells the journals which paths would change.
     pub(crate) fn plan(&self, files: &Planned, undo: &Undo) -> io::Result<()> {
         let path = self.path();
         match *self {

@@ -7,7 +7,7 @@ use bstr::{BStr, ByteSlice};
 use dsau_transfer::fsx::{Dir, FileAttributes, Meta, Place, StagedFile};
 
 /// Mode and owner for the copy of a file.
-fn like(meta: &Meta) -> FileAttributes {
+fn attributes_like(meta: &Meta) -> FileAttributes {
     let root = nix::unistd::geteuid().is_root();
     FileAttributes {
         mode: meta.mode(),
@@ -17,7 +17,7 @@ fn like(meta: &Meta) -> FileAttributes {
     }
 }
 
-/// In place: programs that have the file open continue to write to it.
+/// Empties a file in place, because programs that have it open continue to write to it.
 fn empty(place: &Place, meta: &Meta) -> io::Result<()> {
     let file = place.dir.open_or_create(place.name(), meta.mode())?;
     if place.dir.may_be_planted(&dsau_base::sys::at::file_meta(&file)?)? {
@@ -26,6 +26,7 @@ fn empty(place: &Place, meta: &Meta) -> io::Result<()> {
     file.set_len(0)
 }
 
+/// The error for a file that another user may have put there as a hard link to any other file.
 pub(super) fn planted() -> io::Error {
     io::Error::new(
         io::ErrorKind::PermissionDenied,
@@ -41,7 +42,7 @@ pub(super) fn rotate(place: &Place, meta: &Meta, count: u32) -> io::Result<()> {
         name
     };
     for n in (1..count).rev() {
-        move_on(&place.dir, numbered(n).as_bstr(), numbered(n + 1).as_bstr())?;
+        rename_if_present(&place.dir, numbered(n).as_bstr(), numbered(n + 1).as_bstr())?;
     }
     if count > 0 {
         copy(&place.dir, place.name(), numbered(1).as_bstr(), meta)?;
@@ -49,7 +50,7 @@ pub(super) fn rotate(place: &Place, meta: &Meta, count: u32) -> io::Result<()> {
     empty(place, meta)
 }
 
-fn move_on(dir: &Dir, from: &BStr, to: &BStr) -> io::Result<()> {
+fn rename_if_present(dir: &Dir, from: &BStr, to: &BStr) -> io::Result<()> {
     match dir.rename(from, dir, to) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         other => other,
@@ -61,7 +62,7 @@ fn copy(dir: &Dir, from: &BStr, to: &BStr, meta: &Meta) -> io::Result<()> {
     let mut reader = dir.read(from)?;
     let mut fresh = StagedFile::new(dir)?;
     fresh.fill(&mut reader)?;
-    fresh.commit(to, &like(meta), None).map(|_| ())
+    fresh.commit(to, &attributes_like(meta), None).map(|_| ())
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use bstr::{BStr, BString};
 use nix::libc::{ELOOP, ENOENT, ENOTDIR, S_IFDIR, S_IFMT};
 
+use super::undo::SET_ID_BITS;
 use crate::rules::promise::BytesPath;
 use dsau_transfer::fsx::{self, Dir, Meta, Place};
 pub use new_object::{NewObject, default_group};
@@ -24,16 +25,16 @@ pub use source::PlannedSource;
 
 /// Links that one path may lead through, as in the kernel.
 const MAX_LINKS: usize = 40;
-/// Bytes of content that are kept. Files beyond that are known by size and digest.
+/// The most bytes of planned content that are kept in memory. Of further files only the size and the digest are kept.
 const MAX_CONTENT: usize = 256 << 20;
-/// Stands for directories that do not exist yet. Nothing can be created in it, and none of its names is a plain word.
+/// The directory that is opened in place of one that does not exist yet. Nothing can be created in it, and its names are only numbers.
 const STAND_IN: &str = "/proc/self/fdinfo";
 
 /// An object on the disk, or one that a dry run would have made.
 #[derive(Clone, Debug)]
 pub struct Node {
     pub meta: Meta,
-    /// Of a link.
+    /// The target, if it is a link.
     pub target: BString,
     /// The object on the disk that has its content or its children.
     disk: Option<PathBuf>,
@@ -47,11 +48,12 @@ pub struct Planned(Rc<RefCell<Overlay>>);
 
 #[derive(Default)]
 struct Overlay {
-    /// By path without links. `None`: removed.
+    /// The planned objects, by their paths without links. `None` stands for a removed one.
     nodes: BTreeMap<PathBuf, Option<Node>>,
     /// Changed modes, owners and sizes, by inode: all names of a file share them.
     attributes: HashMap<(u64, u64), Meta>,
-    /// The directory that was resolved last. The objects of one directory come together.
+    /// The directory that was resolved last: its path as given, its path without links, and its node. This is a cache, because the
+    /// objects of one directory are usually looked up together.
     last: Option<(PathBuf, PathBuf, Node)>,
     /// See [`Planned::back_up`].
     backups: BTreeSet<PathBuf>,
@@ -69,7 +71,7 @@ impl Node {
         self.disk.is_some()
     }
 
-    /// Of a name in an open directory.
+    /// The object that has a name in an open directory.
     pub fn of(dir: &Dir, name: &BStr, meta: Meta) -> io::Result<Node> {
         let target = meta.is_link().then(|| dir.read_link(name)).transpose()?;
         Ok(Node {
@@ -123,7 +125,8 @@ impl Node {
 }
 
 impl Overlay {
-    fn child(&self, (key, parent): (&Path, &Node), name: &std::ffi::OsStr) -> io::Result<Option<Node>> {
+    /// The object with a name in the directory `parent`, whose path without links is `key`.
+    fn child(&self, key: &Path, parent: &Node, name: &std::ffi::OsStr) -> io::Result<Option<Node>> {
         if !parent.meta.is_dir() {
             return Err(error(ENOTDIR));
         }
@@ -137,7 +140,10 @@ impl Overlay {
             && let Some(meta) = self.attributes.get(&node.meta.inode())
         {
             if meta.is_file() && meta.size() == 0 && node.meta.size() > 0 {
-                (node.disk, node.content, node.digest) = (None, Some(Rc::default()), None);
+                // The file would have been emptied.
+                node.disk = None;
+                node.content = Some(Rc::default());
+                node.digest = None;
             }
             node.meta = *meta;
         }
@@ -165,13 +171,14 @@ impl Overlay {
 
         while let Some(name) = rest.pop() {
             if name == "/" {
-                (key, nodes) = ("/".into(), Vec::new());
+                key = "/".into();
+                nodes.clear();
             } else if name == ".." {
                 key.pop();
                 nodes.pop();
             } else {
                 let node = self
-                    .child((&key, nodes.last().unwrap_or(&root)), &name)?
+                    .child(&key, nodes.last().unwrap_or(&root), &name)?
                     .ok_or_else(|| error(ENOENT))?;
                 if !node.meta.is_link() {
                     key.push(name);
@@ -198,7 +205,7 @@ impl Overlay {
             return self.follow(path).map(|(key, node)| (key, Some(node)));
         };
         let (key, parent) = self.follow(parent)?;
-        Ok((key.join(name), self.child((&key, &parent), name)?))
+        Ok((key.join(name), self.child(&key, &parent, name)?))
     }
 
     fn below<'o>(&'o self, key: &'o Path) -> impl Iterator<Item = (&'o PathBuf, &'o Option<Node>)> {
@@ -207,15 +214,12 @@ impl Overlay {
             .take_while(move |(path, _)| path.starts_with(key))
     }
 
-    /// Gives what was planned below the old object.
+    /// Sets or removes the object at a path without links. Takes out and returns what was planned below the old object.
     fn put(&mut self, key: PathBuf, node: Option<Node>) -> Vec<(PathBuf, Option<Node>)> {
         // A new file leaves the last directory as it is, unless it takes the place of something on the way there.
-        if !node.as_ref().is_some_and(|node| node.meta.is_file())
-            || self
-                .last
-                .as_ref()
-                .is_some_and(|(path, real, _)| path != real || real.starts_with(&key))
-        {
+        let is_file = node.as_ref().is_some_and(|node| node.meta.is_file());
+        let may_affect_last = |(path, real, _): &(PathBuf, PathBuf, Node)| path != real || real.starts_with(&key);
+        if !is_file || self.last.as_ref().is_some_and(may_affect_last) {
             self.last = None;
         }
         let below: Vec<PathBuf> = self.below(&key).map(|(path, _)| path.clone()).collect();
@@ -224,9 +228,9 @@ impl Overlay {
     }
 }
 
-/// Looking. `dir` and `name` are those of `path`, as [`Planned::place`] and [`Planned::enter`] gave them.
+/// Methods that only read. `dir` and `name` are those of `path`, as [`Planned::place`] and [`Planned::enter`] have returned them.
 impl Planned {
-    /// Whether the disk is all there is.
+    /// Whether nothing is planned, so that the disk shows everything.
     pub fn is_empty(&self) -> bool {
         let overlay = self.0.borrow();
         overlay.nodes.is_empty() && overlay.attributes.is_empty()
@@ -355,13 +359,10 @@ impl Planned {
         }
 
         let (key, node) = self.follow(path)?;
-        let mut names: BTreeSet<BString> = node
-            .disk
-            .map(|disk| Dir::open(&disk)?.names())
-            .transpose()?
-            .into_iter()
-            .flatten()
-            .collect();
+        let mut names = BTreeSet::new();
+        if let Some(disk) = node.disk {
+            names.extend(Dir::open(&disk)?.names()?);
+        }
 
         let overlay = self.0.borrow();
         for (child, node) in overlay.below(&key).filter(|(child, _)| child.parent() == Some(&key)) {
@@ -375,7 +376,7 @@ impl Planned {
     }
 }
 
-/// Changing, in a dry run only. Actions do that through [`crate::run::Effects`], which reports it.
+/// Methods that plan changes, for a dry run only. Actions reach them through [`crate::run::Effects`], which reports each change.
 impl Planned {
     /// An object that is not in any directory yet.
     pub(crate) fn new_node(&self, path: &Path, new: NewObject) -> io::Result<Node> {
@@ -394,22 +395,23 @@ impl Planned {
             stat.st_uid = new.uid.unwrap_or_else(|| nix::unistd::geteuid().as_raw());
             stat.st_gid = new.gid.unwrap_or_else(|| default_group(&parent));
             stat.st_size = new.size as _;
-            (stat.st_mtime, stat.st_mtime_nsec) = (mtime.as_second() as _, mtime.subsec_nanosecond().into());
-            (stat.st_atime, stat.st_atime_nsec) = (stat.st_mtime, stat.st_mtime_nsec);
-            (stat.st_ctime, stat.st_ctime_nsec) = (now.as_second() as _, now.subsec_nanosecond().into());
+            stat.st_mtime = mtime.as_second() as _;
+            stat.st_mtime_nsec = mtime.subsec_nanosecond().into();
+            stat.st_atime = stat.st_mtime;
+            stat.st_atime_nsec = stat.st_mtime_nsec;
+            stat.st_ctime = now.as_second() as _;
+            stat.st_ctime_nsec = now.subsec_nanosecond().into();
         });
 
         overlay.content_size += new.content.as_ref().map_or(0, Vec::len);
         let digest = new.content.as_ref().map(|content| dsau_base::digest::blake3(content));
+        let has_room = overlay.content_size <= MAX_CONTENT;
         Ok(Node {
             meta,
             target: new.target,
             disk: None,
             digest: digest.or(new.digest),
-            content: new
-                .content
-                .filter(|_| overlay.content_size <= MAX_CONTENT)
-                .map(Rc::from),
+            content: if has_room { new.content.map(Rc::from) } else { None },
         })
     }
 
@@ -453,8 +455,11 @@ impl Planned {
     pub(crate) fn set_attributes(&self, meta: &Meta, mode: u32, uid: u32, gid: u32) {
         let now = jiff::Timestamp::now();
         let changed = meta.edited(|stat| {
-            (stat.st_mode, stat.st_uid, stat.st_gid) = (stat.st_mode & S_IFMT | mode, uid, gid);
-            (stat.st_ctime, stat.st_ctime_nsec) = (now.as_second() as _, now.subsec_nanosecond().into());
+            stat.st_mode = stat.st_mode & S_IFMT | mode;
+            stat.st_uid = uid;
+            stat.st_gid = gid;
+            stat.st_ctime = now.as_second() as _;
+            stat.st_ctime_nsec = now.subsec_nanosecond().into();
         });
         let mut overlay = self.0.borrow_mut();
         overlay.attributes.insert(meta.inode(), changed);
@@ -474,7 +479,8 @@ impl Planned {
         let now = jiff::Timestamp::now();
         let emptied = meta.edited(|stat| {
             stat.st_size = 0;
-            (stat.st_mtime, stat.st_mtime_nsec) = (now.as_second() as _, now.subsec_nanosecond().into());
+            stat.st_mtime = now.as_second() as _;
+            stat.st_mtime_nsec = now.subsec_nanosecond().into();
         });
         self.set_attributes(&emptied, meta.mode(), meta.uid(), meta.gid());
     }
@@ -491,9 +497,9 @@ impl Planned {
                 return Err(error(nix::libc::EISDIR));
             }
             let meta = node.meta;
-            if meta.is_file() && meta.mode() & 0o6000 != 0 {
+            if meta.is_file() && meta.mode() & SET_ID_BITS != 0 {
                 // The backup of a set-id program is a copy without those bits.
-                let new = NewObject::file(meta.mode() & !0o6000, Vec::new());
+                let new = NewObject::file(meta.mode() & !SET_ID_BITS, Vec::new());
                 self.copy(path, &saved, new.owned_by(Some(meta.uid()), Some(meta.gid())))?;
             } else {
                 self.put(&saved, Some(node))?;

@@ -8,9 +8,9 @@ use dsau_transfer::fsx;
 /// What a dry run would create.
 #[derive(Clone, Debug, Default)]
 pub struct NewObject {
-    /// With the bits of its type.
+    /// The mode, including the bits of the file type.
     pub mode: u32,
-    /// `None`: those that a new object gets by itself.
+    /// `None` here and in `gid` stands for the ID that the system gives a new object.
     pub uid: Option<u32>,
     pub gid: Option<u32>,
     pub target: BString,

@@ -14,7 +14,7 @@ use dsau_transfer::fsx::{
 /// Levels of directories that are entered.
 const MAX_DEPTH: u32 = 250;
 
-/// Trees that nothing is planned for come from `local`.
+/// A local source that includes the planned changes. Trees for which nothing is planned come from `local`.
 pub struct PlannedSource {
     pub local: Local,
     pub planned: Planned,
@@ -43,7 +43,7 @@ impl PlannedSource {
     }
 
     /// Lists an object and what is in it, by the rules of [`dsau_transfer::fsx::scan`].
-    fn add(&self, root: &Path, (path, depth): (BString, u32), select: &Select, all: &mut Vec<Entry>) -> io::Result<()> {
+    fn add(&self, root: &Path, path: BString, depth: u32, select: &Select, all: &mut Vec<Entry>) -> io::Result<()> {
         let Some(node) = self.node(root, path.as_bstr())? else {
             return Ok(());
         };
@@ -71,7 +71,7 @@ impl PlannedSource {
                 } else {
                     [&path[..], b"/", &name].concat().into()
                 };
-                self.add(root, (below, depth + 1), select, all)?;
+                self.add(root, below, depth + 1, select, all)?;
             }
         }
         Ok(())
@@ -88,7 +88,7 @@ impl Source for PlannedSource {
             return self.local.manifest(root, select);
         }
         let mut all = Vec::new();
-        match self.add(root, (BString::default(), 0), select, &mut all) {
+        match self.add(root, BString::default(), 0, select, &mut all) {
             Err(error) if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
                 Err(error.into())
             }

@@ -18,12 +18,22 @@ use dsau_transfer::fsx::{Digests, Dir, Place, ReadyFile, batch_len, make_ready};
 /// Fewer files are restored one by one, because a batch syncs whole file systems.
 const MIN_FILES: usize = 8;
 
-/// A change that only a file has had. Its revert cannot change where another path leads.
+/// A change that involves only regular files. Its revert cannot change where another path leads, so it may be part of a batch.
 pub struct BatchEntry<'a> {
     path: &'a BStr,
-    /// The directory of its log, the number of its content there, and its state; `None` for a file that is removed.
-    old: Option<(&'a Dir, u32, &'a FileState)>,
-    /// The time that it gets.
+    /// `None` for a file that the revert removes.
+    old: Option<OldFile<'a>>,
+}
+
+/// A file to restore.
+#[derive(Clone, Copy)]
+struct OldFile<'a> {
+    /// The directory of the log that has saved it.
+    run: &'a Dir,
+    /// The number of its content in that directory.
+    number: u32,
+    state: &'a FileState,
+    /// The time that the restored file gets.
     time: i128,
 }
 
@@ -33,14 +43,18 @@ impl<'a> BatchEntry<'a> {
             return None;
         }
         let old = match (&change.was, &change.keep) {
-            (ObjectState::File(was), OldContent::Content(number)) => Some((run, *number, was)),
+            (ObjectState::File(was), OldContent::Content(number)) => Some(OldFile {
+                run,
+                number: *number,
+                state: was,
+                time: undo.restored_time(change.path.as_path(), was.mtime()),
+            }),
             (ObjectState::Nothing, _) => None,
             _ => return None,
         };
         Some(BatchEntry {
             path: change.location().as_bstr(),
             old,
-            time: old.map_or(0, |(.., was)| undo.restored_time(change.path.as_path(), was.mtime())),
         })
     }
 }
@@ -49,8 +63,8 @@ impl<'a> BatchEntry<'a> {
 pub(super) fn digest_ahead(entries: &[BatchEntry<'_>], digests: &Digests) {
     let _ = map_parts(entries.chunks(FILES_PER_PART), |entries| {
         for entry in *entries {
-            if let Some((run, number, _)) = entry.old {
-                content::digest((run, number), digests);
+            if let Some(old) = entry.old {
+                content::digest(old.run, old.number, digests);
             }
             if let Ok(place) = Place::of(entry.path.as_path())
                 && let Ok(Some(meta)) = place.look()
@@ -64,22 +78,24 @@ pub(super) fn digest_ahead(entries: &[BatchEntry<'_>], digests: &Digests) {
     });
 }
 
-/// The default is no batch: each object is synced by itself.
+/// The files that are restored together. The default is no batch: each object is then synced by itself.
 #[derive(Default)]
 pub struct RestoreBatch {
-    /// By the directory of the log and the number of the content. Several logs may have the same path.
+    /// The old contents that are written and synced, by the descriptor of their log and their number. The path of a log is no key,
+    /// because several logs may have the same one.
     ready: HashMap<(RawFd, u32), ReadyFile>,
+    /// The directories that [`RestoreBatch::finish`] syncs; `None` without a batch.
     unsynced: Option<BTreeMap<PathBuf, Arc<Dir>>>,
 }
 
 impl RestoreBatch {
-    /// Gets all changes that are left, and returns how many of them to restore with this batch, at least one.
+    /// Prepares a batch for the first of the `changes` that are left. Also returns how many of them to restore with it, at least one.
     pub fn begin<'a>(changes: impl Iterator<Item = Option<BatchEntry<'a>>> + Clone) -> (RestoreBatch, usize) {
         let entries = changes.map_while(|entry| entry);
         let count = batch_len(
             entries
                 .clone()
-                .map(|entry| (entry.path, entry.old.map_or(0, |(.., was)| was.size))),
+                .map(|entry| (entry.path, entry.old.map_or(0, |old| old.state.size))),
         );
         if count < MIN_FILES {
             return (RestoreBatch::default(), count.max(1));
@@ -87,20 +103,19 @@ impl RestoreBatch {
 
         let files: Vec<_> = entries
             .take(count)
-            .filter_map(|entry| Some((entry.path, (entry.old?, entry.time))))
+            .filter_map(|entry| Some((entry.path, entry.old?)))
             .collect();
         let ready = make_ready(
             &files,
             |dir| Dir::open(dir.as_path()),
-            |((run, number, was), time), dir| {
-                Ok((content::fresh(run, *number, was, dir)?, content::wanted(was, *time)))
+            |old, dir| {
+                let staged = content::stage(old.run, old.number, old.state, dir)?;
+                Ok((staged, content::wanted(old.state, old.time)))
             },
         );
 
         // After an error, such as a full disk, each file is tried by itself.
-        let keys = files
-            .iter()
-            .map(|(_, ((run, number, _), _))| (run.as_fd().as_raw_fd(), *number));
+        let keys = files.iter().map(|(_, old)| (old.run.as_fd().as_raw_fd(), old.number));
         let batch = RestoreBatch {
             ready: keys.zip(ready.unwrap_or_default()).collect(),
             unsynced: Some(BTreeMap::new()),
@@ -111,7 +126,8 @@ impl RestoreBatch {
     /// As [`content::restore`].
     pub(super) fn restore(
         &mut self,
-        (run, number): (&Dir, u32),
+        run: &Dir,
+        number: u32,
         was: &FileState,
         time: i128,
         to: &Place,
@@ -119,8 +135,9 @@ impl RestoreBatch {
     ) -> io::Result<()> {
         let ready = self.ready.remove(&(run.as_fd().as_raw_fd(), number));
         let digest = ready.as_ref().and_then(|file| file.digest);
-        if ready.is_none_or(|file| file.install(&to.dir).is_err()) {
-            return content::restore((run, number), was, time, to);
+        let is_installed = ready.is_some_and(|file| file.install(&to.dir).is_ok());
+        if !is_installed {
+            return content::restore(run, number, was, time, to);
         }
         if let (Some(digest), Ok(Some(meta))) = (digest, to.look()) {
             digests.learn_installed(&meta, digest);
@@ -130,7 +147,7 @@ impl RestoreBatch {
 
     /// Syncs the directory of a restored object, now or in [`RestoreBatch::finish`].
     pub(super) fn sync(&mut self, place: &Place) -> io::Result<()> {
-        let Some((unsynced, parent)) = self.unsynced.as_mut().zip(place.path.parent()) else {
+        let (Some(unsynced), Some(parent)) = (&mut self.unsynced, place.path.parent()) else {
             return place.dir.sync();
         };
         unsynced.entry(parent.into()).or_insert_with(|| Arc::clone(&place.dir));

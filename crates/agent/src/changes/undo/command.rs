@@ -44,8 +44,8 @@ pub struct Undone {
     pub log_failure: Option<String>,
 }
 
-/// With `force`, objects that were changed since are overwritten, and those that cannot be restored do not stop the others.
-/// `prepare` gets the paths before the first one is restored.
+/// Undoes a run, or with `dry` only reports what that would restore. With `force`, objects that were changed since are overwritten, and
+/// those that cannot be restored do not stop the others. `prepare` gets the paths before the first one is restored.
 pub fn undo_run(
     state: &Path,
     run: u32,
@@ -85,13 +85,17 @@ pub fn undo_run(
     if !dry {
         prepare(&Vec::from_iter(wanted.iter().map(|change| path_of(&change.path))));
     }
+
     for change in wanted {
-        let progress = match (!dry).then(|| restore.put(change, force)) {
-            None => Progress::WouldRestore,
-            Some(Ok(Restored::Already)) => continue,
-            Some(Ok(Restored::Back)) => Progress::Restored,
-            Some(Ok(Restored::Stays)) => Progress::NotEmpty,
-            Some(Err(error)) => {
+        if dry {
+            report(change, Progress::WouldRestore);
+            continue;
+        }
+        let progress = match restore.put(change, force) {
+            Ok(Restored::Already) => continue,
+            Ok(Restored::Back) => Progress::Restored,
+            Ok(Restored::Stays) => Progress::NotEmpty,
+            Err(error) => {
                 failed += 1;
                 Progress::Refused(UndoRefusal::Io(error))
             }

@@ -2,9 +2,9 @@
 
 use std::io;
 
-use super::hex;
+use super::describe::owners;
 use super::record::{After, FileState, ObjectChange, ObjectState, Perms, bytes};
-use crate::rules::owner;
+use super::{SET_ID_BITS, hex};
 use dsau_transfer::fsx::{Digests, Meta, Place};
 
 /// Whether an object can be restored.
@@ -12,6 +12,7 @@ use dsau_transfer::fsx::{Digests, Meta, Place};
 pub enum Verdict {
     /// It is as before the run.
     Already,
+    /// It is as the run left it, and can be restored.
     Can,
     /// Somebody changed it since; the text says how.
     Changed(String),
@@ -19,7 +20,7 @@ pub enum Verdict {
     Lost(String),
 }
 
-/// For a change of mode and owner only. The content matters where the object would get another owner or a set-id bit back:
+/// Judges a change of mode and owner only. The content matters if the object would get another owner or a set-id bit back:
 /// somebody may have put a program into it since.
 pub fn judge_rights(change: &ObjectChange, now: Option<&Meta>) -> Verdict {
     let Some(meta) = now else {
@@ -29,9 +30,9 @@ pub fn judge_rights(change: &ObjectChange, now: Option<&Meta>) -> Verdict {
         return Verdict::Changed(format!("it is now a {}", kind(meta)));
     }
 
-    let is = Perms::of(meta);
+    let present = Perms::of(meta);
     let was = change.was.rights();
-    if was == Some(is) {
+    if was == Some(present) {
         return Verdict::Already;
     }
 
@@ -40,11 +41,11 @@ pub fn judge_rights(change: &ObjectChange, now: Option<&Meta>) -> Verdict {
     };
 
     match (state.rights(), was) {
-        (Some(left), _) if left != is => Verdict::Changed(rights_differ(left, is)),
+        (Some(left), _) if left != present => Verdict::Changed(rights_differ(left, present)),
         (Some(left), Some(was)) => {
-            let matters = (left.uid, left.gid) != (was.uid, was.gid) || was.mode & 0o6000 != 0;
+            let matters = (left.uid, left.gid) != (was.uid, was.gid) || was.mode & SET_ID_BITS != 0;
             match state {
-                ObjectState::File(plain) if matters && plain.stamp != FileState::of(meta).stamp => {
+                ObjectState::File(file) if matters && file.stamp != FileState::of(meta).stamp => {
                     Verdict::Changed("its content may have changed".into())
                 }
                 _ => Verdict::Can,
@@ -62,30 +63,20 @@ pub fn differs(after: &After, place: &Place, meta: &Meta, digests: &Digests) -> 
     let digest =
         || -> io::Result<String> { Ok(hex(&digests.of(&place.dir, place.name(), meta, &mut || Ok(()))?.digest)) };
     let content = || Some(String::from("its content was changed"));
-    let (state, will) = match after {
+    let present = Perms::of(meta);
+    let state = match after {
         After::Unknown => return Ok(Some(UNFINISHED.into())),
-        After::Is(state) => (Some(state), None),
-        After::Expected(will) => (None, Some(will)),
-    };
-    if let Some(will) = will {
-        if !meta.is_file() {
-            return Ok(Some(format!("it is now a {}", kind(meta))));
+        After::Is(state) => state,
+        After::Expected(_) if !meta.is_file() => return Ok(Some(format!("it is now a {}", kind(meta)))),
+        After::Expected(expected) => {
+            let left = expected.perms_or(present);
+            if left != present {
+                return Ok(Some(rights_differ(left, present)));
+            }
+            return Ok(if digest()? == expected.digest { None } else { content() });
         }
+    };
 
-        let is = Perms::of(meta);
-        let left = Perms {
-            mode: will.mode.unwrap_or(is.mode),
-            uid: will.uid.unwrap_or(is.uid),
-            gid: will.gid.unwrap_or(is.gid),
-        };
-        return Ok(match left == is {
-            false => Some(rights_differ(left, is)),
-            true if digest()? != will.digest => content(),
-            true => None,
-        });
-    }
-
-    let Some(state) = state else { return Ok(None) };
     if state.word() != kind(meta) {
         let was = if *state == ObjectState::Nothing {
             "the run had removed it, and "
@@ -95,24 +86,23 @@ pub fn differs(after: &After, place: &Place, meta: &Meta, digests: &Digests) -> 
         return Ok(Some(format!("{was}it is now a {}", kind(meta))));
     }
 
-    let is = Perms::of(meta);
     if let ObjectState::Link { target, .. } = state {
         let now = place.dir.read_link(place.name())?;
         return Ok((now != bytes(target)).then(|| format!("it now points to {now}")));
     }
-    if let Some(left) = state.rights().filter(|left| *left != is) {
-        return Ok(Some(rights_differ(left, is)));
+    if let Some(left) = state.rights().filter(|left| *left != present) {
+        return Ok(Some(rights_differ(left, present)));
     }
 
-    let ObjectState::File(plain) = state else {
+    let ObjectState::File(file) = state else {
         return Ok(None);
     };
-    if FileState::of(meta).stamp == plain.stamp && meta.size() == plain.size {
+    if FileState::of(meta).stamp == file.stamp && meta.size() == file.size {
         return Ok(None);
     }
 
-    match &plain.digest {
-        Some(known) if meta.size() == plain.size && digest()? == *known => Ok(None),
+    match &file.digest {
+        Some(known) if meta.size() == file.size && digest()? == *known => Ok(None),
         _ => Ok(content()),
     }
 }
@@ -129,11 +119,10 @@ fn kind(meta: &Meta) -> &'static str {
     }
 }
 
-fn rights_differ(left: Perms, is: Perms) -> String {
-    let owners = |rights: Perms| format!("{}:{}", owner::user_name(rights.uid), owner::group_name(rights.gid));
-    if left.mode != is.mode {
-        format!("its mode is {:o}, but the run set {:o}", is.mode, left.mode)
+fn rights_differ(left: Perms, present: Perms) -> String {
+    if left.mode != present.mode {
+        format!("its mode is {:o}, but the run set {:o}", present.mode, left.mode)
     } else {
-        format!("its owner is {}, but the run set {}", owners(is), owners(left))
+        format!("its owner is {}, but the run set {}", owners(present), owners(left))
     }
 }

@@ -12,11 +12,11 @@ use super::record::{FileState, Perms};
 use dsau_base::sys::at;
 use dsau_transfer::fsx::{Digests, Dir, FileAttributes, Meta, Place, StagedFile, place_hard_link};
 
-/// Bytes of the largest file that is kept by a hard link. It takes this room once the file itself is gone.
+/// The largest file that is kept by a hard link, in bytes. The link takes this room once the file itself is gone.
 const MAX_LINKED: u64 = 64 << 20;
-/// Bytes of the largest file that is copied, which takes time, too.
+/// The largest file that is copied, in bytes. A copy takes time as well as room.
 const MAX_COPIED: u64 = 16 << 20;
-/// The same for files of `tidy:`, which are removed to make room.
+/// The largest file that is kept for `tidy:`, which removes files to make room.
 const MAX_SMALL: u64 = 1 << 20;
 
 /// How old content is saved.
@@ -34,30 +34,34 @@ pub enum KeepMethod<'p> {
     Moved(&'p Path),
 }
 
-/// Saves the content of a file under a number. False: it is too large, which it never is with `any_size`.
+/// Saves the content of a file under a number in the directory of a run. Returns false if the file is too large, which it never is
+/// with `any_size`.
 pub fn keep(
-    (dir, name, meta): (&Dir, &BStr, &Meta),
-    (run, number): (&Dir, u32),
-    way: KeepMethod<'_>,
+    dir: &Dir,
+    name: &BStr,
+    meta: &Meta,
+    run: &Dir,
+    number: u32,
+    method: KeepMethod<'_>,
     any_size: bool,
 ) -> io::Result<bool> {
-    let own = number.to_string();
-    let own = BStr::new(&own);
-    let most = if way == KeepMethod::Small {
+    let saved_name = number.to_string();
+    let saved_name = BStr::new(&saved_name);
+    let limit = if method == KeepMethod::Small {
         MAX_SMALL
     } else {
         MAX_LINKED
     };
-    if meta.size() > most && !any_size {
+    if meta.size() > limit && !any_size {
         return Ok(false);
     }
 
-    if way != KeepMethod::Copy && stays_as_it_is(dir, meta)? && dir.hard_link(name, run, own).is_ok() {
-        if is_link_of(&run.meta(own)?, meta) {
+    if method != KeepMethod::Copy && is_safe_to_link(dir, meta)? && dir.hard_link(name, run, saved_name).is_ok() {
+        if is_link_of(&run.meta(saved_name)?, meta) {
             return Ok(true);
         }
         // Another object has the name by now.
-        run.unlink(own)?;
+        run.unlink(saved_name)?;
         return Err(io::Error::other("it was replaced while it was being saved"));
     }
 
@@ -70,13 +74,13 @@ pub fn keep(
         return Err(io::Error::other("it was replaced while it was being saved"));
     }
 
-    let mut to = run.create_new(own, 0o600)?;
+    let mut to = run.create_new(saved_name, 0o600)?;
     let copied = io::copy(&mut from, &mut to).and_then(|_| {
         copy_xattrs(&from, &to)?;
         at::file_times(&to, meta.atime(), meta.mtime())
     });
     if let Err(error) = copied {
-        let _ = run.unlink(own);
+        let _ = run.unlink(saved_name);
         return Err(error);
     }
     Ok(true)
@@ -87,15 +91,16 @@ pub fn keep_bytes(content: &[u8], xattrs: &Xattrs, was: &Meta, run: &Dir, number
     if content.len() as u64 > MAX_COPIED {
         return Ok(false);
     }
-    let own = number.to_string();
-    let mut to = run.create_new(BStr::new(&own), 0o600)?;
+    let saved_name = number.to_string();
+    let mut to = run.create_new(BStr::new(&saved_name), 0o600)?;
     to.write_all(content)?;
     xattrs.give_to(&to)?;
     at::file_times(&to, was.atime(), was.mtime())?;
     Ok(true)
 }
 
-/// An overlay file system copies a file from the image when it gets a second name, and gives the copy another inode.
+/// Whether `linked` is the file that `was` describes. Equal attributes count too, because an overlay file system copies a file from
+/// the image when it gets a second name, and gives the copy another inode.
 fn is_link_of(linked: &Meta, was: &Meta) -> bool {
     let attributes = |meta: &Meta| (meta.size(), meta.mtime(), meta.mode(), meta.uid(), meta.gid());
     linked.inode() == was.inode() || (linked.is_file() && attributes(linked) == attributes(was))
@@ -103,22 +108,24 @@ fn is_link_of(linked: &Meta, was: &Meta) -> bool {
 
 /// Whether a hard link does no harm. In a directory where others may put files, a file with two names may have been planted,
 /// so the agent would never change it again.
-fn stays_as_it_is(dir: &Dir, meta: &Meta) -> io::Result<bool> {
+fn is_safe_to_link(dir: &Dir, meta: &Meta) -> io::Result<bool> {
     let here = dir.self_meta()?;
     Ok(here.mode() & 0o022 == 0 && (here.uid() == 0 || here.uid() == meta.uid()))
 }
 
 /// The digest of saved content; `None` if it cannot be read.
-pub fn digest((run, number): (&Dir, u32), digests: &Digests) -> Option<[u8; 32]> {
-    let own = number.to_string();
-    let own = BStr::new(&own);
-    Some(digests.of(run, own, &run.meta(own).ok()?, &mut || Ok(())).ok()?.digest)
+pub fn digest(run: &Dir, number: u32, digests: &Digests) -> Option<[u8; 32]> {
+    let saved_name = number.to_string();
+    let saved_name = BStr::new(&saved_name);
+    let meta = run.meta(saved_name).ok()?;
+    Some(digests.of(run, saved_name, &meta, &mut || Ok(())).ok()?.digest)
 }
 
-/// Gives saved content its old name, and this time. It is copied, so that later writes do not reach the logs; without room for that it is linked.
-pub fn restore((run, number): (&Dir, u32), was: &FileState, time: i128, to: &Place) -> io::Result<()> {
+/// Gives saved content its old name, and this time. The content is copied, so that later writes do not reach the logs. If there is no
+/// room for a copy, it is linked.
+pub fn restore(run: &Dir, number: u32, was: &FileState, time: i128, to: &Place) -> io::Result<()> {
     use io::ErrorKind::{QuotaExceeded, StorageFull};
-    match fresh(run, number, was, &to.dir).and_then(|fresh| fresh.commit(to.name(), &wanted(was, time), None)) {
+    match stage(run, number, was, &to.dir).and_then(|staged| staged.commit(to.name(), &wanted(was, time), None)) {
         Ok(_) => Ok(()),
         Err(error) if matches!(error.kind(), StorageFull | QuotaExceeded) => {
             if link_back(run, number, was, to).unwrap_or(false) {
@@ -131,27 +138,27 @@ pub fn restore((run, number): (&Dir, u32), was: &FileState, time: i128, to: &Pla
     }
 }
 
-/// False: the saved file does not have the old attributes, or a link would do harm.
+/// Restores a file by a hard link. Returns false if the saved file does not have the old attributes, or a link would do harm.
 fn link_back(run: &Dir, number: u32, was: &FileState, to: &Place) -> io::Result<bool> {
-    let own = number.to_string();
-    let own = BStr::new(&own);
-    let saved = run.meta(own)?;
+    let saved_name = number.to_string();
+    let saved_name = BStr::new(&saved_name);
+    let saved = run.meta(saved_name)?;
     let is_as_before = (saved.size(), saved.mtime(), Perms::of(&saved)) == (was.size, was.mtime(), was.rights);
-    if !is_as_before || !stays_as_it_is(&to.dir, &saved)? {
+    if !is_as_before || !is_safe_to_link(&to.dir, &saved)? {
         return Ok(false);
     }
 
     let from = Place {
         dir: run.try_clone()?.into(),
-        name: own.into(),
+        name: saved_name.into(),
         path: run.proc_path().join(number.to_string()),
     };
     place_hard_link(&from, to)?;
     Ok(true)
 }
 
-/// Stages saved content beside its old name, with owner and attributes. An error where the saved file was written to since.
-pub(super) fn fresh<'d>(run: &Dir, number: u32, was: &FileState, to: &'d Dir) -> io::Result<StagedFile<'d>> {
+/// Stages saved content beside its old name, with owner and attributes. Fails if the saved file was written to since.
+pub(super) fn stage<'d>(run: &Dir, number: u32, was: &FileState, to: &'d Dir) -> io::Result<StagedFile<'d>> {
     let mut from = run.read(number.to_string().as_str().into())?;
     let meta = at::file_meta(&from)?;
     if (meta.size(), meta.mtime()) != (was.size, was.mtime()) {
@@ -161,20 +168,20 @@ pub(super) fn fresh<'d>(run: &Dir, number: u32, was: &FileState, to: &'d Dir) ->
         ));
     }
 
-    let mut fresh = StagedFile::new(to)?;
-    fresh.fill(&mut from)?;
-    let root = nix::unistd::geteuid().is_root();
-    if root {
-        at::file_chown(fresh.file(), Some(was.rights.uid), Some(was.rights.gid))?;
+    let mut staged = StagedFile::new(to)?;
+    staged.fill(&mut from)?;
+    let is_root = nix::unistd::geteuid().is_root();
+    if is_root {
+        at::file_chown(staged.file(), Some(was.rights.uid), Some(was.rights.gid))?;
     }
 
     // It may have inherited an access list from its directory. Most files have none to remove.
-    let _ = fresh.file().remove_xattr("system.posix_acl_access");
-    copy_xattrs(&from, fresh.file())?;
-    Ok(fresh)
+    let _ = staged.file().remove_xattr("system.posix_acl_access");
+    copy_xattrs(&from, staged.file())?;
+    Ok(staged)
 }
 
-/// The owner is not among these: it was set before the attributes, which a new owner would clear.
+/// The attributes of a restored file. [`stage`] sets the owner, because a later change of it would clear extended attributes.
 pub(super) fn wanted(was: &FileState, time: i128) -> FileAttributes {
     FileAttributes {
         mode: was.rights.mode,

@@ -23,17 +23,17 @@ pub fn name(change: &ObjectChange) -> String {
 
 /// The changed properties of an object.
 pub fn changed_properties(change: &ObjectChange) -> Vec<&'static str> {
-    let is = match &change.after {
+    let left = match &change.after {
         After::Unknown => return vec!["unfinished"],
-        After::Is(is) => Some(is),
+        After::Is(left) => Some(left),
         After::Expected(_) => None,
     };
-    match (&change.was, is) {
+    match (&change.was, left) {
         (ObjectState::Nothing, Some(ObjectState::Nothing)) => return vec!["nothing"],
         (ObjectState::Nothing, _) => return vec!["created"],
         (_, Some(ObjectState::Nothing)) => return vec!["removed"],
         (ObjectState::Link { .. }, Some(ObjectState::Link { .. })) if !change.rights => return vec!["link"],
-        (was, Some(is)) if was.word() != is.word() => return vec!["replaced"],
+        (was, Some(left)) if was.word() != left.word() => return vec!["replaced"],
         (ObjectState::File(_), None) | (_, Some(_)) => {}
         _ => return vec!["replaced"],
     }
@@ -42,11 +42,11 @@ pub fn changed_properties(change: &ObjectChange) -> Vec<&'static str> {
     if !change.rights && matches!(change.was, ObjectState::File(_)) {
         what.push("content");
     }
-    if let (Some(was), Some(is)) = (change.was.rights(), rights_after(change)) {
-        if was.mode != is.mode {
+    if let (Some(was), Some(left)) = (change.was.rights(), rights_after(change)) {
+        if was.mode != left.mode {
             what.push("mode");
         }
-        if (was.uid, was.gid) != (is.uid, is.gid) {
+        if (was.uid, was.gid) != (left.uid, left.gid) {
             what.push("owner");
         }
     }
@@ -61,12 +61,8 @@ pub fn changed_properties(change: &ObjectChange) -> Vec<&'static str> {
 fn rights_after(change: &ObjectChange) -> Option<Perms> {
     let was = change.was.rights();
     match &change.after {
-        After::Is(is) => is.rights(),
-        After::Expected(will) => was.map(|was| Perms {
-            mode: will.mode.unwrap_or(was.mode),
-            uid: will.uid.unwrap_or(was.uid),
-            gid: will.gid.unwrap_or(was.gid),
-        }),
+        After::Is(left) => left.rights(),
+        After::Expected(expected) => was.map(|was| expected.perms_or(was)),
         After::Unknown => None,
     }
 }
@@ -83,20 +79,20 @@ pub fn counts(record: &RunRecord) -> BTreeMap<&'static str, usize> {
 /// `content, mode  /etc/motd: mode 644 -> 600`
 pub fn described(change: &ObjectChange) -> String {
     let mut notes = Vec::new();
-    if let (Some(was), Some(is)) = (change.was.rights(), rights_after(change)) {
-        if was.mode != is.mode && !matches!(change.was, ObjectState::Link { .. }) {
-            notes.push(format!("mode {:o} -> {:o}", was.mode, is.mode));
+    if let (Some(was), Some(left)) = (change.was.rights(), rights_after(change)) {
+        if was.mode != left.mode && !matches!(change.was, ObjectState::Link { .. }) {
+            notes.push(format!("mode {:o} -> {:o}", was.mode, left.mode));
         }
-        if (was.uid, was.gid) != (is.uid, is.gid) {
-            notes.push(format!("owner {} -> {}", owners(was), owners(is)));
+        if (was.uid, was.gid) != (left.uid, left.gid) {
+            notes.push(format!("owner {} -> {}", owners(was), owners(left)));
         }
     }
 
     if !change.rights
-        && let (ObjectState::Link { target: was, .. }, After::Is(ObjectState::Link { target: is, .. })) =
+        && let (ObjectState::Link { target: was, .. }, After::Is(ObjectState::Link { target: left, .. })) =
             (&change.was, &change.after)
     {
-        notes.push(format!("{was} -> {is}"));
+        notes.push(format!("{was} -> {left}"));
     }
     match &change.keep {
         OldContent::Lost(why) => notes.push(format!("the old content was not saved: {}", plain(why))),
@@ -112,7 +108,8 @@ pub fn described(change: &ObjectChange) -> String {
     }
 }
 
-fn owners(rights: Perms) -> String {
+/// `user:group`
+pub(super) fn owners(rights: Perms) -> String {
     format!("{}:{}", owner::user_name(rights.uid), owner::group_name(rights.gid))
 }
 
@@ -132,9 +129,9 @@ pub fn json_of(run: u32, change: &ObjectChange) -> Value {
         value
     };
     let after = match &change.after {
-        After::Is(is) => state(is),
-        After::Expected(will) => json!({"kind": "file", "mode": will.mode.map(|mode| format!("{mode:04o}")),
-            "uid": will.uid, "gid": will.gid, "digest": will.digest}),
+        After::Is(left) => state(left),
+        After::Expected(expected) => json!({"kind": "file", "mode": expected.mode.map(|mode| format!("{mode:04o}")),
+            "uid": expected.uid, "gid": expected.gid, "digest": expected.digest}),
         After::Unknown => Value::Null,
     };
     let kept = !matches!(change.keep, OldContent::Lost(_));

@@ -52,14 +52,14 @@ struct State {
     is_borrowed: bool,
     /// The paths that this run changed, or would change in a dry run.
     touched: BTreeSet<PathBuf>,
-    /// Those of a method that it has left to its caller.
+    /// In a method: the changed paths that it has left to its caller.
     set_aside: BTreeSet<PathBuf>,
     early_load: Option<EarlyLoad>,
     /// Its owner holds back changes that the service has rejected.
     is_contested: bool,
-    /// Those of a revision since [`Journal::take_recent`].
+    /// In the journal of a revision: the paths that were recorded since [`Journal::take_recent`].
     recent: Vec<PathBuf>,
-    /// The lock keys of the promises that changed them.
+    /// The lock keys of the promises that made the changes of this run.
     causes: BTreeSet<String>,
     is_reverting: bool,
     /// See [`Journal::set_optional`].
@@ -103,8 +103,8 @@ impl Journal {
         self.0.state.borrow().is_borrowed
     }
 
-    /// A method has run, and changed these paths. It may also have cleared the journal. Later changes go to a new log, so that a revert finds all in their
-    /// order.
+    /// Notes that a method has borrowed the journal and changed these paths. It may also have cleared the journal. Later changes go to a
+    /// new log, so that a revert finds all changes in their order.
     pub fn note_borrower(&self, paths: impl ExactSizeIterator<Item = PathBuf>, cause: &str) {
         let mut state = self.0.state.borrow_mut();
         state.log = None;
@@ -114,7 +114,7 @@ impl Journal {
         }
     }
 
-    /// The next change resets it.
+    /// Whether, and how, a method has had the service load the changes. The next change resets this.
     pub fn early_load(&self) -> Option<EarlyLoad> {
         self.0.state.borrow().early_load
     }
@@ -168,6 +168,7 @@ impl Journal {
         self.0.state.borrow_mut().only_known = only_known;
     }
 
+    /// Whether the journal records a change of this path; see [`Journal::set_only_known`].
     pub(super) fn admits(&self, path: &Path) -> bool {
         if !self.0.state.borrow().only_known {
             return true;
@@ -246,11 +247,10 @@ impl Journal {
         let locked = self.lock();
         let mut state = self.0.state.borrow_mut();
         state.causes.insert(cause.to_string());
-        if matches!(*self.scope(), Scope::Everything) {
+        let is_for_revision = matches!(*self.scope(), Scope::Everything);
+        if is_for_revision {
             state.recent.push(path.to_path_buf());
         }
-
-        let is_for_revision = matches!(*self.scope(), Scope::Everything);
         let is_optional = state.is_optional;
         let log = state
             .log
@@ -273,7 +273,7 @@ impl Journal {
         }
     }
 
-    /// The paths that this run has changed since the last call, or would change in a dry run.
+    /// The paths that this run has changed since [`Journal::take_touched`], or would change in a dry run.
     pub fn touched(&self) -> BTreeSet<PathBuf> {
         self.0.state.borrow().touched.clone()
     }
@@ -333,7 +333,12 @@ impl Journal {
                 }
                 if is_first && !self.is_idle(change) && !matches!(log.look(change), Ok(Verdict::Already)) {
                     changed.insert(path_of(&change.path));
-                    changed.extend(moved_to(change).filter(|_| !self.scope().contains(&path_of(&change.path))));
+                    // A directory that was renamed from outside of the scope also counts under its new name.
+                    if let Some(new_path) = moved_to(change)
+                        && !self.scope().contains(&path_of(&change.path))
+                    {
+                        changed.insert(new_path);
+                    }
                 }
             }
         }
@@ -414,7 +419,9 @@ impl Journal {
                     None => log.put_in(&mut batch, change, true),
                 };
                 match result {
-                    Ok(Restored::Back) => drop(reverted.restored.insert(path)),
+                    Ok(Restored::Back) => {
+                        reverted.restored.insert(path);
+                    }
                     Ok(Restored::Already | Restored::Stays) => {}
                     Err(error) => reverted.failed.push((path, error)),
                 }

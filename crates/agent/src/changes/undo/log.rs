@@ -14,7 +14,7 @@ use dsau_transfer::state::key_of;
 
 /// Bytes that are buffered before they are written.
 const BUFFER: usize = 64 << 10;
-/// Files whose content one run saves at most.
+/// The most files whose content one run saves.
 const MAX_CONTENTS: u32 = 20_000;
 
 #[derive(Debug)]
@@ -22,11 +22,15 @@ pub(super) struct OpenLog {
     pub run: u32,
     pub dir: Dir,
     log: File,
-    waiting: Vec<u8>,
+    /// The lines that are not written yet.
+    buffer: Vec<u8>,
+    /// The number of the next entry.
     next: u32,
+    /// How many files are saved.
     contents: u32,
+    /// The size of the saved files.
     pub bytes: u64,
-    most_bytes: u64,
+    max_bytes: u64,
     /// The log of a journal: synced, and without limits.
     is_durable: bool,
     /// See [`super::ObjectChange::real`].
@@ -58,11 +62,11 @@ impl OpenLog {
             run,
             dir,
             log,
-            waiting: Vec::new(),
+            buffer: Vec::new(),
             next: 1,
             contents: 0,
             bytes: 0,
-            most_bytes: limits.bytes / 2,
+            max_bytes: limits.bytes / 2,
             is_durable,
             notes_real_paths: false,
             content_error: None,
@@ -75,16 +79,17 @@ impl OpenLog {
     }
 
     pub fn is_buffer_full(&self) -> bool {
-        self.waiting.len() > BUFFER
+        self.buffer.len() > BUFFER
     }
 
     pub fn line(&mut self, line: &LogLine) {
-        if serde_json::to_writer(&mut self.waiting, line).is_ok() {
-            self.waiting.push(b'\n');
+        if serde_json::to_writer(&mut self.buffer, line).is_ok() {
+            self.buffer.push(b'\n');
         }
     }
 
-    pub fn was(
+    /// Logs the state of an object before its change, and returns the number of the entry. `rights`: only mode and owner change.
+    pub fn record_before(
         &mut self,
         path: &Path,
         rights: bool,
@@ -94,7 +99,7 @@ impl OpenLog {
     ) -> u32 {
         let n = self.next;
         self.next += 1;
-        let real = self.notes_real_paths.then(|| real_path(path)).flatten();
+        let real = if self.notes_real_paths { real_path(path) } else { None };
         self.line(&LogLine::Was {
             n,
             real: real.map(|real| key_of(real.as_os_str().as_encoded_bytes())),
@@ -107,35 +112,39 @@ impl OpenLog {
         n
     }
 
-    /// With `is_limited` a journal, too, keeps only what an undo log would.
+    /// Saves the old content of an object, and returns where it is. With `is_limited`, even a journal keeps only what an undo log would.
     pub fn keep(
         &mut self,
-        (dir, name, meta): (&Dir, &BStr, &Meta),
+        dir: &Dir,
+        name: &BStr,
+        meta: &Meta,
         state: &ObjectState,
-        way: KeepMethod<'_>,
+        method: KeepMethod<'_>,
         is_limited: bool,
     ) -> io::Result<OldContent> {
-        if let (KeepMethod::Moved(to), true) = (way, meta.is_dir()) {
+        if let KeepMethod::Moved(to) = method
+            && meta.is_dir()
+        {
             return Ok(OldContent::Moved(key_of(to.as_os_str().as_encoded_bytes())));
         }
 
-        let ObjectState::File(plain) = state else {
+        let ObjectState::File(file) = state else {
             return Ok(match state {
                 ObjectState::Other(_) => OldContent::Lost("it was not a regular file".into()),
                 _ => OldContent::Whole,
             });
         };
-        if is_limited && self.is_full(plain.size) {
+        if is_limited && self.is_full(file.size) {
             return Ok(OldContent::Lost("the size limit of the journal was reached".into()));
         }
 
         let any_size = self.is_durable && !is_limited;
-        let kept = self.kept(plain.size, |number, run| {
-            content::keep((dir, name, meta), (run, number), way, any_size)
+        let kept = self.keep_with(file.size, |number, run| {
+            content::keep(dir, name, meta, run, number, method, any_size)
         })?;
 
         // Nothing syncs a backup, so a further name for it is as durable as it has ever been.
-        if way == KeepMethod::Backup {
+        if method == KeepMethod::Backup {
             let is_link = |saved: &mut BString| {
                 self.dir
                     .meta(saved.as_bstr())
@@ -147,11 +156,12 @@ impl OpenLog {
     }
 
     fn is_full(&self, size: u64) -> bool {
-        self.contents >= MAX_CONTENTS || size > self.most_bytes.saturating_sub(self.bytes)
+        self.contents >= MAX_CONTENTS || size > self.max_bytes.saturating_sub(self.bytes)
     }
 
-    /// Saves content of that size, as far as the limits of the run allow.
-    pub fn kept(&mut self, size: u64, keep: impl FnOnce(u32, &Dir) -> io::Result<bool>) -> io::Result<OldContent> {
+    /// Has `keep` save content of this size, as far as the limits of the run allow. It gets a number and the directory of the run, and
+    /// returns false if the content is too large.
+    pub fn keep_with(&mut self, size: u64, keep: impl FnOnce(u32, &Dir) -> io::Result<bool>) -> io::Result<OldContent> {
         if !self.is_durable && self.is_full(size) {
             return Ok(OldContent::Lost("the size limit of the undo log was reached".into()));
         }
@@ -183,11 +193,11 @@ impl OpenLog {
 
     /// Writes the lines, so that they outlast this process. The next [`OpenLog::flush`] with a line syncs them.
     pub fn write_out(&mut self) -> io::Result<()> {
-        self.log.write_all(&std::mem::take(&mut self.waiting))
+        self.log.write_all(&std::mem::take(&mut self.buffer))
     }
 
     pub fn flush(&mut self) -> io::Result<()> {
-        let lines = std::mem::take(&mut self.waiting);
+        let lines = std::mem::take(&mut self.buffer);
         if !self.is_durable || lines.is_empty() {
             return self.log.write_all(&lines);
         }
@@ -211,10 +221,11 @@ fn is_limitation(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::PermissionDenied || error.raw_os_error() == Some(nix::libc::EOPNOTSUPP)
 }
 
-/// `None` if no link is above the path.
+/// The path without the links above it; `None` if there are none.
 fn real_path(path: &Path) -> Option<PathBuf> {
     let parent = std::fs::read_link(fsx::Place::of(path).ok()?.dir.proc_path()).ok()?;
-    Some(parent.join(path.file_name()?)).filter(|real| real != path)
+    let real = parent.join(path.file_name()?);
+    (real != path).then_some(real)
 }
 
 impl Drop for OpenLog {

@@ -64,6 +64,9 @@ pub use restore::{Restore, Restored};
 pub use scope::{Pattern, Scope, expand, is_wildcard, resolve_parent};
 pub use store::{Limits, UndoStore};
 
+/// The set-user-ID and set-group-ID bits of a mode.
+pub(super) const SET_ID_BITS: u32 = 0o6000;
+
 /// The undo log of a run. Clones write to the same log.
 #[derive(Clone, Debug, Default)]
 pub struct Undo(Rc<RefCell<Inner>>);
@@ -82,7 +85,7 @@ struct Inner {
     missing: Option<MissingJournal>,
     /// The number of changes that were made without a record.
     unrecorded: usize,
-    /// It has a change that was made and is in no journal.
+    /// A change was made that is in no journal, so that only this log can take it back.
     is_sole_record: bool,
     /// This is the log of a [`Journal`].
     is_durable: bool,
@@ -92,17 +95,17 @@ struct Inner {
     is_optional: bool,
     /// The number of changes so far.
     changes: u64,
-    /// They also get the changes of the paths in their scope.
+    /// The attached journals, which also get the changes of the paths in their scope.
     journals: Vec<Journal>,
     /// The lock key of the current promise, for the journals.
     cause: String,
     /// The escaped paths whose content is not saved.
     secrets: BTreeSet<String>,
     renewal: Renewal,
-    /// Those that the agent keeps from run to run.
+    /// The digests of files that the agent keeps from run to run.
     digests: Rc<Digests>,
-    /// Those of the files that this run has read to restore them; each is compared several times. No file is overwritten on the word of
-    /// an earlier run, because a write through mmap(2) may leave its stamp as it was.
+    /// The digests of the files that this run has read to restore them; each is compared several times. No file is overwritten because of
+    /// a digest from an earlier run, since a write through mmap(2) may leave its stamp as it was.
     compared: Rc<Digests>,
 }
 
@@ -122,7 +125,9 @@ impl Undo {
         let undo = Undo::below(state, jiff::Timestamp::now().as_second());
         {
             let inner = &mut *undo.0.borrow_mut();
-            (inner.is_durable, inner.is_for_revision, inner.is_optional) = (true, is_for_revision, is_optional);
+            inner.is_durable = true;
+            inner.is_for_revision = is_for_revision;
+            inner.is_optional = is_optional;
         }
         undo
     }
@@ -163,12 +168,11 @@ impl Undo {
 
     /// In a dry run: tells the journals that the path would change.
     pub fn would_change(&self, path: &Path) {
-        let inner = self.0.borrow();
-        inner
-            .journals
-            .iter()
-            .filter(|journal| journal.scope().contains(path))
-            .for_each(|journal| journal.touch(path));
+        for journal in &self.0.borrow().journals {
+            if journal.scope().contains(path) {
+                journal.touch(path);
+            }
+        }
     }
 
     /// The number of changes that this run has made to files.
@@ -212,7 +216,7 @@ impl Undo {
         self.0.borrow_mut().limits = limits;
     }
 
-    /// Why nothing is logged any more. Given once.
+    /// Why nothing is logged any more. The reason is returned only once.
     pub(crate) fn take_failure(&self) -> Option<String> {
         self.0.borrow_mut().trouble.take().map(|error| error.to_string())
     }
@@ -253,7 +257,9 @@ impl Undo {
         self.0.borrow_mut().fail(error);
     }
 
-    fn write(&self, at_once: bool, what: impl FnOnce(&mut OpenLog) -> io::Result<u32>) -> Option<u32> {
+    /// Has `write_lines` add to the log, which is opened if necessary, and flushes it if `at_once`. Returns the number of the entry, or
+    /// `None` if logging is off or fails. A failure ends the logging.
+    fn write(&self, at_once: bool, write_lines: impl FnOnce(&mut OpenLog) -> io::Result<u32>) -> Option<u32> {
         let mut inner = self.0.borrow_mut();
         if !inner.is_on() {
             return None;
@@ -264,7 +270,7 @@ impl Undo {
             .open()
             .and_then(|open| {
                 open.notes_real_paths = is_for_service;
-                let n = what(open)?;
+                let n = write_lines(open)?;
                 if at_once || open.is_buffer_full() {
                     open.flush()?;
                 }

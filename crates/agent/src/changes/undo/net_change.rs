@@ -13,7 +13,7 @@ use super::batch::{BatchEntry, RestoreBatch, digest_ahead};
 use super::compare::differs;
 use super::packaged::{Adoption, PackagedFiles};
 use super::record::{After, FileState, LogLine, ObjectChange, ObjectState, OldContent, Perms, RunRecord};
-use super::{Journal, Restore, Restored, Undo, Verdict, hex, path_of};
+use super::{Journal, Restore, Restored, SET_ID_BITS, Undo, Verdict, hex, path_of};
 use dsau_base::sys::threads::{FILES_PER_PART, map_parts};
 use dsau_transfer::fsx::{Digests, Place, digest_of};
 
@@ -93,7 +93,7 @@ impl NetChange {
         self.has_backup_name() && self.change.after == After::Unknown
     }
 
-    /// Also true for a backup that was removed.
+    /// Unlike [`NetChange::is_backup`], this is also true for a backup that was removed.
     pub fn has_backup_name(&self) -> bool {
         self.change.path.ends_with(BACKUP_SUFFIX)
     }
@@ -128,14 +128,18 @@ impl NetChange {
 
     /// Whether the object is now a file with one of these contents.
     pub fn holds_any(&self, contents: &BTreeSet<(u64, String)>) -> bool {
-        let is_of_size = |size: &u64| contents.iter().any(|(known, _)| known == size);
-        let size = (!contents.is_empty())
-            .then(|| self.path().symlink_metadata().ok())
-            .flatten()
-            .map(|meta| meta.len())
-            .filter(is_of_size);
-        size.and_then(|size| Some((size, self.digest_now()?)))
-            .is_some_and(|now| contents.contains(&now))
+        if contents.is_empty() {
+            return false;
+        }
+        let Ok(meta) = self.path().symlink_metadata() else {
+            return false;
+        };
+        let size = meta.len();
+        let has_known_size = contents.iter().any(|(known, _)| *known == size);
+        has_known_size
+            && self
+                .digest_now()
+                .is_some_and(|digest| contents.contains(&(size, digest)))
     }
 
     fn digest_now(&self) -> Option<String> {
@@ -151,7 +155,7 @@ impl NetChange {
         };
         let now = || Place::of(&self.path()).and_then(|place| place.look()).ok().flatten();
         self.change.rights
-            && self.change.was.rights().is_some_and(|was| was.mode & 0o6000 == 0)
+            && self.change.was.rights().is_some_and(|was| was.mode & SET_ID_BITS == 0)
             && now().is_some_and(|now| Perms::of(&now) == left.rights)
             && left.digest.is_some()
             && left.digest == self.digest_now()
@@ -175,7 +179,10 @@ impl NetChange {
 
     /// `None` if it cannot be part of a batch.
     pub fn batch_entry(&self) -> Option<BatchEntry<'_>> {
-        self.log.batch_entry(&self.change).filter(|_| self.adoption.is_none())
+        if self.adoption.is_some() {
+            return None;
+        }
+        self.log.batch_entry(&self.change)
     }
 
     pub fn revert(&self, batch: &mut RestoreBatch) -> io::Result<Restored> {
@@ -200,29 +207,27 @@ impl NetChange {
 }
 
 impl Journal {
-    /// In the order in which they are reverted. `undo` records what that overwrites.
+    /// The net change of each object, in the order in which they are reverted. `undo` records what the revert overwrites.
     pub fn net_changes(&self, undo: &Undo) -> io::Result<Vec<NetChange>> {
         let mut all: Vec<NetChange> = Vec::new();
-        let mut places: HashMap<BString, usize> = HashMap::new();
+        let mut indexes: HashMap<BString, usize> = HashMap::new();
         let logs = self.logs(undo)?;
         let packaged = PackagedFiles::since(&logs);
         for mut log in logs {
             let changes = std::mem::take(&mut log.record.changes);
             let log = Rc::new(log);
             for change in changes {
-                let at = *places.entry(change.path.clone()).or_insert(all.len());
-                let Some(net) = all.get_mut(at) else {
-                    let log = Rc::clone(&log);
-                    all.push(NetChange {
+                let index = *indexes.entry(change.path.clone()).or_insert(all.len());
+                match all.get_mut(index) {
+                    Some(net) => net.follow(change, &log),
+                    None => all.push(NetChange {
                         adoption: packaged.adoption(&log, &change),
                         undo: undo.clone(),
                         change,
-                        log,
+                        log: Rc::clone(&log),
                         has_foreign_content: false,
-                    });
-                    continue;
-                };
-                net.follow(change, &log);
+                    }),
+                }
             }
         }
         all.retain(|net| !matches!(net.adoption, Some(Adoption::Directory)));
@@ -231,7 +236,8 @@ impl Journal {
     }
 
     /// At the end of a run: records the digests that its log lacks, by which a file is recognized after a later revision was
-    /// reverted. With `ran_programs` also what those have done to its files. An error says why changes are missing in the log.
+    /// reverted. With `ran_programs` it also records what programs have done to the files. An error says why changes are missing in
+    /// the log.
     pub fn finish(&self, ran_programs: bool) -> io::Result<()> {
         let Some(log) = self.own_log() else { return Ok(()) };
         log.flush();
@@ -246,16 +252,11 @@ impl Journal {
                 .collect::<Vec<_>>())
         })?;
 
-        for (change, is) in missing.into_iter().flatten() {
+        for (change, state) in missing.into_iter().flatten() {
             log.write(false, |open| {
-                let n = open.was(
-                    &path_of(&change.path),
-                    change.rights,
-                    is.clone(),
-                    OldContent::Whole,
-                    None,
-                );
-                open.line(&LogLine::Is { n, is });
+                let path = path_of(&change.path);
+                let n = open.record_before(&path, change.rights, state.clone(), OldContent::Whole, None);
+                open.line(&LogLine::Is { n, is: state });
                 Ok(n)
             });
         }
@@ -291,7 +292,7 @@ fn final_state(change: &ObjectChange, may_differ: bool, digests: &Digests) -> io
     Ok(Some(state))
 }
 
-/// For a new owner: the old one gets the file back only with this content.
+/// After a change of the owner: the state of the file with its digest. The old owner gets the file back only with this content.
 fn with_digest(change: &ObjectChange) -> io::Result<Option<ObjectState>> {
     let (ObjectState::File(was), After::Is(ObjectState::File(left))) = (&change.was, &change.after) else {
         return Ok(None);

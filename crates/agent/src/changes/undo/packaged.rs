@@ -135,7 +135,10 @@ pub struct PackageOwners(std::cell::OnceCell<Option<PackagedFiles>>);
 impl PackageOwners {
     pub fn of(&self, path: &Path) -> Option<String> {
         let read = || {
-            let mut files = has_dpkg().then(PackagedFiles::default)?;
+            if !has_dpkg() {
+                return None;
+            }
+            let mut files = PackagedFiles::default();
             files.read_dpkg(0);
             Some(files)
         };
@@ -159,14 +162,10 @@ fn has_dpkg() -> bool {
     fs::metadata("/var/lib/dpkg/status").is_ok_and(|meta| meta.len() > 0)
 }
 
+/// The lines that rpm(8) prints; none if it cannot be run.
 fn rpm(arguments: &[&str]) -> Vec<BString> {
-    let mut command = Command::new(Argv::Direct(
-        ["/bin/rpm"]
-            .iter()
-            .chain(arguments)
-            .map(|word| BString::from(*word))
-            .collect(),
-    ));
+    let words = ["/bin/rpm"].iter().chain(arguments).map(|word| BString::from(*word));
+    let mut command = Command::new(Argv::Direct(words.collect()));
     command.timeout = Some(QUERY_TIMEOUT);
     let mut lines = Vec::new();
     let _ = process::run(&command, &mut |line| lines.push(line.into()));

@@ -50,7 +50,7 @@ pub struct FileState {
     pub is_linked: bool,
 }
 
-/// What has a name.
+/// The object that has a path at some time, if any.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ObjectState {
@@ -202,7 +202,7 @@ impl ObjectState {
     pub fn rights(&self) -> Option<Perms> {
         match self {
             ObjectState::Nothing => None,
-            ObjectState::File(plain) => Some(plain.rights),
+            ObjectState::File(file) => Some(file.rights),
             ObjectState::Dir(rights) | ObjectState::Other(rights) | ObjectState::Link { rights, .. } => Some(*rights),
         }
     }
@@ -237,8 +237,9 @@ impl RunRecord {
 
     fn parse(text: &[u8]) -> io::Result<RunRecord> {
         let mut record = RunRecord::default();
-        let mut places: HashMap<BString, usize> = HashMap::new();
-        let mut numbers: HashMap<u32, usize> = HashMap::new();
+        // The index in `changes` of each path, and of each numbered entry.
+        let mut index_of_path: HashMap<BString, usize> = HashMap::new();
+        let mut index_of_number: HashMap<u32, usize> = HashMap::new();
         let whole = text.rfind_byte(b'\n').map_or(0, |end| end + 1);
         for line in text[..whole].lines() {
             match serde_json::from_slice(line).map_err(damaged)? {
@@ -261,12 +262,14 @@ impl RunRecord {
                         _ => {}
                     }
 
-                    let at = *places.entry(real.as_ref().unwrap_or(&path).clone()).or_insert(next);
-                    numbers.insert(n, at);
+                    let index = *index_of_path
+                        .entry(real.as_ref().unwrap_or(&path).clone())
+                        .or_insert(next);
+                    index_of_number.insert(n, index);
                     let after = will.map_or(After::Unknown, After::Expected);
-                    match record.changes.get_mut(at) {
+                    match record.changes.get_mut(index) {
                         // The second change of the run: the state before the first one counts.
-                        Some(change) => change.again(rights, was, keep, after),
+                        Some(change) => change.add_change(rights, was, keep, after),
                         None => record.changes.push(ObjectChange {
                             path,
                             real,
@@ -279,9 +282,9 @@ impl RunRecord {
                 }
                 LogLine::Is { n, is } => {
                     let next = record.changes.len();
-                    let change = numbers
+                    let change = index_of_number
                         .get(&n)
-                        .and_then(|at| record.changes.get_mut(*at))
+                        .and_then(|index| record.changes.get_mut(*index))
                         .ok_or_else(|| damaged("result record without a change record"))?;
                     match is {
                         ObjectState::Dir(_) if !change.rights => record.retyped.note_new_directory(&change.path, next),
@@ -306,8 +309,19 @@ impl RunRecord {
     }
 }
 
+impl ExpectedFile {
+    /// Its mode and owner, with those of `fallback` in place of unknown ones.
+    pub(super) fn perms_or(&self, fallback: Perms) -> Perms {
+        Perms {
+            mode: self.mode.unwrap_or(fallback.mode),
+            uid: self.uid.unwrap_or(fallback.uid),
+            gid: self.gid.unwrap_or(fallback.gid),
+        }
+    }
+}
+
 impl After {
-    /// That of the content of a file, where it is known.
+    /// The digest of the content of a file, where it is known.
     pub(super) fn digest(&self) -> Option<&str> {
         match self {
             After::Is(ObjectState::File(file)) => file.digest.as_deref(),
@@ -318,24 +332,27 @@ impl After {
 }
 
 impl ObjectChange {
-    /// Where it is restored.
+    /// The path at which the object is restored.
     pub(super) fn location(&self) -> &BString {
         self.real.as_ref().unwrap_or(&self.path)
     }
 
-    /// Adds a change of a later run. One of mode or owner says nothing about the content, which somebody may have changed between.
+    /// Adds a change of a later run. A change of mode or owner says nothing about the content, which somebody may have changed between
+    /// the runs.
     pub(super) fn followed_by(&mut self, later: ObjectChange) {
         let rights = match &later.after {
-            After::Is(is) => is.rights().filter(|_| later.rights),
+            After::Is(state) if later.rights => state.rights(),
             _ => None,
         };
         match (&mut self.after, rights) {
             (After::Is(ObjectState::File(file)), Some(rights)) if !self.rights => file.rights = rights,
             (After::Expected(will), Some(Perms { mode, uid, gid })) => {
-                (will.mode, will.uid, will.gid) = (Some(mode), Some(uid), Some(gid))
+                will.mode = Some(mode);
+                will.uid = Some(uid);
+                will.gid = Some(gid);
             }
             _ => {
-                self.again(later.rights, later.was, later.keep, later.after.clone());
+                self.add_change(later.rights, later.was, later.keep, later.after.clone());
                 if let After::Is(_) = later.after {
                     self.after = later.after;
                 }
@@ -343,38 +360,36 @@ impl ObjectChange {
         }
     }
 
-    fn again(&mut self, rights: bool, was: ObjectState, keep: OldContent, after: After) {
+    /// Adds a further change of the object. The state before the first change stays, but gets the old content if that changes only now.
+    fn add_change(&mut self, rights: bool, was: ObjectState, keep: OldContent, after: After) {
         if self.rights && !rights {
             // The content has not changed so far; mode and owner are those from before the run.
-            let own = self.was.rights();
+            let first_rights = self.was.rights();
             self.was = was;
             self.keep = keep;
-            if let (
-                ObjectState::File(FileState { rights, .. })
+            if let Some(first_rights) = first_rights
+                && let ObjectState::File(FileState { rights, .. })
                 | ObjectState::Dir(rights)
-                | ObjectState::Link { rights, .. },
-                Some(own),
-            ) = (&mut self.was, own)
+                | ObjectState::Link { rights, .. } = &mut self.was
             {
-                *rights = own;
+                *rights = first_rights;
             }
         }
 
         self.rights &= rights;
-        match (rights, &mut self.after) {
-            // The content is still the one of the earlier change.
-            (true, After::Is(_) | After::Expected(_)) => {}
-            (_, old) => *old = after,
+        // After a change of mode or owner, the content is still that of the earlier change.
+        if !rights || self.after == After::Unknown {
+            self.after = after;
         }
     }
 
     /// Sets the state after the change. A change of mode or owner leaves the known digest valid.
     fn became(&mut self, mut is: ObjectState) {
-        if let ObjectState::File(plain) = &mut is
-            && plain.digest.is_none()
+        if let ObjectState::File(file) = &mut is
+            && file.digest.is_none()
         {
-            plain.digest = match &self.after {
-                After::Is(ObjectState::File(old)) if (old.size, old.stamp.2) == (plain.size, plain.stamp.2) => {
+            file.digest = match &self.after {
+                After::Is(ObjectState::File(old)) if (old.size, old.stamp.2) == (file.size, file.stamp.2) => {
                     old.digest.clone()
                 }
                 After::Expected(will) => Some(will.digest.clone()),
@@ -519,10 +534,10 @@ mod tests {
             },
         ]))
         .unwrap();
-        let After::Is(ObjectState::File(plain)) = &record.changes[0].after else {
+        let After::Is(ObjectState::File(file)) = &record.changes[0].after else {
             panic!("{record:?}")
         };
-        assert_eq!((plain.digest.as_deref(), plain.rights.mode), (Some("d"), 0o640));
+        assert_eq!((file.digest.as_deref(), file.rights.mode), (Some("d"), 0o640));
         assert_eq!(record.changes[0].was, ObjectState::Nothing);
     }
 }

@@ -1,7 +1,6 @@
 //! What is logged before and after an object is changed: the entries of the undo log and of the attached journals.
 
 use std::cell::OnceCell;
-use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -37,14 +36,31 @@ pub enum MissingJournal {
     Required(io::Error),
 }
 
-/// A lack of space keeps its kind, because an action may have a way that needs none. Other kinds, such as `NotFound`, would be
-/// mistaken for the state of the object.
+/// The error for a change that a journal cannot record. A lack of space keeps its kind, because an action may have a way that needs
+/// none. Other kinds, such as `NotFound`, would be mistaken for the state of the object.
 fn refusal(cause: &io::Error) -> io::Error {
     let kind = match cause.kind() {
         kind @ (io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => kind,
         _ => io::ErrorKind::Other,
     };
     io::Error::new(kind, format!("cannot save the old version for rollback: {cause}"))
+}
+
+/// The state of an object whose mode or owner changes. The target of a link does not change, so it is left out.
+fn state_for_perms(meta: &Meta) -> ObjectState {
+    let rights = Perms::of(meta);
+    if meta.is_file() {
+        ObjectState::File(FileState::of(meta))
+    } else if meta.is_dir() {
+        ObjectState::Dir(rights)
+    } else if meta.is_link() {
+        ObjectState::Link {
+            target: String::new(),
+            rights,
+        }
+    } else {
+        ObjectState::Other(rights)
+    }
 }
 
 impl PendingChange {
@@ -89,7 +105,7 @@ impl PendingChange {
 
 /// Changes that cannot be recorded.
 impl Undo {
-    /// The undo log has no directory.
+    /// Notes that the undo log has no directory, so that nothing can be logged.
     pub fn set_unavailable(&self) {
         self.0.borrow_mut().has_failed = true;
     }
@@ -201,12 +217,12 @@ impl Undo {
         let journaled = self.journal(path, KeepMethod::Copy, |log| {
             log.record_rewritten((dir, name, path), was, content, xattrs).n
         });
-        let plain = FileState::of(was);
+        let file = FileState::of(was);
         let entry = self.write_entry(true, |open| {
-            let keep = open.kept(plain.size, |number, run| {
+            let keep = open.keep_with(file.size, |number, run| {
                 content::keep_bytes(content, xattrs, was, run, number)
             })?;
-            Ok(open.was(path, false, ObjectState::File(plain.clone()), keep, None))
+            Ok(open.record_before(path, false, ObjectState::File(file.clone()), keep, None))
         });
         self.finish(&entry, dir, name, None);
         PendingChange { journaled, ..entry }
@@ -219,18 +235,10 @@ impl Undo {
 
     /// Before mode or owner of an object are changed.
     pub fn record_perms(&self, meta: &Meta, path: &Path) -> PendingChange {
-        let rights = Perms::of(meta);
-        let was = match (meta.is_file(), meta.is_dir()) {
-            (true, _) => ObjectState::File(FileState::of(meta)),
-            (_, true) => ObjectState::Dir(rights),
-            // A link has no mode, and its target does not change.
-            _ if meta.is_link() => ObjectState::Link {
-                target: String::new(),
-                rights,
-            },
-            _ => ObjectState::Other(rights),
-        };
-        let n = self.write(true, |open| Ok(open.was(path, true, was, OldContent::Whole, None)));
+        let was = state_for_perms(meta);
+        let n = self.write(true, |open| {
+            Ok(open.record_before(path, true, was, OldContent::Whole, None))
+        });
         let journaled = self.journal(path, KeepMethod::Copy, |log| log.record_perms(meta, path).n);
         PendingChange {
             journaled,
@@ -244,15 +252,15 @@ impl Undo {
             return;
         }
 
-        let is = dir
+        let state = dir
             .look(name)
             .and_then(|meta| ObjectState::of(dir, name, meta.as_ref()));
-        match is {
-            Ok(mut is) => {
-                if let (ObjectState::File(plain), Some(digest)) = (&mut is, digest) {
-                    plain.digest = Some(hex(&digest));
+        match state {
+            Ok(mut state) => {
+                if let (ObjectState::File(file), Some(digest)) = (&mut state, digest) {
+                    file.digest = Some(hex(&digest));
                 }
-                self.write_result(begun, is);
+                self.write_result(begun, state);
             }
             // The change then counts as interrupted.
             Err(error) => self.failed(&error),
@@ -267,16 +275,7 @@ impl Undo {
     /// As [`Undo::finish`], of mode and owner.
     pub fn finish_perms(&self, begun: &PendingChange, meta: io::Result<Meta>) {
         match meta {
-            Ok(meta) if meta.is_file() => self.write_result(begun, ObjectState::File(FileState::of(&meta))),
-            Ok(meta) if meta.is_dir() => self.write_result(begun, ObjectState::Dir(Perms::of(&meta))),
-            Ok(meta) if meta.is_link() => self.write_result(
-                begun,
-                ObjectState::Link {
-                    target: String::new(),
-                    rights: Perms::of(&meta),
-                },
-            ),
-            Ok(meta) => self.write_result(begun, ObjectState::Other(Perms::of(&meta))),
+            Ok(meta) => self.write_result(begun, state_for_perms(&meta)),
             Err(error) => self.failed(&error),
         }
     }
@@ -285,28 +284,29 @@ impl Undo {
     fn journal(
         &self,
         path: &Path,
-        way: KeepMethod<'_>,
+        method: KeepMethod<'_>,
         record: impl Fn(&Undo) -> Option<u32>,
     ) -> Vec<(Undo, Option<u32>)> {
         self.0.borrow_mut().changes += 1;
         self.mark_missing_journal();
         let inner = self.0.borrow();
-        let concerns = |journal: &&Journal| match (&*journal.scope(), way) {
+        let concerns = |journal: &&Journal| match (&*journal.scope(), method) {
             (Scope::Everything, _) => journal.admits(path),
             (scope, KeepMethod::Moved(to)) => {
                 let has = |path: &Path| scope.contains(path) || scope.is_inside(path);
-                has(path) || path.is_dir() && has(to)
+                has(path) || (path.is_dir() && has(to))
             }
             (scope, _) => scope.contains(path),
         };
-        inner
-            .journals
-            .iter()
-            .filter(concerns)
-            .filter_map(|journal| journal.log_for(path, &inner.cause))
-            .inspect(|log| log.set_digests(Rc::clone(&inner.digests)))
-            .map(|log| (log.clone(), record(&log)))
-            .collect()
+        let mut journaled = Vec::new();
+        for journal in inner.journals.iter().filter(concerns) {
+            if let Some(log) = journal.log_for(path, &inner.cause) {
+                log.set_digests(Rc::clone(&inner.digests));
+                let n = record(&log);
+                journaled.push((log, n));
+            }
+        }
+        journaled
     }
 
     /// Writes an entry that may save content.
@@ -330,29 +330,33 @@ impl Undo {
         }
     }
 
+    /// Logs the state of an object in the journals, and then in this log. With `at_once` the entries are flushed before this returns.
     fn begin(
         &self,
         dir: &Dir,
         name: &BStr,
         path: &Path,
-        way: KeepMethod<'_>,
+        method: KeepMethod<'_>,
         will: Option<ExpectedFile>,
         at_once: bool,
     ) -> PendingChange {
         let at = (dir, name, path);
         let is_linked = OnceCell::new();
-        let journaled = self.journal(path, way, |log| log.save(at, way, will.clone(), at_once, &is_linked).n);
+        let journaled = self.journal(path, method, |log| {
+            log.save(at, method, will.clone(), at_once, &is_linked).n
+        });
         PendingChange {
             journaled,
-            ..self.save(at, way, will, at_once, &is_linked)
+            ..self.save(at, method, will, at_once, &is_linked)
         }
     }
 
-    /// Logs the state of an object in this log alone. The first log sets `is_linked`: the later ones would count its saved link.
+    /// Logs the state of an object in this log alone. The first log sets `is_linked`, because later ones would take the hard link by
+    /// which it has saved the file for another name.
     fn save(
         &self,
         (dir, name, path): At<'_>,
-        way: KeepMethod<'_>,
+        method: KeepMethod<'_>,
         will: Option<ExpectedFile>,
         at_once: bool,
         is_linked: &OnceCell<bool>,
@@ -380,17 +384,18 @@ impl Undo {
         }
 
         // A sync for each temporary file would make `tidy:` many times slower.
-        let is_unsynced = way == KeepMethod::Small && self.0.borrow().is_for_revision;
-        let secrets =
-            |all: &BTreeSet<String>| !all.is_empty() && all.contains(&key_of(path.as_os_str().as_encoded_bytes()));
-        let is_secret = secrets(&self.0.borrow().secrets);
+        let is_unsynced = method == KeepMethod::Small && self.0.borrow().is_for_revision;
+        let is_secret = {
+            let secrets = &self.0.borrow().secrets;
+            !secrets.is_empty() && secrets.contains(&key_of(path.as_os_str().as_encoded_bytes()))
+        };
         let entry = self.write_entry(at_once && !is_unsynced, |open| {
             let keep = match &was {
                 Some(_) if is_secret => OldContent::Lost("it had a secret".into()),
-                Some(meta) => open.keep((dir, name, meta), &state, way, is_unsynced)?,
+                Some(meta) => open.keep(dir, name, meta, &state, method, is_unsynced)?,
                 None => OldContent::Whole,
             };
-            let n = open.was(path, false, state, keep, will);
+            let n = open.record_before(path, false, state, keep, will);
             if is_unsynced {
                 open.write_out()?;
             }
@@ -470,7 +475,7 @@ mod tests {
         let top = tempfile::tempdir().unwrap();
         let undo = Undo::below(top.path(), 0);
         for (error, is_exempt) in [(EIO, false), (EACCES, true), (EOPNOTSUPP, true)] {
-            let change = undo.write_entry(true, |open| open.kept(1, |_, _| Err(error.into())).map(|_| 1));
+            let change = undo.write_entry(true, |open| open.keep_with(1, |_, _| Err(error.into())).map(|_| 1));
             assert_eq!(undo.note_applied(&change), is_exempt, "{error}");
         }
     }

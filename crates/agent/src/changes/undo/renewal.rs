@@ -48,14 +48,14 @@ impl Renewal {
     /// is out of date, so the other sources have to.
     pub fn touch(&self, paths: &[PathBuf]) {
         for path in paths.iter().filter(|path| !self.paths.contains(*path)) {
-            // The way back goes on without it.
+            // An error must not hold up the revert.
             let _ = set_time(path, self.time);
         }
     }
 }
 
 impl Undo {
-    /// It holds for the files that are restored from now on.
+    /// Sets the renewal for the files that are restored from now on.
     pub fn set_renewal(&self, renewal: Renewal) {
         self.0.borrow_mut().renewal = renewal;
     }

@@ -12,7 +12,7 @@ use bstr::{BStr, BString, ByteSlice};
 use super::batch::{BatchEntry, RestoreBatch};
 use super::compare::{Verdict, differs, judge_rights};
 use super::record::{After, FileState, ObjectChange, ObjectState, OldContent, Perms, RunRecord, bytes};
-use super::{Undo, UndoStore, content, path_of};
+use super::{SET_ID_BITS, Undo, UndoStore, content, path_of};
 use dsau_base::sys::at;
 use dsau_transfer::fsx::{Dir, Meta, Place, make_dir, place_symlink};
 
@@ -20,6 +20,7 @@ use dsau_transfer::fsx::{Dir, Meta, Place, make_dir, place_symlink};
 pub enum Restored {
     /// Nothing had to be done.
     Already,
+    /// The object is restored.
     Back,
     /// A directory that the run made has other files in it by now, and stays.
     Stays,
@@ -63,7 +64,7 @@ impl Restore {
         }))
     }
 
-    /// In the order in which they are undone, the last one first.
+    /// The changes in the order in which they are undone, the last one first.
     pub fn changes(&self) -> impl Iterator<Item = &ObjectChange> {
         self.record.changes.iter().rev()
     }
@@ -81,7 +82,7 @@ impl Restore {
         let OldContent::Content(number) = change.keep else {
             return None;
         };
-        content::digest((&self.dir, number), &self.undo.compared())
+        content::digest(&self.dir, number, &self.undo.compared())
     }
 
     /// Compares only, changes nothing.
@@ -103,7 +104,12 @@ impl Restore {
 
     /// `None` if the change cannot be part of a batch.
     pub(super) fn batch_entry<'a>(&'a self, change: &'a ObjectChange) -> Option<BatchEntry<'a>> {
-        BatchEntry::of(&self.dir, change, &self.undo).filter(|_| !self.record.is_behind_link(change))
+        let entry = BatchEntry::of(&self.dir, change, &self.undo)?;
+        if self.record.is_behind_link(change) {
+            None
+        } else {
+            Some(entry)
+        }
     }
 
     pub(super) fn put_in(&self, batch: &mut RestoreBatch, change: &ObjectChange, force: bool) -> io::Result<Restored> {
@@ -147,14 +153,17 @@ impl Restore {
     ) -> io::Result<Restored> {
         let dir = &place.dir;
         let name = place.name();
-        let in_the_way = now.is_some_and(Meta::is_dir);
+        let is_dir_now = now.is_some_and(Meta::is_dir);
         let needs_name = matches!(change.was, ObjectState::File(_) | ObjectState::Link { .. })
             || matches!(change.keep, OldContent::Moved(_));
 
         // Only an empty directory that the run has made itself gives way.
         let is_own = matches!(change.after, After::Is(ObjectState::Dir(_)));
-        if in_the_way && needs_name && !(is_own && dir.rmdir(name).is_ok()) {
-            return Err(io::Error::other("a directory is in the way"));
+        if is_dir_now && needs_name {
+            let is_removed = is_own && dir.rmdir(name).is_ok();
+            if !is_removed {
+                return Err(io::Error::other("a directory is in the way"));
+            }
         }
         match &change.was {
             ObjectState::Nothing => match now {
@@ -165,12 +174,12 @@ impl Restore {
                 },
                 Some(_) => dir.unlink(name)?,
             },
-            ObjectState::File(plain) => {
+            ObjectState::File(file) => {
                 let OldContent::Content(number) = change.keep else {
                     return Err(io::Error::other("its content was not saved"));
                 };
-                let time = self.undo.restored_time(&path_of(&change.path), plain.mtime());
-                batch.restore((&self.dir, number), plain, time, place, &self.undo.digests())?;
+                let time = self.undo.restored_time(&path_of(&change.path), file.mtime());
+                batch.restore(&self.dir, number, file, time, place, &self.undo.digests())?;
             }
             ObjectState::Link { target, rights } => {
                 place_symlink(dir, name, bytes(target).as_bstr())?;
@@ -178,13 +187,13 @@ impl Restore {
             }
             ObjectState::Dir(rights) => {
                 if let OldContent::Moved(to) = &change.keep {
-                    if now.is_some() && !in_the_way {
+                    if now.is_some() && !is_dir_now {
                         dir.unlink(name)?;
                     }
                     self.move_back(place, &bytes(to))?;
                     return restore_owner(dir, name, *rights).map(|()| Restored::Back);
                 }
-                if !in_the_way {
+                if !is_dir_now {
                     if now.is_some() {
                         dir.unlink(name)?;
                     }
@@ -219,7 +228,7 @@ impl Restore {
             Verdict::Already => return Ok(Restored::Already),
             Verdict::Changed(_) if force => {
                 // Somebody else may have written to it: it gets no set-id bit.
-                rights.mode &= if meta.is_file() { 0o1777 } else { 0o7777 };
+                rights.mode &= if meta.is_file() { 0o7777 & !SET_ID_BITS } else { 0o7777 };
             }
             Verdict::Can => {}
             Verdict::Changed(why) | Verdict::Lost(why) => {
@@ -269,7 +278,7 @@ impl Restore {
             // A set-id bit is restored only on exactly the file that the run left.
             (Verdict::Changed(_), Some(meta))
                 if self.is_half_as_left(change, meta)
-                    && (meta.is_dir() || change.was.rights().is_some_and(|was| was.mode & 0o6000 == 0)) =>
+                    && (meta.is_dir() || change.was.rights().is_some_and(|was| was.mode & SET_ID_BITS == 0)) =>
             {
                 Verdict::Can
             }
@@ -287,21 +296,21 @@ impl Restore {
         })
     }
 
-    /// Such a difference is a new directory without its mode, or the same file with another mode, owner or link count.
+    /// Whether a killed undo can have left the object so: as a new directory without its mode, or as the file that the run left with
+    /// another mode, owner or link count.
     fn is_half_as_left(&self, change: &ObjectChange, meta: &Meta) -> bool {
         self.interrupted.contains(&change.path)
             && match (&change.was, &change.after) {
                 (ObjectState::Dir(_), _) => meta.is_dir(),
                 (_, After::Is(ObjectState::File(left))) if meta.is_file() => {
                     let now = FileState::of(meta);
-                    let (device, inode, mtime, _) = left.stamp;
-                    now.size == left.size && (now.stamp.0, now.stamp.1, now.stamp.2) == (device, inode, mtime)
+                    now.size == left.size && has_same_inode_and_mtime(&now, left)
                 }
                 _ => false,
             }
     }
 
-    /// For a name that nothing has now.
+    /// The verdict for a path at which nothing exists now.
     fn judge_missing(&self, change: &ObjectChange) -> io::Result<Verdict> {
         let as_left =
             matches!(change.after, After::Is(ObjectState::Nothing)) || self.moved.borrow().contains(&change.path);
@@ -316,9 +325,9 @@ impl Restore {
     fn lost(&self, change: &ObjectChange) -> Option<String> {
         match (&change.keep, &change.was) {
             (OldContent::Lost(why), _) => Some(format!("the old content was not saved: {why}")),
-            (OldContent::Content(number), ObjectState::File(plain)) => {
+            (OldContent::Content(number), ObjectState::File(file)) => {
                 match self.dir.look(number.to_string().as_str().into()) {
-                    Ok(Some(meta)) if (meta.size(), meta.mtime()) == (plain.size, plain.mtime()) => None,
+                    Ok(Some(meta)) if (meta.size(), meta.mtime()) == (file.size, file.mtime()) => None,
                     Ok(Some(_)) => Some("the saved copy has been modified".into()),
                     Ok(None) => Some("the saved copy is missing".into()),
                     Err(error) => Some(format!("cannot read the saved copy: {error}")),
@@ -338,12 +347,10 @@ impl Restore {
 
     fn is_as_before(&self, change: &ObjectChange, place: &Place, meta: &Meta) -> io::Result<bool> {
         Ok(match &change.was {
-            ObjectState::File(plain) if meta.is_file() => {
+            ObjectState::File(file) if meta.is_file() => {
                 let now = FileState::of(meta);
-                let alike = (now.size, now.rights) == (plain.size, plain.rights);
-                let (device, inode, mtime, _) = plain.stamp;
-                let same = (now.stamp.0, now.stamp.1, now.stamp.2) == (device, inode, mtime);
-                alike && (same || self.has_kept_content(change, place, meta)?)
+                let is_alike = (now.size, now.rights) == (file.size, file.rights);
+                is_alike && (has_same_inode_and_mtime(&now, file) || self.has_kept_content(change, place, meta)?)
             }
             // A directory that was renamed counts as restored only when there is nothing left to rename.
             ObjectState::Dir(rights) => {
@@ -365,13 +372,18 @@ impl Restore {
         let Some(kept) = self.old_digest(change) else {
             return Ok(false);
         };
-        Ok(kept
-            == self
-                .undo
-                .compared()
-                .of(&place.dir, place.name(), meta, &mut || Ok(()))?
-                .digest)
+        let present = self
+            .undo
+            .compared()
+            .of(&place.dir, place.name(), meta, &mut || Ok(()))?;
+        Ok(kept == present.digest)
     }
+}
+
+/// Compares the stamps of two files without their ctime, which also changes with mode, owner and link count.
+fn has_same_inode_and_mtime(one: &FileState, other: &FileState) -> bool {
+    let (device, inode, mtime, _ctime) = one.stamp;
+    (device, inode, mtime) == (other.stamp.0, other.stamp.1, other.stamp.2)
 }
 
 /// `None`: the directory that held the object does not exist.
@@ -404,14 +416,14 @@ fn restore_owner(dir: &Dir, name: &BStr, rights: Perms) -> io::Result<()> {
     set_rights(&held, &meta, rights)
 }
 
-/// The owner first: a new one clears the set-id bits.
+/// Sets the owner before the mode, because a new owner clears the set-id bits.
 fn set_rights(held: &at::Object, meta: &Meta, rights: Perms) -> io::Result<()> {
-    let is = Perms::of(meta);
-    let chown = (is.uid, is.gid) != (rights.uid, rights.gid);
-    if chown {
+    let present = Perms::of(meta);
+    let has_new_owner = (present.uid, present.gid) != (rights.uid, rights.gid);
+    if has_new_owner {
         held.chown(Some(rights.uid), Some(rights.gid))?;
     }
-    if !meta.is_link() && (chown || is.mode != rights.mode) {
+    if !meta.is_link() && (has_new_owner || present.mode != rights.mode) {
         held.chmod(rights.mode)?;
     }
     Ok(())

@@ -12,7 +12,7 @@ use crate::rules::promise::BytesPath;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Retyped {
     links: HashSet<BString>,
-    /// From its creation to its removal.
+    /// For each directory: the time from its creation to its removal.
     directories: HashMap<BString, Range<usize>>,
     /// By the path of an object: the directory above it that is also a link.
     parents: HashMap<BString, BString>,
@@ -31,14 +31,18 @@ impl Retyped {
         self.directories.entry(path.clone()).or_default().end = now;
     }
 
-    /// At the end of the log, with the paths of its objects in order.
+    /// Finds the objects that were changed in a directory that is also a link. `paths` are those of all objects of the log, in order.
     pub fn finish<'p>(&mut self, paths: impl Iterator<Item = &'p BString>) {
         let mut directories = std::mem::take(&mut self.directories);
         let links = std::mem::take(&mut self.links);
         directories.retain(|path, _| links.contains(path));
-        for (at, path) in paths.enumerate().filter(|_| !directories.is_empty()) {
+        if directories.is_empty() {
+            return;
+        }
+
+        for (position, path) in paths.enumerate() {
             let mut above = path.find_iter("/").map(|end| path[..end].as_bstr());
-            if let Some(parent) = above.find(|dir| directories.get(*dir).is_some_and(|time| time.contains(&at))) {
+            if let Some(parent) = above.find(|dir| directories.get(*dir).is_some_and(|time| time.contains(&position))) {
                 self.parents.insert(path.clone(), parent.into());
             }
         }

@@ -22,7 +22,8 @@ pub enum Pattern {
     Tree(PathBuf),
     /// A link, without what is behind it.
     Link(PathBuf),
-    /// A directory on the way to `rest`. It counts only if it appears together with that, as a link or by a rename.
+    /// A missing directory at `path`, on the way to the watched path `path/rest`. Its change counts only if it brings that watched path
+    /// along: when it appears as a link, or by a rename.
     FutureLink { path: PathBuf, rest: PathBuf },
 }
 
@@ -59,12 +60,9 @@ impl Scope {
         let mut all = BTreeSet::new();
         for mut pattern in patterns.into_iter().map(Into::into) {
             if let Pattern::Tree(path) = &mut pattern {
-                all.extend(
-                    fs::canonicalize(&path)
-                        .ok()
-                        .or_else(|| resolve_parent(path))
-                        .map(Pattern::Tree),
-                );
+                if let Some(resolved) = fs::canonicalize(&path).ok().or_else(|| resolve_parent(path)) {
+                    all.insert(Pattern::Tree(resolved));
+                }
                 *path = path.components().collect();
             }
             all.insert(pattern);
@@ -92,9 +90,13 @@ impl Scope {
 
     /// The paths and patterns that lie behind a link.
     pub fn behind(&self, link: &Path) -> Vec<PathBuf> {
-        let (Scope::Below(tops), true, Ok(target)) = (self, link.is_symlink(), link.canonicalize()) else {
+        let is_link = link.is_symlink();
+        let (Scope::Below(tops), Ok(target)) = (self, link.canonicalize()) else {
             return Vec::new();
         };
+        if !is_link {
+            return Vec::new();
+        }
         tops.iter()
             .filter_map(Pattern::tree)
             .filter(|top| top.starts_with(&target))
@@ -102,7 +104,7 @@ impl Scope {
             .collect()
     }
 
-    /// Where the paths and patterns that a renamed directory has brought were before.
+    /// For a directory that was renamed into the scope: the paths and patterns of the scope as they were below its old name.
     pub fn before_move(&self, from: &Path, to: &Path) -> Vec<PathBuf> {
         let Scope::Below(tops) = self else { return Vec::new() };
         if tops.iter().any(|top| top.tree().is_some() && top.covers(to)) {
@@ -127,6 +129,7 @@ impl Scope {
     }
 }
 
+/// The path with all links resolved, except in its last component. `None` if its directory does not exist.
 pub fn resolve_parent(path: &Path) -> Option<PathBuf> {
     Some(fs::canonicalize(path.parent()?).ok()?.join(path.file_name()?))
 }

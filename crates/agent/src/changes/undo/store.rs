@@ -51,7 +51,7 @@ impl UndoStore {
         }
     }
 
-    /// Opens or makes it.
+    /// Opens the store, and creates it if necessary. One that belongs to another user is refused.
     pub fn make(state: &Path) -> io::Result<UndoStore> {
         let state = Dir::open(state)?;
         match state.mkdir(FOLDER.into(), 0o700) {
@@ -170,8 +170,8 @@ impl UndoStore {
             let Some(dir) = self.run(run)? else { continue };
             count += 1;
             bytes = bytes.saturating_add(kept_bytes(&dir)?);
-            let age = i64::try_from(dir.self_meta()?.mtime() / 1_000_000_000).unwrap_or(i64::MAX);
-            if count >= MAX_RUNS || bytes > limits.bytes || age < oldest {
+            let changed_at = i64::try_from(dir.self_meta()?.mtime() / 1_000_000_000).unwrap_or(i64::MAX);
+            if count >= MAX_RUNS || bytes > limits.bytes || changed_at < oldest {
                 remove_tree(&self.dir, run.to_string().as_str().into(), &mut |_, _, _| ())?;
             }
         }
