@@ -25,12 +25,13 @@ impl Groups {
         Groups(outline_in(inputs, "cfagent.conf"))
     }
 
-    /// Those of the policy in `inputs`. By default that is the working tree, unless the last push came from a checkout.
+    /// The groups of the policy in `inputs`. By default that is the working tree, unless the last push came from a checkout.
     pub fn of_site(paths: &Paths, inputs: Option<&Path>) -> Groups {
         let deployed = || {
-            let master = Master::find(paths)
-                .ok()
-                .filter(|_| paths.edited_inputs() != paths.inputs())?;
+            let master = Master::find(paths).ok()?;
+            if paths.edited_inputs() == paths.inputs() {
+                return None;
+            }
             let revision = Targets::read(&master).ok()??.of_checkouts(&[]).pop_last()?;
             let log = master.push_log().ok()?;
             Some(Groups(log.tree(revision).ok()??.outline("cfagent.conf", &log.contents)))
@@ -86,11 +87,11 @@ pub fn members_of_groups(
     let is_staged = stored.is_some();
     let (mut listed, mut registry) = stored.unwrap_or_default();
     // New hosts get their names as in a push. Without staging, only a host that is listed by an address needs any.
-    hosts
-        .iter()
-        .copied()
-        .filter(|host| is_staged || is_address(host))
-        .for_each(|host| _ = listed.entry(normalized_host_name(host).into_owned()).or_default());
+    for host in &hosts {
+        if is_staged || is_address(host) {
+            listed.entry(normalized_host_name(host).into_owned()).or_default();
+        }
+    }
 
     let called = if groups.0.uses_addresses() && is_staged {
         &hosts[..]

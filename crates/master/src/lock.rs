@@ -12,6 +12,9 @@ use dsau_base::sys::lock;
 use dsau_transfer::fsx::Dir;
 use dsau_transfer::state::Store;
 
+/// The most bytes that are read of the description of the holder.
+const MAX_HOLDER: u64 = 500;
+
 /// The right to push, to preview, and to change what hosts get.
 pub struct PushLock(File);
 
@@ -24,7 +27,7 @@ impl PushLock {
         if !lock::try_exclusive(&file)? {
             let mut holder = String::new();
             let _ = File::open(store.dir().join("push.lock"))?
-                .take(500)
+                .take(MAX_HOLDER)
                 .read_to_string(&mut holder);
             if !wait(&holder) {
                 return Err(io::Error::new(io::ErrorKind::WouldBlock, holder));

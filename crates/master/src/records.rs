@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::attempts;
-use crate::history::{Contents, Push, PushLog, RecentTrees};
+use crate::history::{Contents, Push, PushLog, RecentTrees, TreeState};
 use dsau_base::sys::Paths;
 use dsau_transfer::state::Store;
 
@@ -50,11 +50,14 @@ impl Master {
     /// The master that this machine is now.
     pub fn find(paths: &Paths) -> Result<Master, NotMaster> {
         let is_member = || paths.at(PACKAGE_SCRIPT).exists();
-        let target = fs::read_link(paths.master()).ok();
-        let target = target.map(|target| paths.master().with_file_name(target));
-        let mount = target.as_deref().filter(|target| target.ends_with(PACKAGE_TREE));
+        let link_target = fs::read_link(paths.master())
+            .ok()
+            .map(|target| paths.master().with_file_name(target));
+        let mount = link_target
+            .as_deref()
+            .filter(|target| target.ends_with(PACKAGE_TREE))
+            .and_then(|target| target.ancestors().nth(2));
         // A single master may be a link too, but only csync_mon keeps keys beside the tree.
-        let mount = mount.and_then(|target| target.ancestors().nth(2));
         let master = match mount.filter(|mount| is_member() || mount.join("dsau/ppkeys").is_dir()) {
             Some(mount) => Master::on_package(paths, mount),
             None => Master::single(paths),
@@ -136,6 +139,13 @@ impl Master {
     /// The history, without waiting for a push that is running.
     pub fn recorded_pushes(&self) -> Vec<Push> {
         PushLog::peek(&self.history_dir())
+    }
+
+    /// The tree of a revision, or an empty one if it cannot be read. The history is locked only during this call.
+    pub(crate) fn tree_or_empty(&self, revision: u64) -> TreeState {
+        self.push_log()
+            .map(|log| log.tree_or_empty(revision))
+            .unwrap_or_default()
     }
 
     /// Opens the history. Records that an earlier version kept in the state directory of this machine are merged into it.

@@ -42,7 +42,7 @@ const MAX_FORMER: usize = 256;
 pub(crate) struct Registry {
     /// By the names of `cfrun.hosts`, in lower case.
     pub identities: Shared<BTreeMap<String, Record>>,
-    /// The oldest first.
+    /// The hosts that were taken out of `cfrun.hosts`, the oldest first.
     pub former: Vec<FormerHost>,
     /// Directories of `master_files` that belong or belonged to a host or group, as class names in lower case. A directory does not
     /// become public when its host or group is removed.
@@ -119,7 +119,8 @@ impl Registry {
         for (name, host) in observed.hosts {
             let record = self.identities.entry(name).or_default();
             record.is_provisional |= record.keys != host.keys;
-            (record.keys, record.addresses) = (host.keys, host.addresses);
+            record.keys = host.keys;
+            record.addresses = host.addresses;
         }
 
         let findings = self.record_names(listed, (&looked_up, &added), resolver);
@@ -132,6 +133,7 @@ impl Registry {
         }
     }
 
+    /// Moves the hosts that are gone to the former ones.
     fn retire(&mut self, is_gone: impl Fn(&String) -> bool) {
         for name in Vec::from_iter(self.identities.keys().filter(|name| is_gone(name)).cloned()) {
             let mut last = self.identities.remove(&name).unwrap_or_default();
@@ -169,7 +171,8 @@ impl Registry {
             }
         }
 
-        // The machine that had one of the names may come back too. No host is called like a fingerprint.
+        // A former host whose name has passed to another machine may come back too. It is kept under the fingerprint of its key, which no
+        // host has as a name.
         for host in self.former.iter_mut().filter(|host| added.contains(&host.name)) {
             let to = host.keys.first().cloned();
             let from = std::mem::replace(&mut host.name, to.clone().unwrap_or_default());
@@ -197,6 +200,7 @@ impl Registry {
 }
 
 impl FormerHost {
+    /// The record with which an added host takes the place of this one.
     fn inherited_by(mut self, name: &str, observed: &Observed) -> Record {
         // An address passes from machine to machine without anybody's decision.
         if names::is_address(name) && !observed.has_own_key_in(name, &self.keys) {

@@ -15,7 +15,7 @@ use dsau_transfer::state::Store;
 
 /// The largest secret in bytes. A server keeps those of its revisions in memory.
 const MAX_SECRET: u64 = 16 << 20;
-/// In the records, which move with a package.
+/// The file of the master's private key. It is in the records, which move with the package of a cluster.
 const IDENTITY: &str = "age-identity";
 
 pub fn identity_file(master: &Master) -> PathBuf {
@@ -63,9 +63,11 @@ fn age(program: &str, args: &[&std::ffi::OsStr], input: Stdio) -> io::Result<Vec
         return Ok(output);
     }
 
-    // Later lines ask for a bug report. A quotation may be that of a file which is not encrypted.
-    let first = ended.stderr.lines().next().unwrap_or_default().to_str_lossy();
-    let cause = first.trim_start_matches("age: ").trim_start_matches("error: ");
+    // Only the first line is kept, because the later ones ask for a bug report. It is cut at the first quote, because age may quote a file
+    // that is not encrypted.
+    let first_line = ended.stderr.lines().next().unwrap_or_default();
+    let message = first_line.to_str_lossy();
+    let cause = message.trim_start_matches("age: ").trim_start_matches("error: ");
     let cause = cause.split(['"', '\'']).next().unwrap_or_default();
     Err(io::Error::other(cause.trim_end_matches([':', ' ']).to_string()))
 }
@@ -100,7 +102,9 @@ pub fn enable(master: &Master) -> io::Result<PathBuf> {
         read => read?,
     };
     if !text.lines().any(|line| line.trim() == public.trim()) {
-        text.extend(text.last().filter(|last| **last != b'\n').map(|_| b'\n'));
+        if !text.is_empty() && !text.ends_with(b"\n") {
+            text.push(b'\n');
+        }
         text.extend([b"# The master\n", public.trim(), b"\n"].concat());
         fs::create_dir_all(master.tree())?;
         replace(&path, &text, 0o644)?;

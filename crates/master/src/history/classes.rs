@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use bstr::{BStr, BString, ByteSlice};
 
 use super::content::Contents;
-use super::tree::{MAX_POLICY, ObjectKind, TreeState, path_of};
+use super::tree::{MAX_POLICY, ObjectKind, TreeState, WORLD_READ, WORLD_SEARCH, path_of};
 use dsau_policy::canonify;
 use dsau_policy::data::{Layer, MEMBERS_FILE};
 use dsau_policy::role_paths::{ROLES, RolePart, RolePath};
@@ -91,8 +91,10 @@ pub(crate) fn private_files(tree: &TreeState) -> BTreeMap<BString, Vec<BString>>
                 .any(|(end, _)| closed_directories.contains(&rest[..end]))
         };
         match (object.kind, rest.split_once('/')) {
-            (ObjectKind::Dir, _) if object.mode & 0o001 == 0 => drop(closed_directories.insert(rest)),
-            (ObjectKind::File, Some((top, _))) if object.mode & 0o004 == 0 || is_enclosed() => {
+            (ObjectKind::Dir, _) if object.mode & WORLD_SEARCH == 0 => {
+                closed_directories.insert(rest);
+            }
+            (ObjectKind::File, Some((top, _))) if object.mode & WORLD_READ == 0 || is_enclosed() => {
                 files.entry(path_of(top)).or_default().push(path_of(key));
             }
             _ => {}

@@ -48,8 +48,9 @@ pub(crate) struct Contents {
 /// What a [`Contents`] and its clones have added. It spares a push the listing of the whole history.
 #[derive(Debug, Default)]
 struct Added {
-    /// That of the directory before the first one.
+    /// The stamp of the directory before the first content was added.
     stamp: Option<FileStamp>,
+    /// The digest and size of each added content.
     contents: Vec<(String, u64)>,
 }
 
@@ -86,7 +87,7 @@ impl Contents {
         fs::metadata(self.path(digest)).is_ok_and(|meta| meta.len() == size)
     }
 
-    /// The digests of those that it does not have with these sizes.
+    /// The digests of the `wanted` contents that are not stored, or have another size.
     pub fn missing<'d>(&self, wanted: impl Iterator<Item = (&'d str, u64)>) -> HashSet<String> {
         let dir = Dir::open(&self.dir).ok();
         let size_of = |digest: &str| Some(dir.as_ref()?.look_through(digest.into()).ok()??.size());
@@ -142,13 +143,13 @@ impl Contents {
         (text.len() as u64 <= limit).then_some(text)
     }
 
+    /// The stored contents. What cannot be listed is left out.
+    fn files(&self) -> impl Iterator<Item = fs::DirEntry> {
+        fs::read_dir(&self.dir).into_iter().flatten().flatten()
+    }
+
     pub fn size(&self) -> u64 {
-        fs::read_dir(&self.dir)
-            .into_iter()
-            .flatten()
-            .flatten()
-            .filter_map(|file| Some(file.metadata().ok()?.len()))
-            .sum()
+        self.files().filter_map(|file| Some(file.metadata().ok()?.len())).sum()
     }
 
     /// As [`Contents::size`], but from the last call if nobody else has changed the directory since. `cache` keeps that result.
@@ -165,7 +166,7 @@ impl Contents {
             }
             _ => self.size(),
         };
-        // Without it, the next push only takes longer.
+        // If the cache cannot be written, the next push only takes longer.
         let _ = serde_json::to_vec(&(now, size)).map(|text| cache.cache(SIZE, &text));
         size
     }
@@ -183,17 +184,14 @@ impl Contents {
     }
 
     pub fn names(&self) -> HashSet<String> {
-        fs::read_dir(&self.dir)
-            .into_iter()
-            .flatten()
-            .flatten()
+        self.files()
             .filter_map(|file| file.file_name().into_string().ok())
             .collect()
     }
 
     /// Removes contents that nothing refers to.
     pub fn keep_only(&self, digests: &HashSet<String>) {
-        for file in fs::read_dir(&self.dir).into_iter().flatten().flatten() {
+        for file in self.files() {
             if file.file_name().to_str().is_none_or(|name| !digests.contains(name)) {
                 let _ = fs::remove_file(file.path());
             }
@@ -206,12 +204,13 @@ pub(crate) struct Batch<'a> {
     contents: &'a Contents,
     dir: PathBuf,
     stored: Dir,
-    /// Those that no thread is using.
+    /// The writers that no thread is using.
     writers: Mutex<Vec<Writer>>,
     next_writer: AtomicUsize,
 }
 
-/// Each has a directory of its own, because two threads in the same one would wait for its lock.
+/// Writes the contents of one thread. Each writer has a directory of its own, because two threads in the same directory would wait for its
+/// lock.
 struct Writer {
     dir: Dir,
     /// Name, digest and size.
@@ -258,7 +257,7 @@ fn read_piece<'b>(reader: &mut dyn Read, buffer: &'b mut [u8]) -> io::Result<&'b
     Ok(&buffer[..filled])
 }
 
-/// It is compared, so that storing a content again repairs a damaged one.
+/// Whether a content is stored under its digest. The bytes are compared, so that storing a content again repairs a damaged one.
 fn has_exactly(stored: &Dir, digest: &str, content: &[u8]) -> bool {
     let compare = |mut file: File| Ok(read_piece(&mut file, &mut vec![0; content.len() + 1])? == content);
     stored.read(digest.into()).and_then(compare).unwrap_or(false)
@@ -283,7 +282,7 @@ impl Batch<'_> {
         let mut writer = idle.map_or_else(|| self.new_writer(), Ok)?;
         let added = writer.add(reader, &self.stored);
         if added.is_err() {
-            // The next content gets the name of the part.
+            // Remove the partial file, because the next content gets its name.
             let _ = writer.dir.unlink(writer.files.len().to_string().as_str().into());
         }
         locked(&self.writers).push(writer);
@@ -316,7 +315,7 @@ impl Batch<'_> {
                 added.contents.push((digest.clone(), *size));
             }
         }
-        // Also for those that were stored already: a push that was killed may not have synced their names.
+        // The directory is synced even if all contents were stored already: a push that was killed may not have synced their names.
         self.stored.sync()
     }
 }

@@ -31,7 +31,9 @@ impl PushLog {
             for tree in trees {
                 match old.tree(tree).ok().flatten() {
                     // Where the master's directory was a link, the tree was recorded as empty.
-                    Some(state) if state.objects.is_empty() => drop(empty.insert(tree)),
+                    Some(state) if state.objects.is_empty() => {
+                        empty.insert(tree);
+                    }
                     Some(state) => self.import_tree(&old, tree + offset, state)?,
                     None => {}
                 }
@@ -39,19 +41,25 @@ impl PushLog {
 
             for push in &mut imported {
                 push.number += offset;
-                push.restores += if push.restores > 0 { offset } else { 0 };
+                if push.restores > 0 {
+                    push.restores += offset;
+                }
                 if empty.contains(&push.tree) {
-                    (push.tree, push.changes, push.left_out) = (0, Vec::new(), 0);
+                    push.tree = 0;
+                    push.changes.clear();
+                    push.left_out = 0;
                 } else {
                     push.tree += offset;
                 }
             }
 
+            // Each imported push goes before the first later one, and after those that were imported before it.
             let mut from = 0;
             for push in imported {
                 let later = pushes.iter().skip(from).position(|known| known.at > push.at);
-                from = later.map_or(pushes.len(), |later| from + later) + 1;
-                pushes.insert(from - 1, push);
+                let place = later.map_or(pushes.len(), |later| from + later);
+                pushes.insert(place, push);
+                from = place + 1;
             }
             Dir::open(self.store.dir())?.sync_file_system()?;
             self.store.update(LOG, |log: &mut Pushes| log.pushes = pushes)?;

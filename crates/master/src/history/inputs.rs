@@ -68,7 +68,9 @@ impl<'a> Inputs<'a> {
         match self.place {
             Place::Frozen(tree, _) | Place::Unfrozen(tree, _) => {
                 let path = resolve(tree, name)?;
-                tree.get(&path).filter(|object| object.kind == ObjectKind::Dir)?;
+                if tree.get(&path)?.kind != ObjectKind::Dir {
+                    return None;
+                }
                 let prefix = key_of(&path) + "/";
                 Some(
                     tree.objects
@@ -147,6 +149,7 @@ fn resolve(tree: &TreeState, name: &[u8]) -> Option<BString> {
         return None;
     }
 
+    // `here` has the components that are resolved, and `rest` those that remain, the next one last.
     let reversed = |path: &[u8]| path.rsplit_str("/").map(BString::from).collect::<Vec<_>>();
     let mut here = vec![BString::from("inputs")];
     let mut rest = reversed(name);
@@ -178,7 +181,7 @@ fn resolve(tree: &TreeState, name: &[u8]) -> Option<BString> {
             here.clear();
             rest.extend(reversed(inside));
         } else {
-            // The copy on each host.
+            // An absolute link may also lead into the copy of `inputs` that each host has.
             rest.extend(reversed(target.split_once_str("/cfengine/inputs/")?.1));
             here = vec!["inputs".into()];
         }

@@ -67,10 +67,10 @@ pub struct Push {
     /// The revisions that were in use at that time, and whose commits the checkout lacked.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lacks: Vec<u64>,
-    /// Those of them whose commits a shallow clone could not look up.
+    /// Those of `lacks` whose commits a shallow clone could not look up.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub cut_off: Vec<u64>,
-    /// The hashes of the commits that it did contain, of the revisions in use.
+    /// The hashes of the commits of the revisions in use that the checkout did contain.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ancestors: Vec<String>,
     /// With staging: the hosts that got another revision. `None` without staging, and in the entries of version 0.4.
@@ -80,7 +80,7 @@ pub struct Push {
     pub restores: u64,
     /// What the moves changed, or without them what differs from the push before: letter and path. The paths are escaped.
     pub changes: Vec<(char, String)>,
-    /// Changes beyond those.
+    /// The number of changes that `changes` does not list.
     pub left_out: usize,
     pub outcome: Outcome,
     /// It is a rollout that did not succeed.
@@ -224,12 +224,16 @@ impl PushLog {
     pub fn record(&self, mut push: Push, frozen: &TreeState) -> io::Result<u64> {
         let pushes = self.pushes()?;
         let last = pushes.last().map_or(0, |push| push.tree);
-        let restored = pushes.iter().find(|other| other.number == push.restores);
-        let restored = restored.map_or(push.restores, |restored| restored.tree);
+        let restored = pushes
+            .iter()
+            .find(|other| other.number == push.restores)
+            .map_or(push.restores, |restored| restored.tree);
 
         // The trees count too: a revision that is in use must keep its number even if the list is lost.
-        let numbers = pushes.iter().map(|push| push.number).chain(self.trees()?);
-        let number = numbers.max().unwrap_or_default() + 1;
+        let highest = pushes.iter().map(|push| push.number).chain(self.trees()?).max();
+        let number = highest.unwrap_or_default() + 1;
+
+        // The push keeps an earlier revision that has the same tree. `changes_since` also says whether the earlier tree is still kept.
         let mut differences = BTreeMap::new();
         let mut changes_since = |tree: u64| -> (bool, Vec<(BString, TreeChange)>) {
             let compare = || {
@@ -242,6 +246,7 @@ impl PushLog {
         push.number = number;
         push.tree = [push.tree, last, restored].into_iter().find(is_equal).unwrap_or(number);
 
+        // Collect the changes of all moves, and drop the moves that have none.
         let mut changes = BTreeMap::new();
         let has_checkouts = pushes.iter().chain([&push]).any(|push| !push.from.is_empty());
         if let Some(moves) = &mut push.moves {
@@ -250,15 +255,15 @@ impl PushLog {
                 let new = other.as_ref().unwrap_or(frozen);
                 let old = self.tree_or_empty(step.from);
                 let paths = old.changes(new);
-                step.to = if step.to == 0 { push.tree } else { step.to };
+                if step.to == 0 {
+                    step.to = push.tree;
+                }
 
                 let has_changes = !paths.is_empty();
                 // Between a checkout and the working tree the owners of all files differ, which no host sees.
-                let is_seen = |(path, _): &(BString, TreeChange)| {
-                    old.get(path)
-                        .zip(new.get(path))
-                        .filter(|_| has_checkouts)
-                        .is_none_or(|(old, new)| old.differs_on_hosts(new, path))
+                let is_seen = |(path, _): &(BString, TreeChange)| match (old.get(path), new.get(path)) {
+                    (Some(old), Some(new)) if has_checkouts => old.differs_on_hosts(new, path),
+                    _ => true,
                 };
                 changes.extend(paths.into_iter().filter(is_seen));
                 has_changes
@@ -295,16 +300,16 @@ impl PushLog {
     /// Records the result of a push. `stopped`: it was a rollout that failed and was taken back.
     pub fn conclude(&self, number: u64, summary: &str, stopped: bool) -> io::Result<()> {
         self.amend(number, |push| {
-            (push.outcome, push.stopped) = (Outcome::Finished(summary.into()), stopped)
+            push.outcome = Outcome::Finished(summary.into());
+            push.stopped = stopped;
         })
     }
 
     pub(crate) fn amend(&self, number: u64, change: impl FnOnce(&mut Push)) -> io::Result<()> {
         let update = |log: &mut Pushes| {
-            log.pushes
-                .iter_mut()
-                .find(|push| push.number == number)
-                .map_or((), change)
+            if let Some(push) = log.pushes.iter_mut().find(|push| push.number == number) {
+                change(push);
+            }
         };
         self.store.update(LOG, update).map(drop)
     }
@@ -322,7 +327,7 @@ impl PushLog {
     pub fn prune(&self, in_use: &BTreeSet<u64>) -> io::Result<()> {
         let mut pushes = self.pushes()?;
         let surplus = pushes.len().saturating_sub(MAX_PUSHES);
-        // Several at once, because all trees are read to find unused contents.
+        // Several pushes are dropped at once, because all trees have to be read to find the unused contents.
         if surplus >= PRUNE_STEP {
             // Pushes without a change go first, so that a frequent job does not push the changes out.
             let idle: HashSet<u64> = pushes
@@ -407,7 +412,7 @@ impl PushLog {
     /// The tree of a push without what a rollback leaves alone: the list of clients, and the settings of the site.
     fn restorable(&self, number: u64) -> io::Result<TreeState> {
         let mut tree = self.tree_at(number)?.without_clients();
-        // If they cannot be kept, `with_site` reports it.
+        // If the settings cannot be kept, the rollback fails later, when it calls `with_site` itself.
         let _ = self.with_site(&mut tree, None);
         Ok(tree)
     }

@@ -42,7 +42,8 @@ pub(crate) use log::{MAX_PATHS, file_of};
 pub(crate) use recent::RecentTrees;
 pub(crate) use stamp::{FileStamp, stamp_of};
 pub(crate) use tree::{
-    CLIENTS, MASTER_ONLY, MAX_POLICY, MEMBERS, ObjectKind, RECIPIENTS, SECRET_SUFFIX, TreeObject, path_of, place_of,
+    CLIENTS, MASTER_ONLY, MAX_POLICY, MEMBERS, ObjectKind, RECIPIENTS, SECRET_SUFFIX, TreeObject, WORLD_READ,
+    WORLD_SEARCH, path_of, place_of,
 };
 
 pub use content::Retention;

@@ -1,4 +1,5 @@
-//! The outline that was read last. The steps of a push need the same policy many times, and most revisions have that of the one before.
+//! Caches the [`Outline`] of the policy that was read last. The steps of a push need the same policy many times, and most revisions have
+//! the policy of the one before.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -41,22 +42,31 @@ impl PolicyFiles for Recorder<'_> {
     }
 }
 
-/// As [`Outline::read`]. It reads the same files, but parses them only if one of them differs from the last time.
-pub(super) fn read(entry: &str, files: &mut dyn PolicyFiles) -> Arc<Outline> {
-    let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some((accesses, outline)) = &*last
-        && matches!(accesses.iter().find(|access| matches!(access, Access::Read(..))), Some(Access::Read(name, _)) if name == entry)
+/// Whether the recorded accesses began with the file `entry`, and would all have the same results in `files`.
+fn is_unchanged(accesses: &[Access], entry: &str, files: &mut dyn PolicyFiles) -> bool {
+    let first_read = accesses.iter().find(|access| matches!(access, Access::Read(..)));
+    let has_same_entry = matches!(first_read, Some(Access::Read(name, _)) if name == entry);
+    has_same_entry
         && accesses.iter().all(|access| match access {
             Access::Read(name, text) => files.read(name.as_ref()) == *text,
             Access::Names(names) => files.names() == *names,
             Access::Roles(roles) => files.roles() == *roles,
         })
+}
+
+/// As [`Outline::read`]. It reads the same files, but parses them only if one of them differs from the last time.
+pub(super) fn read(entry: &str, files: &mut dyn PolicyFiles) -> Arc<Outline> {
+    let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some((accesses, outline)) = &*last
+        && is_unchanged(accesses, entry, files)
     {
         return Arc::clone(outline);
     }
 
-    let accesses = Vec::new();
-    let mut recorder = Recorder { files, accesses };
+    let mut recorder = Recorder {
+        files,
+        accesses: Vec::new(),
+    };
     let outline = Arc::new(Outline::read(entry, &mut recorder));
     *last = Some((recorder.accesses, Arc::clone(&outline)));
     outline

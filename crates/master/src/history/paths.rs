@@ -1,4 +1,9 @@
-//! The pushes that changed a path, and those that may have.
+//! Finds the pushes that changed a path, and those that may have changed it.
+//!
+//! The path may be one of the tree, such as `master_files/all/etc/motd`, of a checkout, or of the hosts, such as `/etc/motd`. A push has
+//! *certainly* changed it if it changed a file at or below it. A push *may* have changed a path of the hosts if it changed one of its
+//! *influences*: a rule, a value or another file on which the path depends. A *move* is the step of some hosts from one revision to
+//! another; one push can have several.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
@@ -17,29 +22,54 @@ use dsau_transfer::state::key_of;
 #[derive(Debug)]
 pub struct PathChange {
     pub push: Push,
-    /// It changed the file itself. Otherwise it changed a rule, a value or another file on which the path depends.
+    /// The push changed the file itself. Otherwise it changed a rule, a value or another file on which the path depends.
     pub is_certain: bool,
 }
 
-/// Whether a path of the tree is at or below `wanted`, which is one too, or else a path on the hosts.
-fn is_meant(path: &[u8], wanted: &[u8]) -> bool {
-    let is_below = |path: &[u8]| {
-        let rest = path.strip_prefix(wanted);
-        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(b"/"))
-    };
-    // The history does not say which members of a download have changed.
-    let contains =
-        |top: &[u8]| served_path(path).is_some() && matches!(wanted.strip_prefix(top), Some([] | [b'/', ..]));
-    is_below(path) || place_of(path).is_some_and(|place| is_below(place) || is_below(&place[1..]) || contains(place))
+/// Whether `path` is `top`, or lies below it.
+fn is_at_or_below(path: &[u8], top: &[u8]) -> bool {
+    path.strip_prefix(top)
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with(b"/"))
 }
 
-/// The changes of one move, each with its letter and its escaped path.
+/// Whether a change of `path` in the tree concerns `wanted`. That may be a path of the tree, or a path on the hosts with or without its
+/// leading slash.
+fn is_meant(path: &[u8], wanted: &[u8]) -> bool {
+    if is_at_or_below(path, wanted) {
+        return true;
+    }
+    let Some(on_hosts) = place_of(path) else {
+        return false;
+    };
+    let without_slash = &on_hosts[1..];
+    // The history does not say which members of a download have changed, so its change concerns every path in it.
+    let is_download = served_path(path).is_some();
+    is_at_or_below(on_hosts, wanted)
+        || is_at_or_below(without_slash, wanted)
+        || (is_download && is_at_or_below(wanted, on_hosts))
+}
+
+/// Removes `./`, or the directory of a checkout that has been pushed, from the beginning of a path, and a slash from its end.
+fn normalized(path: &Path, pushes: &[Push]) -> BString {
+    let in_checkout = pushes
+        .iter()
+        .filter(|push| !push.from.is_empty())
+        .find_map(|push| path.strip_prefix(&push.from).ok());
+    let path = in_checkout.or(path.strip_prefix(".").ok()).unwrap_or(path);
+    let bytes = PathBuf::from_iter(path.components())
+        .into_os_string()
+        .into_encoded_bytes();
+    bytes.strip_suffix(b"/").unwrap_or(&bytes).into()
+}
+
+/// The changes of one move, each as its letter ([`TreeChange::letter`]) and its escaped path.
 type Changes = Vec<(char, String)>;
 
+/// The search for the changes of one path.
 struct Search<'a> {
     log: &'a PushLog,
     wanted: BString,
-    /// By revision; `None` if its tree is no longer kept.
+    /// The influences of `wanted` in each revision that has been looked at; `None` if its tree is no longer kept.
     influences: HashMap<u64, Option<Influences>>,
 }
 
@@ -47,44 +77,38 @@ impl PushLog {
     /// The pushes that changed something at or below a path of the tree, of a checkout or of the hosts, or that may have.
     pub fn pushes_of(&self, path: &Path) -> io::Result<Vec<PathChange>> {
         let pushes = self.pushes()?;
-        let path = pushes
-            .iter()
-            .filter(|push| !push.from.is_empty())
-            .filter_map(|push| path.strip_prefix(&push.from).ok())
-            .next()
-            .or(path.strip_prefix(".").ok())
-            .unwrap_or(path);
-        let path = PathBuf::from_iter(path.components())
-            .into_os_string()
-            .into_encoded_bytes();
         let mut search = Search {
             log: self,
-            wanted: path.strip_suffix(b"/").unwrap_or(&path).into(),
+            wanted: normalized(path, &pushes),
             influences: HashMap::new(),
         };
         let is_of_site = search.is_of_site()?;
-        let mut found = Vec::new();
 
+        let mut found = Vec::new();
         for push in pushes.iter().filter(|push| push.outcome != Outcome::Draft) {
             let moves = self.moves(push, &pushes);
-            let certain = narrowed(push, &moves, |step| search.own_changes(push, step, moves.len()));
-            let is_certain = certain.is_some();
-            let mut possible = || narrowed(push, &moves, |step| search.indirect_changes(push, step));
-            let push = if is_certain || is_of_site { certain } else { possible() };
-            found.extend(push.map(|push| PathChange { push, is_certain }));
+            if let Some(push) = narrowed(push, &moves, |step| search.direct_changes(push, step, moves.len())) {
+                found.push(PathChange { push, is_certain: true });
+            } else if !is_of_site && let Some(push) = narrowed(push, &moves, |step| search.indirect_changes(push, step))
+            {
+                found.push(PathChange {
+                    push,
+                    is_certain: false,
+                });
+            }
         }
         Ok(found)
     }
 }
 
-/// The push with the moves that have changes, and with only these; `None` if there are none.
+/// A copy of `push` with only the changes that `changes_of` finds, and only the moves that have them. Returns `None` if there are none.
 fn narrowed(push: &Push, moves: &[HostMove], mut changes_of: impl FnMut(&HostMove) -> Changes) -> Option<Push> {
     let mut changes = BTreeMap::new();
     let mut moves = moves.to_vec();
     moves.retain(|step| {
-        let own = changes_of(step);
-        changes.extend(own.iter().map(|(letter, path)| (path.clone(), *letter)));
-        !own.is_empty()
+        let found = changes_of(step);
+        changes.extend(found.iter().map(|(letter, path)| (path.clone(), *letter)));
+        !found.is_empty()
     });
     (!changes.is_empty()).then(|| Push {
         changes: changes.into_iter().map(|(path, letter)| (letter, path)).collect(),
@@ -95,13 +119,13 @@ fn narrowed(push: &Push, moves: &[HostMove], mut changes_of: impl FnMut(&HostMov
 }
 
 impl Search<'_> {
-    /// A relative path is one of the hosts unless the site has its first name.
+    /// Whether the wanted path is one of the tree, and not of the hosts. It is if the tree has its first component.
     fn is_of_site(&self) -> io::Result<bool> {
         let top = self.wanted.split(|byte| *byte == b'/').next().unwrap_or_default();
         Ok(matches!(top, b"inputs" | b"master_files" | b"values") || self.log.newest()?.get(top).is_some())
     }
 
-    /// `None` if it is no longer kept.
+    /// The tree of a revision, or `None` if it is no longer kept. Revision 0 is the empty tree before the first push.
     fn tree(&self, revision: u64) -> Option<TreeState> {
         match revision {
             0 => Some(TreeState::default()),
@@ -109,13 +133,21 @@ impl Search<'_> {
         }
     }
 
-    /// The changes of the files at or below the path.
-    fn own_changes(&self, push: &Push, step: &HostMove, moves: usize) -> Changes {
-        let mut named = push.changes.clone();
-        named.retain(|(_, key)| is_meant(&path_of(key), &self.wanted));
-        // An entry names only its first paths, and not which hosts got each.
-        if (push.left_out > 0 || moves > 1 && !named.is_empty())
-            && let Some((old, new)) = self.tree(step.from).zip(self.tree(step.to))
+    /// The trees before and after a move, if both are still kept.
+    fn trees(&self, step: &HostMove) -> Option<(TreeState, TreeState)> {
+        self.tree(step.from).zip(self.tree(step.to))
+    }
+
+    /// The changes that one of the `move_count` moves of a push made to the files at or below the wanted path.
+    fn direct_changes(&self, push: &Push, step: &HostMove, move_count: usize) -> Changes {
+        let mut listed = push.changes.clone();
+        listed.retain(|(_, key)| is_meant(&path_of(key), &self.wanted));
+
+        // An entry of the history lists only its first paths, and does not say which move changed each. The trees then have to tell.
+        let is_incomplete = push.left_out > 0;
+        let is_ambiguous = move_count > 1 && !listed.is_empty();
+        if (is_incomplete || is_ambiguous)
+            && let Some((old, new)) = self.trees(step)
         {
             return old
                 .changes(&new)
@@ -124,16 +156,19 @@ impl Search<'_> {
                 .map(|(path, change)| (change.letter(), key_of(&path)))
                 .collect();
         }
-        named
+        listed
     }
 
-    /// The changes of the files on which the path depends.
+    /// The changes that a move made to the influences of the wanted path.
     fn indirect_changes(&mut self, push: &Push, step: &HostMove) -> Changes {
         if push.changes.is_empty() {
             return Changes::new();
         }
 
-        let path = [&b"/"[..usize::from(!self.wanted.starts_with(b"/"))], &self.wanted].concat();
+        let mut path = self.wanted.clone();
+        if !path.starts_with(b"/") {
+            path.insert(0, b'/');
+        }
         for revision in [step.from, step.to] {
             if !self.influences.contains_key(&revision) {
                 let found = self
@@ -144,7 +179,8 @@ impl Search<'_> {
         }
 
         let (Some(old), Some(new)) = (&self.influences[&step.from], &self.influences[&step.to]) else {
-            // Without the trees, only the files of class directories are known to be for other paths.
+            // Without the trees, every change may matter, except one of a file in a class directory, which is known to be for another path.
+            // If the list is incomplete, even those are kept.
             let mut changes = push.changes.clone();
             changes.retain(|(_, key)| {
                 push.left_out > 0 || !key.starts_with("master_files/") || place_of(key.as_bytes()).is_none()
@@ -153,21 +189,25 @@ impl Search<'_> {
         };
 
         let files = BTreeSet::from_iter(old.symmetric_difference(new).map(|(file, _)| file));
-        let mut changes = Changes::new();
-        if !files.is_empty() {
-            let trees = self.tree(step.from).zip(self.tree(step.to)).unwrap_or_default();
-            let all = trees.0.changes(&trees.1).into_iter();
-            changes.extend(all.map(|(path, change)| (change.letter(), key_of(&path))));
-            // A file can come to matter without a change of its own; its cause is among the others.
-            changes.retain(|(_, key)| files.contains(key));
-            if changes.is_empty() {
-                changes.extend(
-                    files
-                        .into_iter()
-                        .map(|file| (TreeChange::Changed.letter(), file.clone())),
-                );
-            }
+        if files.is_empty() {
+            return Changes::new();
         }
-        changes
+
+        let (old_tree, new_tree) = self.trees(step).unwrap_or_default();
+        let changes: Changes = old_tree
+            .changes(&new_tree)
+            .into_iter()
+            .map(|(path, change)| (change.letter(), key_of(&path)))
+            .filter(|(_, key)| files.contains(key))
+            .collect();
+        if !changes.is_empty() {
+            return changes;
+        }
+
+        // These files have become influences, or ceased to be, without a change of their own.
+        files
+            .into_iter()
+            .map(|file| (TreeChange::Changed.letter(), file.clone()))
+            .collect()
     }
 }

@@ -10,7 +10,7 @@ use super::TreeState;
 use super::stamp::{FileStamp, stamp_of};
 use dsau_transfer::state::Store;
 
-/// The pushed tree, the newest one before it, and that of the hosts.
+/// Enough for the pushed tree, the newest one before it, and that of the hosts.
 const MAX_TREES: usize = 3;
 
 /// Clones share one cache. The tree that was used last comes first.
@@ -24,9 +24,15 @@ impl RecentTrees {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             stamp => stamp?,
         };
-        let known = self.trees().iter().find(|known| known.0 == stamp).cloned();
-        let tree = known.map_or_else(|| Store::peek(path), |(_, tree)| Ok(Some(tree)))?;
-        Ok(tree.inspect(|tree| self.insert(stamp, tree)))
+        let cached = self.trees().iter().find(|(known, _)| *known == stamp).cloned();
+        let tree = match cached {
+            Some((_, tree)) => Some(tree),
+            None => Store::peek(path)?,
+        };
+        if let Some(tree) = &tree {
+            self.insert(stamp, tree);
+        }
+        Ok(tree)
     }
 
     /// Takes the tree that has just been written to a file.
@@ -43,7 +49,7 @@ impl RecentTrees {
 
     fn insert(&self, stamp: FileStamp, tree: &TreeState) {
         let mut trees = self.trees();
-        trees.retain(|known| known.0 != stamp);
+        trees.retain(|(known, _)| *known != stamp);
         trees.push_front((stamp, tree.clone()));
         trees.truncate(MAX_TREES);
     }

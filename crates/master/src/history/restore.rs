@@ -24,6 +24,7 @@ pub(super) fn keep_site(
     current: &dyn Fn(&str) -> Arc<Outline>,
     contents: &Contents,
 ) -> io::Result<()> {
+    // The old and the current value of a variable, if they differ.
     let values = |wanted: &TreeState, file: &str, variable: &str| {
         let old = wanted.outline(file, contents).constant(variable)?;
         let current = current(file).constant(variable)?;
@@ -44,10 +45,10 @@ pub(super) fn keep_site(
             .split(',')
             .any(|domain| old.split(',').all(|other| other != domain))
     {
-        let own = old
+        let only_old = old
             .split(',')
             .filter(|domain| current.split(',').all(|other| other != *domain));
-        let both = Vec::from_iter(current.split(',').chain(own)).join(",");
+        let both = Vec::from_iter(current.split(',').chain(only_old)).join(",");
         replace_value(wanted, contents, "domain_list", (&old, &both))?;
     }
     Ok(())
@@ -104,6 +105,7 @@ pub(super) fn restore(
         remove(&top, path.as_bstr())?;
     }
 
+    // Directories and links are made at once. Files are collected, and then installed in batches.
     let mut files = Vec::new();
     for (path, _) in changes.iter().filter(|(_, change)| *change != TreeChange::Removed) {
         if let Some(object) = wanted.objects.get(&key_of(path)) {
@@ -125,10 +127,11 @@ pub(super) fn restore(
 
     let mut rest = files.as_slice();
     while !rest.is_empty() {
-        let batch;
-        (batch, rest) = rest.split_at(batch_len(rest.iter().map(|(path, object)| (*path, object.size))));
+        let count = batch_len(rest.iter().map(|(path, object)| (*path, object.size)));
+        let (batch, later) = rest.split_at(count);
+        rest = later;
         match put_files(&top, batch, contents) {
-            // One by one, each file frees the room for the next.
+            // If the files are replaced one by one, each frees the room for the next.
             Err(error) if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {
                 batch.chunks(1).try_for_each(|file| put_files(&top, file, contents))?;
             }

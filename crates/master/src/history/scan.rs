@@ -113,13 +113,12 @@ impl TreeState {
     ) -> (Self, Vec<Entry>) {
         let mut objects = Vec::with_capacity(entries.len());
         let mut unknown = Vec::new();
-        objects.extend(
-            before
-                .objects
-                .get(MEMBERS)
-                .filter(|object| reuse(object))
-                .map(|object| (MEMBERS.into(), object.clone())),
-        );
+        // The members of groups are in no directory, so they are carried over.
+        if let Some(members) = before.objects.get(MEMBERS)
+            && reuse(members)
+        {
+            objects.push((MEMBERS.into(), members.clone()));
+        }
 
         for entry in entries.iter().filter(|entry| !entry.path.is_empty()) {
             let key = key_of(entry.path);
@@ -149,7 +148,8 @@ impl TreeState {
     /// Adds files, with the digest and size that `read` returns. With `strict`, a file that is being written is an error.
     fn fill(&mut self, tree: &Path, files: Vec<Entry>, strict: bool, read: &ReadFile<'_>) -> io::Result<()> {
         let top = Dir::open(tree)?;
-        let one = |entry: &Entry, dir: &mut Option<Dir>| {
+        // `dir` keeps the parent directory open from one file to the next.
+        let read_file = |entry: &Entry, dir: &mut Option<Dir>| {
             let began = clock::now();
             let path = entry.path.as_bstr();
             let (parent, name) = split_name(path);
@@ -170,12 +170,14 @@ impl TreeState {
             let mut dir = None;
             let mut parent = BStr::new("");
             for entry in *files {
-                if split_name(&entry.path).0 != parent {
-                    (dir, parent) = (None, split_name(&entry.path).0);
+                let (entry_parent, _) = split_name(&entry.path);
+                if entry_parent != parent {
+                    dir = None;
+                    parent = entry_parent;
                 }
-                match one(entry, &mut dir) {
+                match read_file(entry, &mut dir) {
                     Ok(object) => objects.push((key_of(&entry.path), object)),
-                    // Removed since it was listed.
+                    // The file has been removed since it was listed.
                     Err(error) if error.kind() == io::ErrorKind::NotFound && !strict => {}
                     Err(error) => return Err(in_path(entry.path.as_bstr(), &error)),
                 }

@@ -32,7 +32,7 @@ impl Drop for Snapshot {
 }
 
 impl Snapshot {
-    /// Also removes the snapshots of killed pushes.
+    /// Creates an empty snapshot, and removes the snapshots of killed pushes.
     pub fn empty(records: &Path) -> io::Result<Snapshot> {
         Store::open(records)?;
         // Keeps others from removing the new directory before it is locked.
@@ -71,6 +71,8 @@ impl Snapshot {
             let digest = blake3::Hash::from_bytes(fsx::digest_of(File::open(&copy)?)?);
             Ok((digest.to_hex().to_string(), size))
         })?;
+
+        // Only the files have been copied so far. `update` adds the directories and links, and sets the modes.
         snapshot.tree = tree.clone();
         snapshot
             .tree
@@ -110,7 +112,9 @@ impl Snapshot {
             let path = self.path(key);
             let old = self.tree.objects.get(key);
             if old.is_none_or(|old| !old.has_content_of(object)) {
-                old.map(|_| fs::remove_file(&path)).transpose()?;
+                if old.is_some() {
+                    fs::remove_file(&path)?;
+                }
                 match object.kind {
                     ObjectKind::Dir => fs::create_dir_all(&path)?,
                     ObjectKind::Link => symlink(path_of(&object.target).to_path_lossy(), &path)?,
@@ -121,7 +125,7 @@ impl Snapshot {
                 }
             }
 
-            // This process must be able to read and to remove it.
+            // This process must be able to read and to remove each object.
             match object.kind {
                 ObjectKind::Dir => fs::set_permissions(&path, Permissions::from_mode(object.mode | 0o700))?,
                 ObjectKind::File => fs::set_permissions(&path, Permissions::from_mode(object.mode | 0o400))?,

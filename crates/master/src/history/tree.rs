@@ -28,6 +28,10 @@ pub(crate) const MEMBERS: &str = ".members";
 /// The end of the name of an encrypted file.
 pub(crate) const SECRET_SUFFIX: &str = ".age";
 
+/// The permissions that let every user read a file, and enter a directory.
+pub(crate) const WORLD_READ: u32 = 0o004;
+pub(crate) const WORLD_SEARCH: u32 = 0o001;
+
 /// The largest policy file, in bytes.
 pub(crate) const MAX_POLICY: u64 = 32 << 20;
 
@@ -105,11 +109,12 @@ impl TreeObject {
         self.has_content_of(other) && self.permissions() == other.permissions()
     }
 
-    /// For two objects at this path that are not equal. The policy does not keep its modes on hosts, and a checkout has no owners.
+    /// Whether hosts see a difference between two unequal objects at this path. The policy does not keep its modes on hosts, and a checkout
+    /// has no owners.
     pub fn differs_on_hosts(&self, other: &TreeObject, path: &[u8]) -> bool {
         let has_owners = self.uid != PERSON && other.uid != PERSON;
-        !self.has_content_of(other)
-            || !path.starts_with(b"inputs") && path != b"master_files" && (self.mode != other.mode || has_owners)
+        let keeps_permissions = !path.starts_with(b"inputs") && path != b"master_files";
+        !self.has_content_of(other) || (keeps_permissions && (self.mode != other.mode || has_owners))
     }
 
     pub fn has_content_of(&self, other: &TreeObject) -> bool {
@@ -125,6 +130,7 @@ fn nanos(time: i128) -> i64 {
     i64::try_from(time).unwrap_or_default()
 }
 
+/// The path for a key of a tree; the inverse of [`key_of`].
 pub(crate) fn path_of(key: &str) -> BString {
     if key.contains('\\') {
         Vec::unescape_bytes(key).into()
@@ -195,20 +201,23 @@ impl TreeState {
         self.is_private_below(path, 1, true)
     }
 
-    /// The same without the class directory, whose mode no host gets. Nor does any get the mode of the file that names a download.
+    /// As [`TreeState::is_private`], but without the modes that no host gets: those of the class directory, and of a file that names a
+    /// download.
     pub(crate) fn is_private_on_hosts(&self, path: &[u8]) -> bool {
         self.is_private_below(path, 2, served_path(path).is_none())
     }
 
+    /// Whether a file is private by its own mode, if `has_own_mode`, or by a directory above it. The first `depth` directories do not
+    /// count.
     fn is_private_below(&self, path: &[u8], depth: usize, has_own_mode: bool) -> bool {
         let is_enclosed = || {
             let ends = (0..path.len()).filter(|at| path[*at] == b'/');
             let depth = depth + usize::from(self.role_path(path).is_some());
             let mut above = ends.skip(depth).filter_map(|end| self.get(&path[..end]));
-            self.is_golden(path) && above.any(|directory| directory.mode & 0o001 == 0)
+            self.is_golden(path) && above.any(|directory| directory.mode & WORLD_SEARCH == 0)
         };
         let closed = |object: &TreeObject| {
-            object.kind == ObjectKind::File && (has_own_mode && object.mode & 0o004 == 0 || is_enclosed())
+            object.kind == ObjectKind::File && ((has_own_mode && object.mode & WORLD_READ == 0) || is_enclosed())
         };
         !path.starts_with(b"inputs/") && self.get(path).is_some_and(closed)
     }
@@ -247,21 +256,22 @@ impl TreeState {
                 .iter()
                 .filter(|(key, _)| !MASTER_ONLY.contains(&key.as_str()))
         });
-        own.clone().count() == other.clone().count() && own.zip(other).all(|(a, b)| a.0 == b.0 && a.1.equals(b.1))
+        own.clone().count() == other.clone().count()
+            && own
+                .zip(other)
+                .all(|((key, object), (other_key, other))| key == other_key && object.equals(other))
     }
 
     /// The files in which two trees differ, whatever their modes and owners. Git has no empty directories.
     pub(crate) fn differing_files(&self, other: &TreeState) -> Vec<BString> {
-        let trees = [self, other].map(|tree| tree.clone().without_clients());
-        let differs = |path: &BString| {
-            let file = |tree: usize| trees[tree].get(path).filter(|object| object.kind != ObjectKind::Dir);
-            match (file(0), file(1)) {
-                (Some(own), Some(other)) => !own.has_content_of(other),
-                (own, other) => own.is_some() != other.is_some(),
-            }
+        let old = self.clone().without_clients();
+        let new = other.clone().without_clients();
+        let is_file = |object: &&TreeObject| object.kind != ObjectKind::Dir;
+        let differs = |path: &BString| match (old.get(path).filter(is_file), new.get(path).filter(is_file)) {
+            (Some(before), Some(after)) => !before.has_content_of(after),
+            (before, after) => before.is_some() != after.is_some(),
         };
-        trees[0]
-            .changes(&trees[1])
+        old.changes(&new)
             .into_iter()
             .map(|(path, _)| path)
             .filter(differs)

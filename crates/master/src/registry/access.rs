@@ -60,7 +60,8 @@ impl Registry {
         let spellings: BTreeSet<String> = self.known_hosts().flat_map(own_directories).collect();
         let private_files = private_files(tree);
         for name in top_names(tree).chain(value_classes(tree)) {
-            let (name, class) = (name.as_bstr(), class_name(&name));
+            let class = class_name(&name);
+            let name = name.as_bstr();
             let has_private_files = private_files.contains_key(name);
             // An alias is a weaker claim than a line in `cfrun.hosts`: `home` or `debian` in /etc/hosts does not take that directory.
             let is_public = MACHINE_DIRECTORIES.contains(&class.as_str()) || outline.is_declared_public(name);
@@ -69,7 +70,7 @@ impl Registry {
                 continue;
             }
 
-            if listed.contains(&class) || spellings.contains(&class) && !is_public && !is_system {
+            if listed.contains(&class) || (spellings.contains(&class) && !is_public && !is_system) {
                 self.private.insert(class);
             } else if has_private_files
                 && !is_public
@@ -99,10 +100,8 @@ impl<'a> Site<'a> {
         }
         let is_known = || self.registry.known_hosts().any(|host| host.has_address_class(class));
         let mut known = self.known_networks.borrow_mut();
-        known
-            .entry(class.into())
-            .or_insert_with(is_known)
-            .then_some(Membership::No)
+        let has_known_host = *known.entry(class.into()).or_insert_with(is_known);
+        has_known_host.then_some(Membership::No)
     }
 
     /// Whether a name is served only to hosts that have it among [`Access::own`].
@@ -178,6 +177,7 @@ impl<'a> Site<'a> {
             }
         }
 
+        // A name that the host was refused gives it no group, but can exclude it from one.
         if let Some(aliases) = &self.all_aliases(host) {
             let with_all = self.outline.classes_with(KnownHost { aliases, ..host }, &other);
             for (group, _) in classes.memberships().possible() {

@@ -28,7 +28,7 @@ pub enum Conflict {
 }
 
 impl Conflict {
-    /// Whether a change of `cfrun.hosts` ends it. A strict site refuses those.
+    /// Whether a change of `cfrun.hosts` ends the conflict. A strict site refuses a push with such a conflict.
     pub(crate) fn is_avoidable(&self) -> bool {
         !matches!(self, Conflict::Resolved { .. })
     }
@@ -71,6 +71,14 @@ pub(crate) struct Findings {
     pub resolved: BTreeMap<String, Vec<IpAddr>>,
 }
 
+/// What the name servers have said about the addresses of one host.
+struct Answer<'a> {
+    name: &'a String,
+    found: BTreeSet<String>,
+    /// Every lookup was answered.
+    is_complete: bool,
+}
+
 impl Record {
     pub(super) fn needs_names(&self, declared: &[String]) -> bool {
         self.aliases.is_none() || self.is_provisional || self.declared != declared
@@ -78,6 +86,30 @@ impl Record {
 }
 
 impl Registry {
+    /// Asks the name servers for the names of the addresses of those `hosts` that are due, and of a sample of the others.
+    fn ask_for_names<'h>(&self, listed: &Listed, hosts: &'h [String], resolver: Resolver<'_>) -> Vec<Answer<'h>> {
+        let unanswered = |name| Answer {
+            name,
+            found: BTreeSet::new(),
+            is_complete: false,
+        };
+        let mut answers: Vec<_> = self
+            .hosts_to_look_up(listed, hosts)
+            .into_iter()
+            .map(unanswered)
+            .collect();
+        while_answering(answers.iter_mut().collect(), LOOKUP_TIME, |answer| {
+            let addresses = self.known_host(answer.name).addresses;
+            let results: Vec<_> = addresses.iter().map(|address| resolver(*address)).collect();
+            answer.is_complete = results.iter().all(|names| names.is_complete);
+            answer
+                .found
+                .extend(results.into_iter().flat_map(|names| names.confirmed));
+            !answer.found.is_empty()
+        });
+        answers
+    }
+
     /// Looks up the names of some hosts, and records those that are due. The hosts in `added` were not listed before.
     pub(super) fn record_names(
         &mut self,
@@ -87,38 +119,24 @@ impl Registry {
     ) -> Findings {
         let mut findings = Findings::default();
         self.check_short_names(added, &mut findings);
-        let mut answers: Vec<_> = self
-            .hosts_to_look_up(listed, hosts)
-            .into_iter()
-            .map(|name| (name, BTreeSet::new(), false))
-            .collect();
-        while_answering(
-            answers.iter_mut().collect(),
-            LOOKUP_TIME,
-            |(name, found, is_complete)| {
-                let answers: Vec<_> = self
-                    .known_host(name)
-                    .addresses
-                    .iter()
-                    .map(|address| resolver(*address))
-                    .collect();
-                *is_complete = answers.iter().all(|names| names.is_complete);
-                found.extend(answers.into_iter().flat_map(|names| names.confirmed));
-                !found.is_empty()
-            },
-        );
+        let answers = self.ask_for_names(listed, hosts, resolver);
 
         let taken = self.listed_classes();
         let mut gained: BTreeSet<_> = added
             .iter()
             .flat_map(|name| HostName::new(name).own_classes())
             .collect();
-        for (name, mut found, is_complete) in answers {
+        for Answer {
+            name,
+            mut found,
+            is_complete,
+        } in answers
+        {
             let (Some(record), Some(declared)) = (self.identities.get_mut(name), listed.get(name)) else {
                 continue;
             };
 
-            let claims = own_directories(record.host(name));
+            // Without a complete answer, the host keeps the names that the name servers have given it before.
             if !is_complete {
                 found.extend(
                     record
@@ -133,10 +151,13 @@ impl Registry {
 
             found.extend(declared.iter().cloned());
             found.remove(name);
+
+            // An alias is refused if it is another listed name, or if a name server would give the host a foreign private directory.
+            let claims = own_directories(record.host(name));
             let is_refused = |alias: &String| {
                 let is_foreign = |class: &String| self.private.contains(class) && !claims.contains(class);
                 is_taken(alias, name, &taken)
-                    || !declared.contains(alias) && HostName::new(alias).own_classes().iter().any(is_foreign)
+                    || (!declared.contains(alias) && HostName::new(alias).own_classes().iter().any(is_foreign))
             };
             let (conflicts, aliases): (Vec<String>, Vec<String>) = found.into_iter().partition(is_refused);
             if !record.needs_names(declared) {
@@ -165,7 +186,8 @@ impl Registry {
                     .flat_map(|alias| HostName::new(alias).own_classes())
                     .filter(|class| !claims.contains(class)),
             );
-            (record.aliases, record.conflicts) = (Some(aliases), conflicts.into_iter().collect());
+            record.aliases = Some(aliases);
+            record.conflicts = conflicts.into_iter().collect();
             record.declared.clone_from(declared);
             record.is_provisional = !is_complete || record.keys.is_empty();
         }
@@ -191,18 +213,24 @@ impl Registry {
     /// The directories of the listed names.
     fn listed_classes(&self) -> BTreeSet<String> {
         let classes = |(name, record): (&String, &Record)| {
-            HostName::new(name)
-                .own_classes()
-                .into_iter()
-                .take(2 - usize::from(record.lacks_short_name))
+            let [full, short] = HostName::new(name).own_classes();
+            if record.lacks_short_name {
+                vec![full]
+            } else {
+                vec![full, short]
+            }
         };
         self.identities.iter().flat_map(classes).collect()
     }
 
     /// A new host does not get a private directory by its short name if another host has it by an alias.
     fn check_short_names(&mut self, added: &[String], findings: &mut Findings) {
+        if added.is_empty() {
+            return;
+        }
+
         let mut owners = BTreeMap::new();
-        for host in self.known_hosts().filter(|_| !added.is_empty()) {
+        for host in self.known_hosts() {
             let [_, own] = HostName::new(host.name).own_classes();
             owners.extend(
                 host.aliases
@@ -256,10 +284,9 @@ impl Registry {
                 .any(|class| gained.contains(class))
         };
         for host in &mut self.former {
-            host.last
-                .aliases
-                .iter_mut()
-                .for_each(|aliases| aliases.retain(|alias| !is_lost(alias)));
+            if let Some(aliases) = &mut host.last.aliases {
+                aliases.retain(|alias| !is_lost(alias));
+            }
         }
     }
 }

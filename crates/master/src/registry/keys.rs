@@ -33,6 +33,14 @@ pub(super) struct Observed {
     pub shared_key: Option<String>,
 }
 
+/// The lookup of one line of `cfrun.hosts`.
+struct Lookup {
+    name: String,
+    resolved: Vec<IpAddr>,
+    /// `None` if no key file has the name of the host.
+    found: Option<Found>,
+}
+
 impl Observed {
     /// Whether one of `keys` is that of this host alone.
     pub fn has_own_key_in(&self, name: &str, keys: &BTreeSet<String>) -> bool {
@@ -45,22 +53,34 @@ impl Observed {
 }
 
 impl Registry {
-    /// Leaves out a host that is to keep its record as it is, or that cannot be registered.
+    /// Finds the keys and addresses of the hosts that are `due`. The result leaves out a host that is to keep its record as it is, or that
+    /// cannot be registered.
     pub(super) fn observe(&self, paths: &Paths, mut due: BTreeSet<String>) -> Observed {
         let store = KeyStore::at(paths.ppkeys());
         let renamed = self.renamed(&store, &due);
         due.extend(renamed.iter().cloned());
-        let mut lines: Vec<_> = due.into_iter().map(|name| (name, Vec::new(), None)).collect();
-        look_up(lines.iter_mut(), |(name, resolved, found)| {
+
+        // First the hosts whose keys are stored under their names.
+        let pending = |name| Lookup {
+            name,
+            resolved: Vec::new(),
+            found: None,
+        };
+        let mut lines: Vec<_> = due.into_iter().map(pending).collect();
+        look_up(lines.iter_mut(), |Lookup { name, resolved, found }| {
             *resolved = addresses_of(name);
             resolved.retain(|address| address.is_loopback() || is_reachable_by_others(*address));
-            let known = self.identities.get(name).filter(|_| !renamed.contains(name));
+            let known = if renamed.contains(name) {
+                None
+            } else {
+                self.identities.get(name)
+            };
             *found = store.named(name).map(|named| by_name(paths, &named, resolved, known));
         });
 
         let mut observed = Observed {
             hosts: BTreeMap::new(),
-            resolved: BTreeMap::from_iter(lines.iter().map(|(name, resolved, _)| (name.clone(), resolved.clone()))),
+            resolved: BTreeMap::from_iter(lines.iter().map(|line| (line.name.clone(), line.resolved.clone()))),
             renamed,
             shared_key: store.load_local().ok().map(|key| key.public().fingerprint()),
         };
@@ -73,13 +93,14 @@ impl Registry {
                 .collect::<BTreeMap<_, _>>()
         });
 
+        // Then the others, by an old key file or by their addresses.
         let is_listed = |name: &String| {
-            self.identities.contains_key(name) || lines.binary_search_by(|line| line.0.cmp(name)).is_ok()
+            self.identities.contains_key(name) || lines.binary_search_by(|line| line.name.cmp(name)).is_ok()
         };
         let mut unnamed = Vec::new();
-        for (name, resolved, _) in lines.iter().filter(|line| line.2.is_none()) {
+        for Lookup { name, resolved, .. } in lines.iter().filter(|line| line.found.is_none()) {
             let known = self.identities.get(name);
-            // Its line was renamed, and its key file was not.
+            // The line of the host was renamed, and its key file was not.
             let old_file = known.and_then(|known| known.keys.iter().find_map(|key| named.get(key)));
             if let Some(old) = old_file.filter(|old| !is_listed(&old.name)) {
                 ::log::warn!(
@@ -96,8 +117,12 @@ impl Registry {
                     .map(|location| location.address)
                     .is_some_and(|address| !resolved.contains(&address) && !other.addresses.contains(&address))
             };
-            let mut owners = found.keys.iter().filter_map(|key| named.get(key));
-            match owners.find(|other| is_listed(&other.name) || has_left(other)) {
+            let other_owner = found
+                .keys
+                .iter()
+                .filter_map(|key| named.get(key))
+                .find(|other| is_listed(&other.name) || has_left(other));
+            match other_owner {
                 Some(other) => ::log::warn!(
                     "{name} has an address at which the key of {} is trusted; remove one of them, or add {name} with csync_wizard",
                     other.name
@@ -111,7 +136,7 @@ impl Registry {
         observed.hosts.extend(
             lines
                 .into_iter()
-                .filter_map(|(name, _, found)| Some((name, found?)))
+                .filter_map(|line| Some((line.name, line.found?)))
                 .chain(unnamed),
         );
         self.locate_master(&store, &mut observed);
@@ -136,7 +161,9 @@ impl Registry {
                 && let Some(&old) = by_key.get(&key)
                 && key_of(old) != Some(key)
             {
-                pending.extend(renamed.insert(old.clone()).then(|| old.clone()));
+                if renamed.insert(old.clone()) {
+                    pending.push(old.clone());
+                }
                 renamed.insert(name);
             }
         }
@@ -190,6 +217,8 @@ fn by_address(store: &KeyStore, addresses: &[IpAddr]) -> Found {
     }
 }
 
+/// The key and addresses of a host that has a key file. A resolved address counts if the key has been seen there, if it is recorded, or if
+/// the host proves its key there now. Otherwise the host keeps the addresses that are known.
 fn by_name(paths: &Paths, named: &NamedKey, resolved: &[IpAddr], known: Option<&Record>) -> Found {
     let location = Location::read(paths, &named.name).map(|location| location.address);
     let seen: Vec<_> = named.addresses.iter().copied().chain(location).collect();

@@ -40,7 +40,9 @@ pub(crate) fn own_directories(host: KnownHost<'_>) -> Vec<String> {
     }
     for address in host.addresses {
         let class = class_name(address.to_string().as_bytes());
-        classes.extend(address.is_ipv4().then(|| format!("ipv4_{class}")));
+        if address.is_ipv4() {
+            classes.push(format!("ipv4_{class}"));
+        }
         classes.push(class);
     }
     classes
@@ -48,11 +50,11 @@ pub(crate) fn own_directories(host: KnownHost<'_>) -> Vec<String> {
 
 /// Whether a directory, as a class name in lower case, is that of a domain or network of the host.
 pub(crate) fn is_in_domain_or_network(host: KnownHost<'_>, class: &str) -> bool {
-    let mut domains = names(host)
+    let is_in_domain = names(host)
         .filter(|name| !is_address(name))
-        .flat_map(|name| name.match_indices('.').map(move |(at, _)| &name[at + 1..]));
-    domains.any(|domain| domain.len() == class.len() && class_name(domain.as_bytes()) == class)
-        || host.has_address_class(class.into())
+        .flat_map(|name| name.match_indices('.').map(move |(at, _)| &name[at + 1..]))
+        .any(|domain| domain.len() == class.len() && class_name(domain.as_bytes()) == class);
+    is_in_domain || host.has_address_class(class.into())
 }
 
 /// Whether the master knows the host by its address only.

@@ -1,4 +1,4 @@
-//! The master among its hosts.
+//! Finds out which of the listed hosts is the master itself.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use dsau_policy::KnownHost;
 use dsau_policy::facts::HostFacts;
 
 impl Registry {
-    /// While a name does not resolve, its recorded addresses tell a namesake from this machine.
+    /// Whether a listed name means this machine. While the name does not resolve, its recorded addresses tell a namesake from this machine.
     fn is_own(&self, name: &str, machine: &ThisMachine) -> bool {
         HostName::new(name).is_machine(machine, &|name| {
             let current = addresses_of(name);
@@ -60,7 +60,7 @@ impl Registry {
         let mut listed = lines(master)?;
         let machine = this_machine(&HostFacts::detect());
         if !listed.keys().any(|name| self.is_own(name, &machine)) {
-            // Under the name that cfrun has given it.
+            // The master is listed under the name that it already has in the registry, if any.
             let known = self.identities.keys().find(|name| self.is_own(name, &machine));
             listed.insert(
                 normalized_host_name(known.unwrap_or(&machine.name)).into_owned(),
