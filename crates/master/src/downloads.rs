@@ -23,9 +23,10 @@ use dsau_policy::role_paths::RolePath;
 use dsau_policy::{Outline, PolicyError};
 use dsau_transfer::state::{Store, key_of};
 
+/// The prefix of the file name of each index.
 const INDEX: &str = "index.";
 
-/// What is kept of the downloads that no revision in use has.
+/// The limits on what is kept of the downloads that no revision in use has.
 #[derive(Clone, Copy)]
 pub(crate) struct Spare {
     downloads: usize,
@@ -37,9 +38,10 @@ pub(crate) const SPARE: Spare = Spare {
     bytes: 1 << 30,
 };
 
-/// The members by their paths, which are escaped by [`key_of`].
+/// The members of a download by their paths, which are escaped by [`key_of`]. The empty path is the download itself.
 pub(crate) type Index = BTreeMap<String, Stored>;
 
+/// A member of a download: a directory, file or link that it unpacks to.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Stored {
     #[serde(rename = "d")]
@@ -51,12 +53,12 @@ pub(crate) enum Stored {
         size: u64,
         executable: bool,
     },
-    /// With its escaped target.
+    /// The target is escaped by [`key_of`].
     #[serde(rename = "l")]
     Link(String),
 }
 
-/// The digests and sizes of its files.
+/// The digests and sizes of the files in an index.
 pub(crate) fn contents_of(index: &Index) -> impl Iterator<Item = (&String, u64)> {
     index.values().filter_map(|member| match member {
         Stored::File { digest, size, .. } => Some((digest, *size)),
@@ -67,6 +69,7 @@ pub(crate) fn contents_of(index: &Index) -> impl Iterator<Item = (&String, u64)>
 /// A download of a revision.
 pub(crate) struct Pinned {
     pub download: Download,
+    /// The checksum or commit that the fetched content must have.
     pub pin: String,
     /// The name of its index. Another address with the same pin is another download, so that a forgotten pin is noticed.
     pub key: String,
@@ -117,7 +120,7 @@ pub(crate) fn of_tree(
 }
 
 impl Master {
-    /// The file of a download in the working tree, if it has any.
+    /// The path of the first file in the working tree that names a download.
     pub fn first_download(&self) -> io::Result<Option<BString>> {
         let tree = TreeState::read(self.tree(), &TreeState::default())?;
         Ok(tree
@@ -127,7 +130,7 @@ impl Master {
             .find(|path| served_path(path).is_some()))
     }
 
-    /// Whether it keeps any download that it has fetched.
+    /// Whether the master keeps any download that it has fetched.
     pub fn has_downloads(&self) -> bool {
         DownloadStore::of(self)
             .dir
@@ -150,11 +153,12 @@ impl DownloadStore {
         }
     }
 
-    /// `None` if it was not fetched.
+    /// Reads the index with this key. Returns `None` if the download was not fetched.
     pub fn index(&self, key: &str) -> io::Result<Option<Index>> {
         Store::peek(&self.dir.join(key))
     }
 
+    /// Stores the contents of a download that are not stored yet, and then its index.
     pub fn add(&self, key: &str, fetched: &Fetched, is_stored: &dyn Fn(&Content) -> bool) -> Result<(), DownloadError> {
         let mut index = Index::new();
         let mut new = HashSet::new();
@@ -179,7 +183,8 @@ impl DownloadStore {
         let store = Store::open(&self.dir)?;
         let batch = self.contents.batch(new.iter().map(|content| content.size).sum())?;
         fetched.read(new, &mut |content, reader| {
-            if batch.add(reader)?.0 != content.digest.to_string() {
+            let (digest, _) = batch.add(reader)?;
+            if digest != content.digest.to_string() {
                 return Err(io::Error::other("it changed while being read"));
             }
             Ok(())
@@ -191,24 +196,29 @@ impl DownloadStore {
     /// Keeps the downloads `in_use`, and the newest others. Also removes what a failed or killed push has stored.
     pub fn prune(&self, in_use: &HashSet<String>, mut spare: Spare) -> io::Result<()> {
         let store = Store::open(&self.dir)?;
+
+        // The downloads in use come first, and then the spare ones, newest first.
         let mut keys = Vec::new();
         for entry in fs::read_dir(&self.dir)? {
             let entry = entry?;
             let key = entry.file_name().to_string_lossy().into_owned();
             if key.strip_prefix(INDEX).is_some_and(|rest| !rest.contains('.')) {
-                keys.push((!in_use.contains(&key), Reverse(entry.metadata()?.modified()?), key));
+                let is_spare = !in_use.contains(&key);
+                let modified = entry.metadata()?.modified()?;
+                keys.push((is_spare, Reverse(modified), key));
             }
         }
-
         keys.sort();
+
         let mut kept = HashSet::<String>::new();
         for (is_spare, _, key) in keys {
             let index = match self.index(&key) {
                 Err(error) if !is_spare => return Err(error),
                 read => read.ok().flatten().unwrap_or_default(),
             };
-            let own = Vec::from_iter(contents_of(&index).filter(|(digest, _)| !kept.contains(*digest)));
-            let bytes: u64 = own.iter().map(|(_, size)| size).sum();
+            // A content that is shared with a download that is kept already takes no further space.
+            let added = Vec::from_iter(contents_of(&index).filter(|(digest, _)| !kept.contains(*digest)));
+            let bytes: u64 = added.iter().map(|(_, size)| size).sum();
             if is_spare && (index.is_empty() || spare.downloads == 0 || bytes > spare.bytes) {
                 store.remove(&key)?;
                 store.remove(&format!("{key}.lock"))?;
@@ -216,12 +226,10 @@ impl DownloadStore {
             }
 
             if is_spare {
-                spare = Spare {
-                    downloads: spare.downloads - 1,
-                    bytes: spare.bytes - bytes,
-                };
+                spare.downloads -= 1;
+                spare.bytes -= bytes;
             }
-            kept.extend(own.into_iter().map(|(digest, _)| digest.clone()));
+            kept.extend(added.into_iter().map(|(digest, _)| digest.clone()));
         }
         self.contents.keep_only(&kept);
         Ok(())

@@ -1,7 +1,7 @@
 //! Whether a checkout or a revision has the commit of an earlier push.
 //!
-//! A shallow clone still names the parents of its oldest commits, and the history has what earlier pushes found out about those. So
-//! a job that deploys every commit from a clone of depth 1 loses nothing.
+//! A shallow clone still names the parents of its oldest commits, and the push history records the ancestors that earlier pushes found for
+//! those commits. So a job that deploys every commit from a clone of depth 1 loses nothing.
 
 use bstr::{BString, ByteSlice};
 
@@ -11,7 +11,7 @@ use crate::history::Push;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ancestry {
     Contained,
-    /// Also if the earlier push had uncommitted edits, or git cannot tell.
+    /// The commit is not contained, or the earlier push had uncommitted edits, or git cannot tell.
     Missing,
     /// The history of a shallow clone ends before it can tell.
     CutOff,
@@ -23,7 +23,7 @@ pub(crate) fn hash_of(title: &str) -> Option<&str> {
     (!hash.is_empty() && hash.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(hash)
 }
 
-/// Clones abbreviate to different lengths.
+/// Compares two abbreviated hashes. Clones abbreviate to different lengths.
 fn is_same(one: &[u8], other: &[u8]) -> bool {
     !one.is_empty() && !other.is_empty() && (one.starts_with(other) || other.starts_with(one))
 }
@@ -34,19 +34,24 @@ fn has_ancestor(push: &Push, hash: &str) -> bool {
         .any(|ancestor| is_same(ancestor.as_bytes(), hash.as_bytes()))
 }
 
-/// What the pushes of a revision have found out about the commit of an earlier one. `None` if they did not miss it.
+/// What the pushes of `revision` have recorded about the commit of the revision `earlier`. Returns `None` unless the first of these pushes
+/// found that commit missing.
 pub(crate) fn recorded_ancestry(pushes: &[Push], revision: u64, earlier: u64) -> Option<Ancestry> {
-    let own = || pushes.iter().filter(|push| push.tree == revision);
-    own().next().filter(|first| first.lacks.contains(&earlier))?;
+    let pushes_of_revision = || pushes.iter().filter(|push| push.tree == revision);
+    let first = pushes_of_revision().next()?;
+    if !first.lacks.contains(&earlier) {
+        return None;
+    }
+
     let hash = pushes
         .iter()
         .find(|push| push.tree == earlier)
         .and_then(|push| hash_of(&push.commit));
-    if hash.is_some_and(|hash| own().any(|push| has_ancestor(push, hash))) {
+    if hash.is_some_and(|hash| pushes_of_revision().any(|push| has_ancestor(push, hash))) {
         return Some(Ancestry::Contained);
     }
 
-    let is_certain = own().any(|push| push.lacks.contains(&earlier) && !push.cut_off.contains(&earlier));
+    let is_certain = pushes_of_revision().any(|push| push.lacks.contains(&earlier) && !push.cut_off.contains(&earlier));
     Some(if is_certain {
         Ancestry::Missing
     } else {
@@ -69,7 +74,9 @@ impl Repository {
         };
 
         let is_known = |hash: &str| commits.iter().any(|commit| is_same(commit, hash.as_bytes()));
-        let is_proof = |push: &Push| has_ancestor(push, hash) && push.commit.split([' ', '-']).take(1).any(is_known);
+        // An earlier push proves the ancestry if this clone knows its commit, and it has recorded `hash` as an ancestor.
+        let is_proof =
+            |push: &Push| has_ancestor(push, hash) && push.commit.split([' ', '-']).next().is_some_and(is_known);
         if is_known(hash) || pushes.iter().any(is_proof) {
             Ancestry::Contained
         } else {

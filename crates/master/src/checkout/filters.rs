@@ -14,12 +14,12 @@ use super::index::IndexEntry;
 use dsau_base::sys::at::open_plain;
 use dsau_policy::{GIT_CRYPT, is_lfs_pointer};
 
-/// Bytes that show a pointer or the ciphertext of git-crypt.
+/// The number of bytes that are read to recognize a pointer of Git LFS or the ciphertext of git-crypt.
 const BEGINNING: u64 = 1024;
-/// Characters of the name of a filter.
+/// The most characters that are kept of the name of a filter.
 const MAX_NAME: usize = 40;
 
-/// For each file: the name of its filter.
+/// Returns the name of the filter of each file, in the order of the files.
 pub(super) fn names<'a>(
     repository: &Repository,
     files: impl Iterator<Item = &'a [u8]>,
@@ -52,6 +52,7 @@ pub(super) fn find_gaps(
     Ok(gaps)
 }
 
+/// Whether `filter` has failed to produce the content of a file.
 fn is_unconverted(
     repository: &Repository,
     config: &Config,
@@ -64,7 +65,7 @@ fn is_unconverted(
         // A filter that fails leaves no file. 'git rm' shows that a deletion is intended.
         Err(error) => return Ok(error.kind() == io::ErrorKind::NotFound),
     };
-    // These two are known by their formats, because running them may need a network or a key.
+    // These two filters are recognized by their formats, because running them may need a network or a key.
     if filter == "lfs" {
         return Ok(is_lfs_pointer(&text));
     }
@@ -72,11 +73,13 @@ fn is_unconverted(
         return Ok(text.starts_with(GIT_CRYPT));
     }
 
+    // A file that differs from the stored object has been converted or edited.
     let object = repository.ask(&[b"hash-object", &b"--no-filters"[..], b"--", file.path], b"")?;
     if object.trim() != file.object || text.is_empty() {
         return Ok(false);
     }
 
+    // A filter with only a clean command converts nothing at checkout. A filter without any command is not set up.
     let has = |command: &str| config.has(&format!("filter.{filter}.{command}"));
     if !has("smudge") && !has("process") {
         return Ok(!has("clean"));

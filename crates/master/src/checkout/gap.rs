@@ -17,21 +17,21 @@ pub struct Gap {
 pub enum GapKind {
     /// The index is empty, as after a clone whose checkout has failed.
     NotCheckedOut,
-    /// The file is missing, and git was told not to mind.
+    /// The file is missing, and its entry in the index tells git to ignore that.
     Sparse,
     AbsentSubmodule,
     /// The submodule has another commit than the index names.
     MovedSubmodule,
-    /// The file is missing, or still is as the repository stores it. With the name of the filter.
+    /// The file is missing, or the filter with this name has not converted it from the form that the repository stores.
     Unfiltered(String),
-    /// It has CRLF where the commit has LF, and git takes that for no change.
+    /// The file has CRLF where the commit has LF, and git does not count that as a change.
     LineEnds,
-    /// Its type or mode is not that of the commit, and this setting keeps git from seeing that.
+    /// The type or mode of the file is not that of the commit, and this setting hides the difference from git.
     Unsupported(&'static str),
 }
 
 impl Gap {
-    /// Describes the first, and counts the others.
+    /// Describes the first gap, and counts the others.
     pub fn summary(gaps: &[Gap]) -> String {
         match gaps {
             [] => String::new(),

@@ -14,14 +14,14 @@ use dsau_base::sys::child::{self, QUERY_TIMEOUT};
 use dsau_base::sys::process::{self, Argv, Command};
 use dsau_base::text::{error_text, read_file};
 
-/// Characters of a message of git.
+/// The most characters that are kept of a message of git.
 const MAX_MESSAGE: usize = 300;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GitError {
     #[error("git is not installed")]
     NotInstalled,
-    /// With git's own message, and the account that it ran as.
+    /// `message` is git's own, and `user` is the account that git ran as.
     #[error("{message}")]
     Failed { message: String, user: String },
 }
@@ -80,7 +80,7 @@ impl Repository {
         Err(self.failure_of(&output))
     }
 
-    /// For a command that answers with the status 0 or 1.
+    /// Runs a command that answers yes with the status 0, and no with the status 1.
     pub(super) fn holds(&self, query: &[impl AsRef<[u8]>]) -> Result<bool, GitError> {
         let output = self.run(query, b"")?;
         match output.status.code() {
@@ -133,24 +133,27 @@ impl Repository {
         let mut words = Vec::from(options.map(BString::from));
         words.push(self.top.as_os_str().as_encoded_bytes().into());
 
-        // Git then neither passes over a damaged repository, nor minds who owns the directory around it.
+        // With these options git neither skips a damaged repository, nor checks who owns the directory around it.
         if is_root || owner.uid() == geteuid().as_raw() {
             words.extend(["--git-dir=.git", "--work-tree=."].map(BString::from));
         }
         words.extend(query.iter().map(|word| BString::from(word.as_ref())));
 
         let mut command = Command::new(Argv::Direct(words));
-        (command.search_path, command.timeout) = (true, Some(QUERY_TIMEOUT));
-        // A hook has GIT_DIR and the like, which would select its repository instead.
+        command.search_path = true;
+        command.timeout = Some(QUERY_TIMEOUT);
+        // A git hook that runs dsau has GIT_DIR and the like, which would select the repository of the hook instead.
         let names = std::env::vars_os().map(|(name, _)| name);
         command.unset = Vec::from_iter(names.filter(|name| name.as_encoded_bytes().starts_with(b"GIT_")));
         command.env = vec![("LC_ALL".into(), "C".into()), ("GIT_NO_LAZY_FETCH".into(), "1".into())];
+
         if is_root && owner.uid() != 0 {
             let user = User::from_uid(owner.uid().into())?;
-            let groups = |user: &User| getgrouplist(&CString::new(user.name.as_str()).ok()?, user.gid).ok();
-            let groups = user.as_ref().and_then(groups).unwrap_or_default();
+            let groups_of = |user: &User| getgrouplist(&CString::new(user.name.as_str()).ok()?, user.gid).ok();
+            let groups = user.as_ref().and_then(groups_of).unwrap_or_default();
             command.groups = Vec::from_iter(groups.iter().map(|group| group.as_raw()));
-            (command.uid, command.gid) = (Some(owner.uid()), Some(owner.gid()));
+            command.uid = Some(owner.uid());
+            command.gid = Some(owner.gid());
             let home = user.map_or("/".into(), |user| user.dir);
             command.env.extend([
                 ("XDG_CONFIG_HOME".into(), home.join(".config").into()),

@@ -10,16 +10,16 @@ pub(super) enum Mode {
 }
 
 pub(super) struct IndexEntry<'a> {
-    /// Below the top of the repository.
+    /// The path below the top of the repository.
     pub path: &'a [u8],
     pub object: &'a [u8],
     pub mode: Mode,
-    /// `git status` does not look at it: it has the flag skip-worktree or assume-unchanged.
+    /// The entry has the flag skip-worktree or assume-unchanged, so `git status` does not look at the file.
     pub is_hidden: bool,
 }
 
 impl<'a> IndexEntry<'a> {
-    /// From `git ls-files -v --stage`: `TAG MODE OBJECT STAGE<tab>PATH`.
+    /// Parses a record of `git ls-files -v --stage`: `TAG MODE OBJECT STAGE<tab>PATH`.
     pub fn parse(record: &'a [u8]) -> Option<Self> {
         let (fields, path) = record.split_once_str("\t")?;
         let [tag, mode, object, _] = Vec::from_iter(fields.fields())[..] else {

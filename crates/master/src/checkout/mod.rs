@@ -34,7 +34,7 @@ pub(crate) use git::Repository;
 use git::is_repository;
 use work_tree::WorkTree;
 
-/// Characters of an author, or of the hash and subject of a commit.
+/// The most characters that are kept of an author, or of the hash and subject of a commit.
 const MAX_TEXT: usize = 100;
 
 /// The directory of the working tree that is a repository.
@@ -51,15 +51,15 @@ pub(crate) struct Commit {
     pub author: String,
 }
 
-/// The default is that of a directory without git. Paths are below the top of the site.
+/// What git says about a directory. The default describes a directory without git. Paths are below the top of the site.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Checkout {
-    /// The one that has the commit.
+    /// The repository that `commit` comes from.
     pub repository: Option<Repository>,
     pub commit: Commit,
-    /// Files and directories. They are no part of the commit, and may be decrypted secrets.
+    /// The files and directories that git ignores. They are no part of the commit, and may be decrypted secrets.
     pub ignored: BTreeSet<BString>,
-    /// Git could not read everything, so it may ignore more.
+    /// Set if git could not read everything, in which case `ignored` may be incomplete.
     pub unread: Option<GitError>,
     pub gaps: Vec<Gap>,
     /// The files that differ from the commit.
@@ -92,7 +92,7 @@ impl Checkout {
         }
     }
 
-    /// For a revision, whose repository is not at hand.
+    /// Describes a stored revision, of which only the commit is known.
     pub fn of_commit(commit: Commit) -> Checkout {
         Checkout {
             commit,
@@ -138,18 +138,19 @@ impl Checkout {
                 self.add(&path, WorkTree::read(&Repository::at(&dir), &dir)?);
             }
 
-            let mut entries = fs::read_dir(&dir).into_iter().flatten().flatten().peekable();
-            if entries.peek().is_none() && self.repository.is_some() {
+            let entries: Vec<_> = fs::read_dir(&dir).into_iter().flatten().flatten().collect();
+            if entries.is_empty() && self.repository.is_some() {
                 self.empty_directories.push(path.clone());
             }
 
-            let names = BTreeSet::from_iter(
+            let subdirectories = BTreeSet::from_iter(
                 entries
+                    .into_iter()
                     .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
                     .map(|entry| entry.file_name().into_encoded_bytes()),
             );
             pending.extend(
-                names
+                subdirectories
                     .iter()
                     .filter(|name| !is_work_file(name))
                     .map(|name| joined(&path, name))
@@ -159,6 +160,7 @@ impl Checkout {
         Ok(())
     }
 
+    /// Adds what one repository says about the directory `dir` of the site.
     fn add(&mut self, dir: &[u8], work_tree: WorkTree) {
         let ignored = work_tree.ignored.iter().map(|path| joined(dir, path));
         self.ignored.extend(ignored);
@@ -198,7 +200,7 @@ impl Checkout {
     }
 }
 
-/// Either part may be empty.
+/// Joins two paths, either of which may be empty.
 fn joined(dir: &[u8], path: &[u8]) -> BString {
     bstr::join("/", [dir, path].into_iter().filter(|part| !part.is_empty())).into()
 }

@@ -12,16 +12,17 @@ use super::gap::{Gap, GapKind};
 use super::git::{GitError, Repository, is_repository, records};
 use super::index::{IndexEntry, Mode};
 
-/// How git says that it could not read a directory or a file of patterns. It goes on, and exits with 0.
+/// The warnings with which git says that it could not read a directory or a file of patterns. Git then continues, and exits with 0.
 const UNREAD: [&str; 2] = ["could not open directory", "unable to access"];
 
-/// Its paths are below the directory that was read.
+/// What a repository says about one directory. The paths are below that directory.
 pub(super) struct WorkTree {
-    /// The repository has files there.
+    /// The repository tracks files in the directory.
     pub is_tracked: bool,
     /// What differs from the last commit, tracked or not.
     pub edits: Vec<BString>,
     pub ignored: Vec<BString>,
+    /// Set if git could not read everything.
     pub unread: Option<GitError>,
     pub gaps: Vec<Gap>,
 }
@@ -58,14 +59,17 @@ impl WorkTree {
         };
 
         // Each submodule is read by itself, as its own owner.
-        let status =
+        let query =
             "status --porcelain -z --no-renames --untracked-files=all --ignored=matching --ignore-submodules=dirty";
-        let status = ask(status)?;
+        let status = ask(query)?;
         let (ignored, changes): (Vec<_>, Vec<_>) = records(&status.stdout).partition(|line| line.starts_with(b"!! "));
 
-        // Only this also names a directory that has nothing but ignored files.
+        // Unlike 'git status', this query also names a directory that has nothing but ignored files.
         let ignored_whole = ask("ls-files -z --others --ignored --exclude-standard --directory")?.stdout;
-        let ignored = ignored.iter().map(|line| &line[3..]).chain(records(&ignored_whole));
+        let ignored = ignored
+            .iter()
+            .map(|line| status_path(line))
+            .chain(records(&ignored_whole));
         let unread = status
             .stderr
             .lines()
@@ -77,24 +81,11 @@ impl WorkTree {
         let config = Config::read(repository)?;
         let mut gaps = find_gaps(repository, &config, &index)?;
         if gaps.is_empty() {
-            let is_edited = |path: &[u8]| changes.iter().any(|line| line.get(3..) == Some(path));
-            let converted = ask("ls-files -z --eol")?.stdout;
-            let mut converted: Vec<_> = records(&converted).filter_map(path_with_other_line_ends).collect();
-            converted.retain(|path| !is_edited(path));
-            let filters = filters::names(repository, converted.iter().copied())?;
-            gaps.extend(
-                converted
-                    .into_iter()
-                    .zip(filters)
-                    .filter(|(_, filter)| filter.is_none())
-                    .map(|(path, _)| Gap {
-                        path: path.into(),
-                        kind: GapKind::LineEnds,
-                    }),
-            );
+            gaps = line_end_gaps(repository, &ask("ls-files -z --eol")?.stdout, &changes)?;
         }
-
-        gaps.iter_mut().for_each(|gap| gap.path = below(&gap.path));
+        for gap in &mut gaps {
+            gap.path = below(&gap.path);
+        }
         if index.is_empty() && changes.iter().any(|line| line.starts_with(b"D")) {
             gaps.push(Gap {
                 path: BString::default(),
@@ -104,10 +95,7 @@ impl WorkTree {
 
         Ok(WorkTree {
             is_tracked: !index.is_empty(),
-            edits: changes
-                .iter()
-                .map(|line| below(line.get(3..).unwrap_or_default()))
-                .collect(),
+            edits: changes.iter().map(|line| below(status_path(line))).collect(),
             ignored: ignored.map(below).filter(|path| !path.is_empty()).collect(),
             unread: unread.map(|line| repository.failure(line.strip_prefix(b"warning: ").unwrap_or(line))),
             gaps,
@@ -115,7 +103,31 @@ impl WorkTree {
     }
 }
 
-/// Their paths are below the top of the repository.
+/// The path in a record of `git status --porcelain`, which follows two status letters and a space.
+fn status_path(record: &[u8]) -> &[u8] {
+    record.get(3..).unwrap_or_default()
+}
+
+/// The files whose line ends differ from the commit, although they were not edited and have no filter. `listing` is the output of
+/// `git ls-files --eol`, and `changes` are the records of `git status`.
+fn line_end_gaps(repository: &Repository, listing: &[u8], changes: &[&[u8]]) -> Result<Vec<Gap>, GitError> {
+    let is_edited = |path: &[u8]| changes.iter().any(|line| status_path(line) == path);
+    let mut converted: Vec<_> = records(listing).filter_map(path_with_other_line_ends).collect();
+    converted.retain(|path| !is_edited(path));
+
+    let filters = filters::names(repository, converted.iter().copied())?;
+    Ok(converted
+        .into_iter()
+        .zip(filters)
+        .filter(|(_, filter)| filter.is_none())
+        .map(|(path, _)| Gap {
+            path: path.into(),
+            kind: GapKind::LineEnds,
+        })
+        .collect())
+}
+
+/// Compares the entries of the index with the disk. The paths of the gaps are below the top of the repository.
 fn find_gaps(repository: &Repository, config: &Config, index: &[IndexEntry<'_>]) -> Result<Vec<Gap>, GitError> {
     let mut gaps = Vec::new();
     let mut files = Vec::new();
@@ -141,7 +153,7 @@ fn find_gaps(repository: &Repository, config: &Config, index: &[IndexEntry<'_>])
     Ok(gaps)
 }
 
-/// From `git ls-files --eol`: a file with CRLF that git stores with LF, although no attribute asks for CRLF.
+/// The path in a record of `git ls-files --eol`, if the file has CRLF, git stores it with LF, and no attribute asks for CRLF.
 fn path_with_other_line_ends(record: &[u8]) -> Option<&[u8]> {
     let (fields, path) = record.split_once_str("\t")?;
     let (ends, attribute) = fields.split_once_str("attr/")?;
@@ -157,7 +169,8 @@ fn submodule_gap(dir: &Path, commit: &[u8]) -> Result<Option<GapKind>, GitError>
     Ok((head.trim() != commit).then_some(GapKind::MovedSubmodule))
 }
 
-/// Git sets these on a file system without links or modes, such as a Windows share.
+/// The setting that hides from git that a file has the wrong type or mode. Git switches these settings off on a file system without links
+/// or modes, such as a Windows share.
 fn unsupported_setting(mode: Mode, found: &Metadata, config: &Config) -> Option<&'static str> {
     let setting = match mode {
         _ if !found.is_file() => None,

@@ -1,6 +1,7 @@
 //! Freezes the tree of a push with staging, has it checked, and fetches its downloads.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use super::passed_check::CheckInput;
 use super::{ClosedByRules, Kind, Operator, Pace, Prepared, PushError, Replaced, Request, Source};
@@ -25,14 +26,14 @@ impl Prepared<'_> {
             .map_or_else(|| log.freeze(Retention::Revision), Ok)
             .map_err(StagingError::Freeze)?;
         let newest = log.newest().map_err(PushError::History)?;
-        let replaced = request
+
+        // The check is skipped if the last one still holds. A rollback is checked less strictly, so its check is never remembered.
+        let revisions: BTreeSet<_> = request
             .hosts
             .iter()
             .map(|host| staging.targets().revision_of(host).number)
-            .collect::<BTreeSet<_>>()
-            .into_iter()
-            .map(|number| log.tree_or_empty(number));
-        // A rollback is checked less strictly.
+            .collect();
+        let replaced = revisions.into_iter().map(|number| log.tree_or_empty(number));
         let input = (request.kind == Kind::Push).then(|| CheckInput::new(&frozen, request.managed, replaced));
         drop(log);
 
@@ -56,21 +57,10 @@ impl Prepared<'_> {
         }
 
         // The working tree is checked in place, where somebody may be editing it.
-        let is_edited = |dir: &str| {
-            let frozen = if dir.is_empty() {
-                frozen.clone()
-            } else {
-                frozen.below(dir)
-            };
-            is_in_place
-                && !TreeState::read(&source.dir().join(dir), &frozen)
-                    .unwrap_or_default()
-                    .changes(&frozen)
-                    .is_empty()
-        };
+        let is_edited = |dir: &str| is_in_place && differs_on_disk(&frozen, source.dir(), dir);
         if is_edited("inputs")
-            || !frozen.roles().is_empty() && is_edited(ROLES)
-            || passed.is_none() && is_edited("values")
+            || (!frozen.roles().is_empty() && is_edited(ROLES))
+            || (passed.is_none() && is_edited("values"))
         {
             return Err(PushError::PolicyChanged);
         }
@@ -82,12 +72,24 @@ impl Prepared<'_> {
 
         let is_known = passed.is_some();
         let closed = passed.or_else(|| operator.closed_by_rules());
-        if let Some((input, closed)) = input.zip(closed.as_ref())
-            && (is_known || operator.is_check_conclusive() && !is_edited(""))
+        if let Some(input) = input
+            && let Some(closed) = &closed
+            && (is_known || (operator.is_check_conclusive() && !is_edited("")))
         {
             // Without this record, the next push only takes longer.
             let _ = input.remember(self.master, closed);
         }
         Ok((frozen, closed))
     }
+}
+
+/// Whether the directory `dir` below `top` differs from the same part of `frozen`. An empty `dir` means the whole tree.
+fn differs_on_disk(frozen: &TreeState, top: &Path, dir: &str) -> bool {
+    let part = if dir.is_empty() {
+        frozen.clone()
+    } else {
+        frozen.below(dir)
+    };
+    let on_disk = TreeState::read(&top.join(dir), &part).unwrap_or_default();
+    !on_disk.changes(&part).is_empty()
 }

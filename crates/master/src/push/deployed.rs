@@ -9,6 +9,7 @@ use crate::checkout::{Ancestry, hash_of, recorded_ancestry};
 use crate::history::{Push, TreeState, path_of};
 use crate::staging::Staging;
 
+/// Compares the tree of a push with the revisions that hosts have got from checkouts.
 pub(super) struct Deployed<'a> {
     staging: &'a Staging<'a>,
     request: &'a Request<'a>,
@@ -42,22 +43,26 @@ impl<'a> Deployed<'a> {
             Origin::WorkingTree => self.doubt_working_tree(source),
             Origin::Revision(number) => self.doubt_revision(*number),
         };
-        doubt.map(|doubt| self.request.settle(doubt, operator)).transpose()?;
+        if let Some(doubt) = doubt {
+            self.request.settle(doubt, operator)?;
+        }
         Ok(Comparison::default())
     }
 
-    /// The entry that has given a revision its number, unless it was dropped. If that had uncommitted edits, and they were committed and
-    /// pushed later, it is the entry of that commit.
+    /// The first entry of the history with this revision. If that entry is a checkout with uncommitted edits, and the same tree was later
+    /// pushed from a clean commit, the later entry is returned.
     fn first_with(&self, revision: u64) -> Option<&Push> {
-        let mut entries = self.pushes.iter().filter(|push| push.tree == revision);
-        let first = entries.next()?;
-        let is_dirty = !first.from.is_empty() && hash_of(&first.commit).is_none();
-        entries
-            .find(|push| is_dirty && !push.from.is_empty() && hash_of(&push.commit).is_some())
-            .or(Some(first))
+        let entries = || self.pushes.iter().filter(|push| push.tree == revision);
+        let is_clean_checkout = |push: &&Push| !push.from.is_empty() && hash_of(&push.commit).is_some();
+
+        let first = entries().next()?;
+        if first.from.is_empty() {
+            return Some(first);
+        }
+        entries().find(is_clean_checkout).or(Some(first))
     }
 
-    /// That of a revision from a checkout.
+    /// The title of the commit of a revision that was pushed from a checkout.
     fn commit_of(&self, revision: u64) -> Option<&str> {
         let first = self.first_with(revision)?;
         (!first.from.is_empty() && !first.commit.is_empty()).then_some(first.commit.as_str())
@@ -67,9 +72,10 @@ impl<'a> Deployed<'a> {
     fn differences(&self, revision: u64) -> Option<Vec<BString>> {
         let log = self.staging.master().push_log().ok()?;
         let old = log.tree_or_empty(revision);
-        let is_delivered = [&old, self.tree].map(|tree| tree.delivered(&log.contents));
+        let old_delivers = old.delivered(&log.contents);
+        let new_delivers = self.tree.delivered(&log.contents);
         let mut paths = old.differing_files(self.tree);
-        paths.retain(|path| is_delivered.iter().any(|has| has(path)));
+        paths.retain(|path| old_delivers(path) || new_delivers(path));
         Some(paths)
     }
 
@@ -120,7 +126,8 @@ impl<'a> Deployed<'a> {
         })
     }
 
-    /// The repository of a revision is not at hand, so a later revision counts as one that it lacks.
+    /// The doubt about pushing the stored revision `number` again. Its repository is not available, so it is taken to lack the commit of
+    /// every later revision.
     fn doubt_revision(&self, number: u64) -> Option<Doubt> {
         self.replaced().into_iter().find_map(|revision| {
             let ancestry = if revision > number {
@@ -138,7 +145,7 @@ impl<'a> Deployed<'a> {
         })
     }
 
-    /// Test hosts go from branch to branch, so this only warns.
+    /// Compares a checkout with the revisions in use. A missing commit is only a warning, because test hosts go from branch to branch.
     fn compare_checkout(&self, source: &Source, operator: &mut dyn Operator) -> Comparison {
         let replaced = self.replaced();
         let mut comparison = Comparison::default();
@@ -153,7 +160,9 @@ impl<'a> Deployed<'a> {
                 Some(ancestry) if self.differs_from(revision) => {
                     let is_shallow = ancestry == Ancestry::CutOff;
                     comparison.lacks.push(revision);
-                    comparison.cut_off.extend(is_shallow.then_some(revision));
+                    if is_shallow {
+                        comparison.cut_off.push(revision);
+                    }
                     if replaced.contains(&revision) {
                         operator.tell(Notice::LacksCommit {
                             revision,

@@ -12,7 +12,7 @@ use crate::staging::Staging;
 use dsau_download::{Content, DownloadError, Member};
 use dsau_policy::PolicyError;
 
-/// Afterwards the downloads of these trees can be served.
+/// Fetches and stores what is missing to serve the downloads of these trees.
 pub(super) fn downloads(
     staging: &Staging<'_>,
     trees: &[TreeState],
@@ -65,13 +65,13 @@ fn keys_in_use(staging: &Staging<'_>) -> io::Result<HashSet<String>> {
 
 struct Fetcher {
     store: DownloadStore,
-    /// The digests of its contents.
+    /// The digests of the contents in the store.
     stored: HashSet<String>,
     has_written: bool,
 }
 
 impl Fetcher {
-    /// A download that has lost its index or a content is fetched again.
+    /// Fetches a download unless the store has its index and all its contents.
     fn provide(
         &mut self,
         tree: &TreeState,
@@ -90,11 +90,8 @@ impl Fetcher {
         let is_stored = |content: &Content| self.stored.contains(content.digest.to_hex().as_str());
         let progress = &mut |progress| operator.tell(Notice::Fetched(progress));
         let fetched = dsau_download::fetch(download, Some(pin), &is_stored, progress)?;
-        check_place(
-            tree,
-            path,
-            fetched.members.get(BStr::new("")) == Some(&Member::Directory),
-        )?;
+        let is_directory = fetched.members.get(BStr::new("")) == Some(&Member::Directory);
+        check_place(tree, path, is_directory)?;
         self.has_written = true;
 
         self.store
@@ -108,7 +105,7 @@ impl Fetcher {
     }
 }
 
-/// Only two directories can share a path.
+/// Fails if the tree has an object at the path of a download, unless both are directories.
 fn check_place(tree: &TreeState, path: &BStr, is_directory: bool) -> Result<(), DownloadError> {
     if tree
         .get(path)

@@ -18,22 +18,20 @@ impl Prepared<'_> {
             Kind::Push | Kind::Rerun => 0,
         };
         let replaced = Replaced::by_live_push(self.master, request);
-        if !(request.pace == Pace::Preview && restores > 0
-            || operator.check_policy(source.dir(), &source.name(), replaced.as_ref()))
-        {
+        // The dry run of a rollback has not restored the working tree, so there is nothing to check.
+        let is_dry_rollback = request.pace == Pace::Preview && restores > 0;
+        if !is_dry_rollback && !operator.check_policy(source.dir(), &source.name(), replaced.as_ref()) {
             return Err(PushError::Policy);
         }
 
-        if request.pace != Pace::Preview
-            && let Err(error) = self.record_live(
-                Push {
-                    restores,
-                    ..self.entry(source, request, operator)
-                },
-                operator,
-            )
-        {
-            operator.tell(Notice::Unrecorded(&error));
+        if request.pace != Pace::Preview {
+            let entry = Push {
+                restores,
+                ..self.entry(source, request, operator)
+            };
+            if let Err(error) = self.record_live(entry, operator) {
+                operator.tell(Notice::Unrecorded(&error));
+            }
         }
         Ok(())
     }
@@ -43,10 +41,12 @@ impl Prepared<'_> {
         let before = log.newest()?;
         let frozen = log.freeze(Retention::History)?;
         drop(log);
+
         let mut review = Review::of_modes(&before, &frozen, &PrivateFiles::read(self.master)?);
         review.opened(|paths| operator.stay_private(paths));
         operator.tell(Notice::Review(&review));
         PrivateFiles::remember(self.master, &frozen, &review, operator.closed_by_rules())?;
+
         let left = before.left_on_clients(&frozen);
         if !left.is_empty() {
             operator.tell(Notice::LeftOnClients(&left));

@@ -65,7 +65,7 @@ pub enum Kind {
     Rollback(Option<u64>),
 }
 
-/// How the hosts get it.
+/// How the hosts get the push.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pace {
     /// Nothing may change, neither on the hosts nor here.
@@ -80,7 +80,7 @@ pub struct Request<'a> {
     pub hosts: &'a [&'a str],
     /// All hosts of `cfrun.hosts`, and the master.
     pub managed: &'a [&'a str],
-    /// Also the hosts that are not known yet.
+    /// The push is for all hosts, including those that are not known yet.
     pub is_for_all: bool,
     pub pace: Pace,
     /// Some client is not among the hosts.
@@ -168,7 +168,7 @@ pub enum Notice<'a> {
     Ignored(&'a [BString]),
     /// Hosts get these paths of a checkout, although they differ from its commit.
     Uncommitted(&'a [BString]),
-    /// This rollback withdraws nothing new. With the push to which a further one would return.
+    /// This rollback withdraws nothing new. The number is that of the push to which a further rollback would return.
     Repeated(Option<u64>),
     /// The last push was refused, so this rollback withdraws the one before.
     AfterRefusal,
@@ -181,7 +181,7 @@ pub enum Notice<'a> {
         is_shallow: bool,
     },
     Fetching(&'a Download),
-    /// Comes many times a second.
+    /// The progress of a download, which is reported many times a second.
     Fetched(Progress),
     NewHosts(&'a NewHosts),
     /// A push without batches may drain these hosts at the same time.
@@ -190,7 +190,7 @@ pub enum Notice<'a> {
     Departed(&'a Departures),
     /// A rollback changes the members of these groups, but these hosts of them are not rolled back.
     Regrouped(&'a Departures),
-    /// With the title of its commit, if the source is not the working tree.
+    /// This revision is being pushed. The text is the title of its commit, or empty if the source is the working tree.
     Pushing(u64, &'a str),
 }
 
@@ -213,6 +213,7 @@ pub trait Operator {
     fn closed_by_rules(&mut self) -> Option<ClosedByRules>;
     /// The nodes of the cluster of this machine.
     fn cluster_nodes(&self) -> Vec<String>;
+    /// Whether the push may go on despite the doubt.
     fn agrees(&mut self, doubt: &Doubt) -> bool;
     fn tell(&mut self, notice: Notice<'_>);
 }
@@ -249,13 +250,13 @@ pub struct Prepared<'a> {
     master: &'a Master,
     lock: &'a PushLock,
     staging: Option<Staging<'a>>,
-    /// With staging, unless the hosts keep their revisions. That of a rollout or a dry run is not committed yet.
+    /// `None` without staging, or if the hosts keep their revisions. The plan of a rollout or a dry run is not committed yet.
     plan: Option<Plan>,
     /// The number in the history.
     number: Option<u64>,
     /// In a dry run: the contents that are stored after this are removed again.
     contents: Option<Mark>,
-    /// Those of the pushed tree, or for a rollback those of the newest revision.
+    /// The rules of the pushed tree, or for a rollback those of the newest revision.
     rules: SiteRules,
     /// If this rollback fails, the next one completes it.
     is_repeatable: bool,
@@ -343,7 +344,7 @@ impl<'a> Prepared<'a> {
         Connector::new(hosts.iter().filter_map(|host| Some((*host, resolved(host)?))))
     }
 
-    /// Calls the hosts, all at once or in batches. `Some`: a rollout was stopped.
+    /// Calls the hosts, all at once or in batches. Returns `Some` if a rollout was stopped.
     pub fn call(
         &mut self,
         run: &Run<'_>,
@@ -352,10 +353,11 @@ impl<'a> Prepared<'a> {
     ) -> Result<Option<Stopped>, RolloutError> {
         let mut standbys = standbys::Standbys::default();
         let ended = self.call_once(run, batches, &mut |event| match event {
-            Event::Call(progress) => standbys
-                .withhold(progress)
-                .into_iter()
-                .for_each(|progress| observe(Event::Call(progress))),
+            Event::Call(progress) => {
+                if let Some(progress) = standbys.withhold(progress) {
+                    observe(Event::Call(progress));
+                }
+            }
             Event::Stopping(_) | Event::Relapsed(..) => {
                 standbys.release(&mut |progress| observe(Event::Call(progress)));
                 observe(event);
@@ -373,16 +375,21 @@ impl<'a> Prepared<'a> {
         ended
     }
 
-    /// Runs the agent of a host with its revision.
+    /// Returns a function that runs the agent of a host with its revision. Its argument is an index into `run.hosts`.
     fn caller<'r>(&self, run: &'r Run<'_>) -> impl Fn(usize) -> CallResult + Sync + 'r {
         let revisions: Vec<_> = run.hosts.iter().map(|host| self.revision_of(&host.name)).collect();
         let is_pushed = self.number.is_some();
-        move |host: usize| match (run.call(host, revisions[host].as_ref()), &revisions[host]) {
-            (result, Some(revision)) if is_pushed => result.expecting(run.hosts[host], revision),
-            (result, _) => result,
+        move |host: usize| {
+            let revision = revisions[host].as_ref();
+            let result = run.call(host, revision);
+            match revision {
+                Some(revision) if is_pushed => result.expecting(run.hosts[host], revision),
+                _ => result,
+            }
         }
     }
 
+    /// As [`Prepared::call`], but without the second call of the standbys.
     fn call_once(
         &mut self,
         run: &Run<'_>,
@@ -390,16 +397,15 @@ impl<'a> Prepared<'a> {
         observe: &mut dyn FnMut(Event<'_>),
     ) -> Result<Option<Stopped>, RolloutError> {
         if let (Some(batches), Some(plan), Some(staging)) = (batches, &self.plan, &mut self.staging) {
-            let rules = self.rules;
-            let mut withheld = HashSet::<usize>::new();
-            let ended = Rollout {
+            let rollout = Rollout {
                 run,
                 plan,
                 batches,
-                rules,
+                rules: self.rules,
                 spares_last: !self.limits_drains && !batches.accepts_outage,
-            }
-            .run(staging, &mut |event| {
+            };
+            let mut withheld = HashSet::<usize>::new();
+            let ended = rollout.run(staging, &mut |event| {
                 if let Event::Unproved {
                     hosts,
                     is_withheld: true,
@@ -411,6 +417,7 @@ impl<'a> Prepared<'a> {
                 observe(event);
             })?;
 
+            // The history must not list the withheld hosts as moved.
             if let Some(number) = self.number
                 && !withheld.is_empty()
             {
@@ -441,7 +448,7 @@ impl<'a> Prepared<'a> {
         self.is_repeatable
     }
 
-    /// After `--retry` has reached all hosts that had failed.
+    /// Marks the last rollback as finished, for example after `--retry` has reached all hosts that had failed.
     pub fn end_rollback(&mut self) -> Result<(), StagingError> {
         self.staging.as_mut().map_or(Ok(()), Staging::end_rollback)
     }
@@ -449,7 +456,7 @@ impl<'a> Prepared<'a> {
     /// Records the outcome, and drops what the history no longer needs.
     pub fn conclude(&mut self, outcome: &str, is_stopped: bool, has_failures: bool) -> Result<(), StagingError> {
         let Some(number) = self.number else { return Ok(()) };
-        let is_unfinished = is_stopped || has_failures && self.is_repeatable;
+        let is_unfinished = is_stopped || (has_failures && self.is_repeatable);
         let ended = if is_unfinished { Ok(()) } else { self.end_rollback() };
         let in_use = self.staging.as_ref().map(|staging| staging.targets().in_use());
         let log = self.master.push_log()?;
@@ -461,7 +468,7 @@ impl<'a> Prepared<'a> {
     /// The entry of this push in the history.
     fn entry(&self, source: &Source, request: &Request<'_>, operator: &mut dyn Operator) -> Push {
         let mut entry = Push {
-            // Until it has succeeded.
+            // A rollout counts as stopped until it has succeeded.
             stopped: request.pace == Pace::Batches,
             partial: request.is_partial && crate::staging::is_enabled(self.master),
             ..self.lock.entry()

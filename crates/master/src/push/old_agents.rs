@@ -1,5 +1,6 @@
 //! Stops a push that would give a role or `drain=` to a host whose dsau knows neither. The master knows that from the host's last report.
-//! `cfservd` refuses an old agent with a role that has not reported yet. One that cannot parse `drain=` keeps its last policy.
+//! If an old agent has not reported yet, `cfservd` refuses it when it has a role. An agent that cannot parse `drain=` keeps its last
+//! policy.
 
 use bstr::BStr;
 
@@ -58,9 +59,11 @@ pub(super) fn check(
     let reads_drain = |host: &str| {
         let name = normalized_host_name(host);
         let other = |class: &BStr| {
-            (class == ROLES_CLASS)
-                .then_some(Membership::No)
-                .or_else(|| site.address_class(class))
+            if class == ROLES_CLASS {
+                Some(Membership::No)
+            } else {
+                site.address_class(class)
+            }
         };
         outline.reads_attribute("drain", &outline.classes_with(registry.known_host(&name), &other))
     };

@@ -1,7 +1,8 @@
-//! Spares a push the check of all hosts if the check would have the same input as the last time, when it found nothing.
+//! Lets a push skip the check of all hosts, if the last check found nothing and this one would have the same input.
 //!
-//! The check reads the policy, the values, the templates, secrets and downloads, and the name, type and mode of every other file. In the content
-//! of such a plain file it only looks for stray text, keys and what cannot work, so a new content matters only if it may have these.
+//! The check reads the policy, the values, the templates, secrets and downloads. Every other file is called *plain* here. Of a plain file
+//! the check reads the name, type and mode, and searches the content only for stray text, keys and constructs that cannot work. So a new
+//! content matters only if it may have such a finding.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -23,19 +24,21 @@ use dsau_transfer::state::{Store, key_of};
 /// A cache in the records of the master.
 const FILE: &str = "passed-check";
 
+/// The record of the last check that found nothing.
 #[derive(Serialize, Deserialize)]
 struct Passed {
+    /// The digest of its [`CheckInput`].
     input: String,
     /// The digest of the contents of all plain files.
     contents: String,
-    /// With escaped paths.
+    /// [`ClosedByRules`], with escaped paths.
     closed_by_rules: Vec<(String, bool)>,
 }
 
 /// All that the check of a push depends on.
 pub(super) struct CheckInput<'a> {
     tree: &'a TreeState,
-    /// Without the contents of plain files.
+    /// The digest of the input, without the contents of plain files.
     digest: String,
 }
 
@@ -46,28 +49,43 @@ fn is_plain(key: &str) -> bool {
     !is_read && installed_name(key.as_bytes()) == key.as_bytes() && key != MEMBERS
 }
 
-fn digest_of(parts: impl FnOnce(&mut dyn FnMut(&[u8]))) -> String {
-    let mut hasher = blake3::Hasher::new();
-    let mut bytes = Vec::new();
-    parts(&mut |part| {
-        bytes.extend_from_slice(part);
-        bytes.push(0);
-        // BLAKE3 is several times as fast on large pieces.
-        if bytes.len() >= 64 << 10 {
-            hasher.update(&bytes);
-            bytes.clear();
-        }
-    });
-    hasher.update(&bytes).finalize().to_hex().to_string()
+/// Hashes a sequence of fields, each followed by a null byte.
+#[derive(Default)]
+struct FieldHasher {
+    hasher: blake3::Hasher,
+    pending: Vec<u8>,
 }
 
+impl FieldHasher {
+    /// BLAKE3 is several times as fast on large pieces.
+    const PIECE_BYTES: usize = 64 << 10;
+
+    fn add(&mut self, field: impl AsRef<[u8]>) {
+        self.pending.extend_from_slice(field.as_ref());
+        self.pending.push(0);
+        if self.pending.len() >= Self::PIECE_BYTES {
+            self.hasher.update(&self.pending);
+            self.pending.clear();
+        }
+    }
+
+    fn finish(mut self) -> String {
+        self.hasher.update(&self.pending).finalize().to_hex().to_string()
+    }
+}
+
+/// The digest of the paths and contents of all plain files.
 fn plain_contents(tree: &TreeState) -> String {
-    let plain = tree.objects.iter().filter(|(key, _)| is_plain(key));
-    digest_of(|add| plain.for_each(|(key, object)| [key, &object.digest].iter().for_each(|part| add(part.as_bytes()))))
+    let mut hasher = FieldHasher::default();
+    for (key, object) in tree.objects.iter().filter(|(key, _)| is_plain(key)) {
+        hasher.add(key);
+        hasher.add(&object.digest);
+    }
+    hasher.finish()
 }
 
 impl<'a> CheckInput<'a> {
-    /// `hosts` are the listed ones, and `replaced` the trees that those of the push have now.
+    /// `hosts` are all managed hosts. `replaced` are the trees that the hosts of the push have at present.
     pub fn new(tree: &'a TreeState, hosts: &[&str], replaced: impl Iterator<Item = TreeState>) -> Self {
         let program = format!(
             "{} {:?}",
@@ -78,19 +96,23 @@ impl<'a> CheckInput<'a> {
         // The hosts are taken to run the system of this machine.
         let system = HostFacts::of_system();
         let former_values = BTreeSet::from_iter(replaced.map(|tree| tree.below("values").id()));
-        let digest = digest_of(|add| {
-            add(format!("{program} {system:?} {former_values:?} {}", hosts.len()).as_bytes());
-            hosts.iter().for_each(|host| add(host.as_bytes()));
-            for (key, object) in tree.objects.iter().filter(|(key, _)| *key != MEMBERS) {
-                let content = if is_plain(key) { "" } else { &object.digest };
-                [key, content, &object.target]
-                    .iter()
-                    .for_each(|part| add(part.as_bytes()));
-                add(&[object.kind as u8]);
-                add(&object.mode.to_be_bytes());
-            }
-        });
-        CheckInput { tree, digest }
+
+        let mut hasher = FieldHasher::default();
+        hasher.add(format!("{program} {system:?} {former_values:?} {}", hosts.len()));
+        for host in hosts {
+            hasher.add(host);
+        }
+        for (key, object) in tree.objects.iter().filter(|(key, _)| *key != MEMBERS) {
+            hasher.add(key);
+            hasher.add(if is_plain(key) { "" } else { &object.digest });
+            hasher.add(&object.target);
+            hasher.add([object.kind as u8]);
+            hasher.add(object.mode.to_be_bytes());
+        }
+        CheckInput {
+            tree,
+            digest: hasher.finish(),
+        }
     }
 
     /// The result of an earlier check, if it holds for this input. `newest` is the tree of the last push.
@@ -101,6 +123,7 @@ impl<'a> CheckInput<'a> {
             return None;
         }
 
+        // Only the contents of plain files can differ from the checked tree. Search the new ones for possible findings.
         let contents = master.contents();
         let changes = newest.changes(self.tree);
         let new_content = |path: &[u8]| {
@@ -108,7 +131,8 @@ impl<'a> CheckInput<'a> {
                 .tree
                 .get(path)
                 .filter(|object| object.kind == ObjectKind::File && is_plain(&key_of(path)))?;
-            Some(&object.digest).filter(|digest| newest.get(path).is_none_or(|old| old.digest != **digest))
+            let is_new = newest.get(path).is_none_or(|old| old.digest != object.digest);
+            is_new.then_some(&object.digest)
         };
         let has_suspects = map_parts(changes.chunks(FILES_PER_PART), |changes| {
             let mut text = Vec::with_capacity(LINTED_BYTES as usize);

@@ -12,9 +12,11 @@ use crate::history::{Outcome, Snapshot, TreeChange, TreeState, place_of};
 use crate::staging::Staging;
 use dsau_policy::data::ValueNames;
 
-/// A push is the remedy for a lost revision, so one that cannot be read does not count.
+/// The revisions that a push replaces on its hosts. A revision that cannot be read is left out, because a push is the remedy for a lost
+/// revision.
 pub struct Replaced<'a> {
     master: &'a Master,
+    /// The names of the values in the replaced revisions.
     pub values: ValueNames,
     /// The paths on the hosts of the golden files that the push removes.
     pub removed: BTreeSet<BString>,
@@ -23,7 +25,7 @@ pub struct Replaced<'a> {
 }
 
 impl<'a> Replaced<'a> {
-    /// Without staging.
+    /// For a push without staging, which replaces the tree of the last push.
     pub(super) fn by_live_push(master: &'a Master, request: &Request<'_>) -> Option<Self> {
         let pushes = master.push_log().and_then(|log| log.pushes()).unwrap_or_default();
         let last = pushes.iter().rfind(|push| push.outcome != Outcome::Draft);
@@ -42,11 +44,9 @@ impl<'a> Replaced<'a> {
         let revisions = staging.targets().revisions_before_push(request.hosts);
         let mut replaced = Replaced::read(staging.master(), request, revisions)?;
         for (path, change) in replaced.trees.iter().flat_map(|tree| tree.changes(frozen)) {
-            replaced.removed.extend(
-                place_of(&path)
-                    .filter(|_| change == TreeChange::Removed)
-                    .map(BString::from),
-            );
+            if change == TreeChange::Removed {
+                replaced.removed.extend(place_of(&path).map(BString::from));
+            }
         }
         if request.kind != Kind::Push || matches!(source.origin(), Origin::Revision(_)) {
             replaced.trees.clear();
@@ -54,12 +54,18 @@ impl<'a> Replaced<'a> {
         Some(replaced)
     }
 
-    /// `None` for a rollback to a tree that has been pushed before.
+    /// Reads the trees of `revisions`. Returns `None` for a rollback to a tree that has been pushed before.
     fn read(master: &'a Master, request: &Request<'_>, revisions: impl IntoIterator<Item = u64>) -> Option<Self> {
         let log = master.push_log().ok();
         let pushes = log.as_ref().and_then(|log| log.pushes().ok()).unwrap_or_default();
-        let mut drafts = pushes.iter().filter(|push| push.outcome == Outcome::Draft);
-        if matches!(request.kind, Kind::Rollback(to) if drafts.all(|draft| Some(draft.number) != to)) {
+        let is_draft = |number: Option<u64>| {
+            pushes
+                .iter()
+                .any(|push| push.outcome == Outcome::Draft && Some(push.number) == number)
+        };
+        if let Kind::Rollback(to) = request.kind
+            && !is_draft(to)
+        {
             return None;
         }
 

@@ -9,6 +9,7 @@ use crate::checkout::git_repository;
 use crate::history::{Outcome, Push, Retention, TreeState};
 use crate::staging::{Plan, Rollback, RollbackError, Staging, StagingError};
 
+/// Groups the hosts by the revisions between which the plan moves them. Hosts that keep their revision are left out.
 fn moves<'a>(plan: &Plan, hosts: &[&'a str]) -> Vec<Move<'a>> {
     let mut moves = BTreeMap::<(u64, u64), Vec<&str>>::new();
     for host in hosts {
@@ -71,20 +72,12 @@ impl Prepared<'_> {
         }
 
         // A tree that is new to the hosts gets a whole review when it is recorded.
-        for Move { hosts, from, to } in moves.iter().filter(|_| !rollback.is_new) {
-            operator.tell(Notice::Review(&staging.review_return([*from, *to], hosts)?));
-            if !request.is_for_all {
-                operator.tell(Notice::Regrouped(&staging.targets().regrouped_by_rollback(
-                    self.master,
-                    [*from, *to],
-                    hosts,
-                )));
-            }
-        }
-
         let mut returning = vec![rollback.tree.clone()];
-        for Move { to, .. } in moves.iter().filter(|_| !rollback.is_new) {
-            returning.push(self.master.push_log().map_err(PushError::History)?.tree_or_empty(*to));
+        if !rollback.is_new {
+            self.review_moves(staging, &moves, request, operator)?;
+            for Move { to, .. } in &moves {
+                returning.push(self.master.push_log().map_err(PushError::History)?.tree_or_empty(*to));
+            }
         }
         super::fetch::downloads(staging, &returning, operator)?;
 
@@ -100,9 +93,30 @@ impl Prepared<'_> {
             None => self.restore(rollback.restores, &rollback.tree, request, operator)?,
         }
         if request.pace != Pace::Preview {
-            self.record_rollback(staging, &rollback, !is_in_git && in_use.is_none(), request, operator)?;
+            let is_restored = !is_in_git && in_use.is_none();
+            self.record_rollback(staging, &rollback, is_restored, request, operator)?;
         }
         Ok(self.start(staging, rollback.plan, request)?)
+    }
+
+    /// Tells the administrator what the return to earlier revisions changes for the hosts and their groups.
+    fn review_moves(
+        &self,
+        staging: &Staging<'_>,
+        moves: &[Move<'_>],
+        request: &Request<'_>,
+        operator: &mut dyn Operator,
+    ) -> Result<(), PushError> {
+        for Move { hosts, from, to } in moves {
+            operator.tell(Notice::Review(&staging.review_return([*from, *to], hosts)?));
+            if !request.is_for_all {
+                let regrouped = staging
+                    .targets()
+                    .regrouped_by_rollback(self.master, [*from, *to], hosts);
+                operator.tell(Notice::Regrouped(&regrouped));
+            }
+        }
+        Ok(())
     }
 
     /// Whether the site is kept in git, which a rollback leaves alone: in checkouts, or on a strict site in the working tree.
@@ -112,7 +126,7 @@ impl Prepared<'_> {
         let restored = pushes.iter().find(|push| push.number == rollback.restores);
         Ok(last.into_iter().chain(restored).any(|push| !push.from.is_empty())
             || !staging.targets().of_checkouts(request.hosts).is_empty()
-            || self.rules.rollback_spares_git && git_repository(self.master.tree()).is_some())
+            || (self.rules.rollback_spares_git && git_repository(self.master.tree()).is_some()))
     }
 
     /// Records the working tree if it `is_restored`, and else the revision that the hosts return to. What hosts have had needs no second
@@ -125,24 +139,27 @@ impl Prepared<'_> {
         request: &Request<'_>,
         operator: &mut dyn Operator,
     ) -> Result<(), PushError> {
-        let destination = rollback
-            .destination(request.hosts)
-            .filter(|_| !is_restored && !rollback.is_new);
+        let destination = if is_restored || rollback.is_new {
+            None
+        } else {
+            rollback.destination(request.hosts)
+        };
         let restores = destination.unwrap_or(rollback.restores);
         let mut source = match (is_restored, rollback.is_new) {
             (true, _) => Source::working_tree(self.master),
             (false, true) => Source::of_tree(self.master, restores, rollback.tree.clone())?,
             (false, false) => Source::described(self.master, restores).map_err(PushError::History)?,
         };
-        let frozen = match destination {
-            _ if rollback.is_new => {
-                let (frozen, closed) = self.freeze(staging, &mut source, request, operator)?;
-                self.review(staging, &frozen, closed, request, operator)?;
-                frozen
-            }
-            _ if is_restored => staging.freeze()?,
-            Some(revision) => staging.tree_of(revision)?,
-            None => rollback.tree.clone(),
+        let frozen = if rollback.is_new {
+            let (frozen, closed) = self.freeze(staging, &mut source, request, operator)?;
+            self.review(staging, &frozen, closed, request, operator)?;
+            frozen
+        } else if is_restored {
+            staging.freeze()?
+        } else if let Some(revision) = destination {
+            staging.tree_of(revision)?
+        } else {
+            rollback.tree.clone()
         };
 
         let moves = Some(rollback.plan.moves(request.hosts));
@@ -155,7 +172,7 @@ impl Prepared<'_> {
         Ok(())
     }
 
-    /// Without staging; returns the number of the push that is restored.
+    /// Restores the working tree of a master without staging. Returns the number of the push that is restored.
     pub(super) fn restore_live(
         &self,
         to: Option<u64>,
@@ -171,10 +188,14 @@ impl Prepared<'_> {
                 .ok_or(RollbackError::NoEarlier)?,
         };
         let mut tree = log.tree_at(to).map_err(|error| RollbackError::Lost(to, error))?;
-        let before = (request.pace == Pace::Preview).then(|| log.contents.mark());
-        let kept = log.with_site(&mut tree, None);
-        before.inspect(|before| log.contents.remove_since(*before));
-        kept.map_err(|error| RollbackError::Lost(to, error))?;
+
+        // A dry run removes the contents that `with_site` stores, even if that fails.
+        let mark = (request.pace == Pace::Preview).then(|| log.contents.mark());
+        let adopted = log.with_site(&mut tree, None);
+        if let Some(mark) = mark {
+            log.contents.remove_since(mark);
+        }
+        adopted.map_err(|error| RollbackError::Lost(to, error))?;
         drop(log);
         self.restore(to, &tree, request, operator)?;
         Ok(to)
@@ -201,11 +222,12 @@ impl Prepared<'_> {
                     ..self.lock.entry()
                 };
                 let is_staged = crate::staging::is_enabled(self.master);
-                let edited = log.freeze(if is_staged {
+                let retention = if is_staged {
                     Retention::Revision
                 } else {
                     Retention::History
-                })?;
+                };
+                let edited = log.freeze(retention)?;
                 operator.tell(Notice::DraftSaved(log.record(draft, &edited)?));
             }
             operator.tell(Notice::Restored(number, &log.restore(tree)?));

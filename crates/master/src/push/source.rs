@@ -43,7 +43,8 @@ pub struct Source {
     checkout: OnceCell<Result<Checkout, GitError>>,
     /// See [`Push::from`].
     from: String,
-    /// The push fails with this once it has its turn, so that a rollback knows that it was refused.
+    /// Why the checkout must not be pushed. The push fails with this error only once it holds the lock, so that a later rollback knows that
+    /// the push was refused.
     refusal: Option<CheckoutError>,
 }
 
@@ -87,7 +88,7 @@ impl Source {
 
     /// The revision with this number, or that of the push with this number.
     pub fn revision(master: &Master, number: u64) -> Result<Source, SourceError> {
-        // A revision that is in use outlasts its entry.
+        // A revision that is in use is kept even after its entry has left the history.
         let read = |log: PushLog| match log.tree(number)? {
             Some(tree) if log.pushes()?.iter().all(|push| push.number != number) => Ok(tree),
             _ => log.tree_at(number),
@@ -99,15 +100,13 @@ impl Source {
         Source::of_tree(master, number, tree)
     }
 
-    /// `tree` is that of the push, perhaps with other settings of the wizard.
+    /// Exports `tree` to a snapshot. It is the tree of the push numbered `push`, perhaps with other settings of the wizard.
     pub(super) fn of_tree(master: &Master, push: u64, tree: TreeState) -> Result<Source, SourceError> {
         let export = || {
             let mut source = Source::described(master, push)?;
             let log = master.push_log()?;
-            source
-                .snapshot
-                .insert(Snapshot::empty(master.records())?)
-                .update(tree, Some(&log.contents))?;
+            let snapshot = source.snapshot.insert(Snapshot::empty(master.records())?);
+            snapshot.update(tree, Some(&log.contents))?;
             Ok(source)
         };
         export().map_err(|error| SourceError::Revision(push, error))
@@ -160,7 +159,7 @@ impl Source {
         self.refusal.as_ref()
     }
 
-    /// The directory that has its files now.
+    /// The directory from which the files of the source are read.
     pub fn dir(&self) -> &Path {
         match (&self.snapshot, &self.origin) {
             (Some(snapshot), _) => snapshot.dir(),
@@ -169,7 +168,7 @@ impl Source {
         }
     }
 
-    /// For messages.
+    /// The name of the source in messages.
     pub fn name(&self) -> String {
         match &self.origin {
             Origin::WorkingTree => self.working_tree.display().to_string(),
@@ -191,16 +190,16 @@ impl Source {
                 .is_some_and(|top| matches!(top, b"inputs" | b"master_files" | b"values" | b"roles"))
                 && !names.any(is_work_file)
         };
-        self.git()
-            .iter()
-            .filter(|_| self.origin != Origin::WorkingTree)
-            .flat_map(|checkout| &checkout.ignored)
-            .filter(is_of_site)
-            .cloned()
-            .collect()
+        match self.git() {
+            Ok(checkout) if self.origin != Origin::WorkingTree => {
+                checkout.ignored.iter().filter(is_of_site).cloned().collect()
+            }
+            _ => Vec::new(),
+        }
     }
 
-    /// What a checkout has beyond its commit. An empty class directory gives a host nothing.
+    /// The paths in which a checkout differs from its commit. An empty directory counts only below a directory such as
+    /// `master_files/CLASS`, because an empty class directory gives a host nothing.
     pub(super) fn uncommitted(&self) -> Vec<BString> {
         let (Origin::Checkout(_), Ok(checkout)) = (&self.origin, self.git()) else {
             return Vec::new();
@@ -228,7 +227,7 @@ impl Source {
         !self.from.is_empty()
     }
 
-    /// Whether it has the commit with this title. `None` without git.
+    /// Whether the source contains the commit with this title. Returns `None` without git.
     pub(super) fn ancestry(&self, title: &str, pushes: &[Push]) -> Option<Ancestry> {
         let repository = self.git().as_ref().ok()?.repository.as_ref()?;
         Some(repository.ancestry(title, pushes))
@@ -241,7 +240,8 @@ impl Source {
             push.tree = number;
         }
         let Checkout { commit, edits, .. } = self.git().as_ref()?;
-        (push.commit, push.author) = (commit.title.clone(), commit.author.clone());
+        push.commit = commit.title.clone();
+        push.author = commit.author.clone();
         if self.is_from_checkout() && edits.len() <= MAX_PATHS {
             push.edits = edits.iter().map(|path| key_of(path)).collect();
         }

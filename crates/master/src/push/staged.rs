@@ -11,12 +11,13 @@ use dsau_policy::SiteRules;
 use dsau_transfer::fsx::Revision;
 
 impl Request<'_> {
-    /// `None`: all hosts.
+    /// The hosts of the push, or `None` if it is for all hosts.
     pub(super) fn named(&self) -> Option<&[&str]> {
-        Some(self.hosts).filter(|_| !self.is_for_all)
+        if self.is_for_all { None } else { Some(self.hosts) }
     }
 
-    /// A rollout may try the change of an earlier one again, but not one that was rolled back: that has usually passed its rollout.
+    /// Raises a doubt if `tree` contains a change that was stopped or rolled back. A rollout may try the change of an earlier rollout
+    /// again, but not a change that was rolled back, which has usually passed its rollout.
     pub(super) fn check_stopped(
         &self,
         staging: &Staging<'_>,
@@ -38,7 +39,7 @@ impl Request<'_> {
         Ok(())
     }
 
-    /// A dry run only reports a doubt.
+    /// Asks the administrator, and fails unless they agree. A dry run only reports the doubt.
     pub(super) fn settle(&self, doubt: Doubt, operator: &mut dyn Operator) -> Result<(), PushError> {
         if self.pace == Pace::Preview {
             operator.tell(Notice::Doubt(&doubt));
@@ -50,6 +51,7 @@ impl Request<'_> {
 }
 
 impl Prepared<'_> {
+    /// Registers the hosts, and prepares the rerun, rollback or push that the request asks for.
     pub(super) fn prepare_staged(
         &mut self,
         staging: &mut Staging<'_>,
@@ -66,12 +68,8 @@ impl Prepared<'_> {
         let has_members = request.kind == Kind::Push && newest.is_ok_and(|tree| tree.get(MEMBERS.as_bytes()).is_some());
         let called = if has_members { request.managed } else { request.hosts };
         for new in staging.register(request.managed, called, request.pace == Pace::Preview)? {
-            if request.kind != Kind::Push
-                || new
-                    .names
-                    .iter()
-                    .any(|name| !request.hosts.iter().any(|host| same_host(host, name)))
-            {
+            let is_pushed = |name: &String| request.hosts.iter().any(|host| same_host(host, name));
+            if request.kind != Kind::Push || !new.names.iter().all(is_pushed) {
                 operator.tell(Notice::NewHosts(&new));
             }
         }
@@ -86,10 +84,20 @@ impl Prepared<'_> {
             return Ok(());
         }
 
-        if let Kind::Rollback(to) = request.kind {
-            return self.prepare_rollback(staging, to, request, operator);
+        match request.kind {
+            Kind::Rollback(to) => self.prepare_rollback(staging, to, request, operator),
+            Kind::Push | Kind::Rerun => self.prepare_revision(staging, source, request, operator),
         }
+    }
 
+    /// Freezes and checks the tree of the source, records it as a revision, and starts the plan that gives it to the hosts.
+    fn prepare_revision(
+        &mut self,
+        staging: &mut Staging<'_>,
+        source: &mut Source,
+        request: &Request<'_>,
+        operator: &mut dyn Operator,
+    ) -> Result<(), PushError> {
         let ignored = source.ignored();
         if !ignored.is_empty() {
             operator.tell(Notice::Ignored(&ignored));
@@ -115,6 +123,7 @@ impl Prepared<'_> {
             operator.tell(Notice::RollbackSpreads(revision, &hosts));
         }
 
+        // Record the push in the history. A dry run only needs a revision to offer. In a move, 0 stands for the new revision.
         let before = request
             .hosts
             .iter()
@@ -143,6 +152,7 @@ impl Prepared<'_> {
             self.record(entry, &frozen).map_err(StagingError::from)?
         };
 
+        // Plan the targets of the hosts. A dry run has no number, and counts as later than every push.
         let number = self.number.unwrap_or(u64::MAX);
         let mut plan = staging.plan_push((&revision, &frozen), number, request.named())?;
         if source.is_from_checkout() {
@@ -160,7 +170,9 @@ impl Prepared<'_> {
                 operator.tell(Notice::Drains(&hosts));
             }
         }
-        plan.candidate = Some(frozen).filter(|_| revision.number == 0);
+
+        // The history does not have the tree of revision 0, so the plan carries it.
+        plan.candidate = (revision.number == 0).then_some(frozen);
         self.start(staging, plan, request)?;
         if request.pace != Pace::Preview {
             operator.tell(Notice::Pushing(revision.number, &commit));
@@ -200,28 +212,33 @@ impl Prepared<'_> {
         if !opened.is_empty() {
             request.settle(Doubt::Readable(opened), operator)?;
         }
-        if let (Some((deleted, total)), Kind::Push) = (review.mass_deletion, request.kind) {
-            request.settle(Doubt::MassDeletion { deleted, total }, operator)?;
+
+        if request.kind == Kind::Push {
+            if let Some((deleted, total)) = review.mass_deletion {
+                request.settle(Doubt::MassDeletion { deleted, total }, operator)?;
+            }
+            if let Some((host, file)) = review.lost_login.clone() {
+                request.settle(Doubt::LostLogin { host, file }, operator)?;
+            }
+            if let Some(group) = review.lost_group.clone() {
+                request.settle(Doubt::LostGroup(group), operator)?;
+            }
+            if let Some(role) = review.lost_role.clone() {
+                request.settle(Doubt::LostRole(role), operator)?;
+            }
+            if review.ends_strict {
+                request.settle(Doubt::EndsStrict, operator)?;
+            }
         }
-        if let (Some((host, file)), Kind::Push) = (review.lost_login.clone(), request.kind) {
-            request.settle(Doubt::LostLogin { host, file }, operator)?;
-        }
-        if let (Some(group), Kind::Push) = (review.lost_group.clone(), request.kind) {
-            request.settle(Doubt::LostGroup(group), operator)?;
-        }
-        if let (Some(role), Kind::Push) = (review.lost_role.clone(), request.kind) {
-            request.settle(Doubt::LostRole(role), operator)?;
-        }
-        if review.ends_strict && request.kind == Kind::Push {
-            request.settle(Doubt::EndsStrict, operator)?;
-        }
+
         if request.pace != Pace::Preview {
             PrivateFiles::remember(self.master, frozen, &review, closed).map_err(StagingError::from)?;
         }
         Ok(())
     }
 
-    /// The revision that a preview reads: the named one or that of the last push if it has this tree, else one with the number 0.
+    /// The revision that a dry run offers. It is the revision named by the source, or that of the last push, if that revision has the
+    /// frozen tree. Otherwise it gets the number 0.
     fn candidate(&self, source: &Source, frozen: &TreeState) -> std::io::Result<Revision> {
         let log = self.master.push_log()?;
         if let Origin::Revision(number) = *source.origin()

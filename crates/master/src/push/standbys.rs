@@ -1,5 +1,7 @@
-//! A standby keeps a change of a package's unit only once the node that runs the package has tried it. So a host that had to wait
-//! is called again after the others.
+//! The second call of standbys, which are the nodes of a cluster that do not run a package.
+//!
+//! A standby keeps a change of a package's unit only once the node that runs the package has tried it. So a host that had to wait is called
+//! again after the others.
 
 use std::collections::BTreeMap;
 
@@ -9,20 +11,22 @@ use crate::calls::{CallResult, Progress, Run};
 #[derive(Default)]
 pub(super) struct Standbys(BTreeMap<usize, CallResult>);
 
+/// Why the host waits for the owner of a package. Returns `None` if it does not wait, or the call has failed.
 fn reason(result: &CallResult) -> Option<&String> {
-    result
-        .report
-        .as_ref()?
-        .awaits_owner
-        .as_ref()
-        .filter(|_| result.failure.is_none())
+    if result.failure.is_some() {
+        return None;
+    }
+    result.report.as_ref()?.awaits_owner.as_ref()
 }
 
 impl Standbys {
     /// Returns the progress, unless it is the result of a host that waits.
     pub fn withhold(&mut self, progress: Progress<CallResult>) -> Option<Progress<CallResult>> {
         match progress {
-            Progress::Ended(host, result) if reason(&result).is_some() => self.0.insert(host, result).and(None),
+            Progress::Ended(host, result) if reason(&result).is_some() => {
+                self.0.insert(host, result);
+                None
+            }
             progress => Some(progress),
         }
     }
@@ -31,14 +35,14 @@ impl Standbys {
         self.0.contains_key(&host)
     }
 
-    /// Hands over the results as they are.
+    /// Hands over the withheld results without a second call.
     pub fn release(&mut self, observe: &mut dyn FnMut(Progress<CallResult>)) {
-        std::mem::take(&mut self.0)
-            .into_iter()
-            .for_each(|(host, result)| observe(Progress::Ended(host, result)));
+        for (host, result) in std::mem::take(&mut self.0) {
+            observe(Progress::Ended(host, result));
+        }
     }
 
-    /// Hands over the results of both calls as one.
+    /// Calls each waiting host again, and hands over the results of both calls as one.
     pub fn call_again(
         self,
         run: &Run<'_>,
