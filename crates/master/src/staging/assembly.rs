@@ -64,8 +64,8 @@ impl Staging<'_> {
         Ok(frozen)
     }
 
-    /// For a stored tree that is new to its hosts: fails unless its members and secrets can be served. An earlier revision keeps the
-    /// members that it has.
+    /// Completes a stored tree that is new to its hosts, and fails unless its members and secrets can be served. `keeps_members` is for an
+    /// earlier revision, which keeps the members that it has.
     pub(crate) fn complete(&mut self, frozen: &mut TreeState, keeps_members: bool) -> Result<(), StagingError> {
         let outline = self.accept(frozen)?;
         if !keeps_members && let Some(doubt) = self.add_members(frozen, &outline)? {
@@ -84,7 +84,10 @@ impl Staging<'_> {
         if let Some(name) = ["inputs", GOLDEN, VALUES].into_iter().find(is_link) {
             return Err(StagingError::Link(name));
         }
-        frozen.get(b"inputs/cfagent.conf").ok_or(StagingError::NoPolicy)?;
+        if frozen.get(b"inputs/cfagent.conf").is_none() {
+            return Err(StagingError::NoPolicy);
+        }
+
         let outline = self.outline(frozen);
         self.targets.registry.protect_directories(frozen, &outline);
         Ok(outline)

@@ -17,7 +17,7 @@ use dsau_base::sys::memory::release_free_heap;
 use dsau_transfer::fsx::Revision;
 use dsau_transfer::state::Store;
 
-/// Entries of all cached revisions, beyond the two that were used last.
+/// The most entries that the cached revisions may have together, without the two that were used last.
 const MAX_ENTRIES: usize = 250_000;
 
 /// The revisions of this machine, if it is a master with staging.
@@ -26,7 +26,7 @@ pub struct Catalog {
     snapshot: Mutex<Option<Arc<Snapshot>>>,
     /// The targets that a preview would set.
     preview: Mutex<Option<Arc<Snapshot>>>,
-    /// By number and ID; the one that was used last comes first.
+    /// The cached revisions by number and ID. The one that was used last comes first.
     trees: Mutex<VecDeque<(u64, String, Arc<FrozenTree>)>>,
 }
 
@@ -47,7 +47,8 @@ impl Catalog {
             .map(|snapshot| Assignment::of(snapshot, client)))
     }
 
-    /// Another revision that the client may ask for: that of a preview, or the one before, with which its run began.
+    /// Assigns the revision with this ID, if the client may ask for it. Besides its own revision, a client may ask for that of a preview,
+    /// and for its previous one, with which its run may have begun.
     pub fn pin(&self, assignment: &Assignment, client: Client<'_>, id: &str) -> Result<Assignment, StagingError> {
         if assignment.revision.id == id {
             return Ok(assignment.clone());
@@ -67,6 +68,7 @@ impl Catalog {
             .ok_or(StagingError::Withdrawn)
     }
 
+    /// The targets in `file` of the records. They are read again only if the file has changed since they were put in `cache`.
     fn snapshot(
         &self,
         file: &str,
@@ -108,7 +110,7 @@ impl Catalog {
             return Ok(None);
         };
 
-        // For a master that was upgraded. If this fails, the next push sets the mark.
+        // A master that was upgraded has no mark yet. If this fails, the next push sets the mark.
         let _ = mark::mark(&master);
         let real = |path: &Path| path.canonicalize().map_err(unreadable);
         let real = [real(master.tree())?, real(master.records())?];
@@ -120,17 +122,24 @@ impl Catalog {
     /// The files of an assignment. With `by_time`, for clients that compare times: see [`RevisionView::list`].
     pub fn view(&self, assignment: &Assignment, by_time: bool) -> Result<RevisionView, StagingError> {
         let tree = self.tree(assignment)?;
-        let ends = assignment.target.earlier.iter().map(|(_, end)| *end);
-        let earlier = assignment.earlier().zip(ends).filter(|_| by_time);
-        let earlier = earlier.filter_map(|(earlier, end)| Some((self.tree(&earlier).ok()?, end)));
-        Ok(RevisionView::new(assignment.clone(), tree, earlier.collect()))
+        let mut earlier_trees = Vec::new();
+        if by_time {
+            for (earlier, (_, end)) in assignment.earlier().zip(&assignment.target.earlier) {
+                if let Ok(tree) = self.tree(&earlier) {
+                    earlier_trees.push((tree, *end));
+                }
+            }
+        }
+        Ok(RevisionView::new(assignment.clone(), tree, earlier_trees))
     }
 
     fn tree(&self, assignment: &Assignment) -> Result<Arc<FrozenTree>, StagingError> {
         let Revision { number, id, .. } = &assignment.revision;
-        // Held while a tree is loaded: after a push all clients ask for the same one.
+        // The lock is held while a tree is loaded, because after a push all clients ask for the same one.
         let mut trees = self.trees.lock().unwrap_or_else(PoisonError::into_inner);
-        let cached = trees.iter().position(|known| (&known.0, &known.1) == (number, id));
+        let cached = trees
+            .iter()
+            .position(|(cached_number, cached_id, _)| cached_number == number && cached_id == id);
         let tree = match cached.and_then(|at| trees.remove(at)) {
             Some((_, _, tree)) if !tree.is_stale() => tree,
             _ => {
@@ -141,16 +150,14 @@ impl Catalog {
         };
         trees.push_front((*number, id.clone(), Arc::clone(&tree)));
 
-        while trees.len() > MAX_TREES
-            || trees
-                .iter()
-                .skip(2)
-                .map(|(_, _, tree)| tree.entries.len())
-                .sum::<usize>()
-                > MAX_ENTRIES
-        {
+        while is_overfull(&trees) {
             trees.pop_back();
         }
         Ok(tree)
     }
+}
+
+fn is_overfull(trees: &VecDeque<(u64, String, Arc<FrozenTree>)>) -> bool {
+    let older_entries: usize = trees.iter().skip(2).map(|(_, _, tree)| tree.entries.len()).sum();
+    trees.len() > MAX_TREES || older_entries > MAX_ENTRIES
 }

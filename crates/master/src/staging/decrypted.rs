@@ -25,17 +25,18 @@ impl std::fmt::Debug for Decrypted {
 }
 
 impl Decrypted {
-    /// Without secrets enabled, a golden file with the suffix is one like any other.
+    /// Decrypts the secrets of a tree. Unless secrets are enabled, a golden file with the suffix is an ordinary file.
     pub fn of(master: &Master, tree: &TreeState) -> Decrypted {
         let is_enabled = secrets::is_enabled(master) || tree.get(RECIPIENTS.as_bytes()).is_some();
         let contents = master.contents();
         let secret = |(key, object): (&String, &crate::history::TreeObject)| {
-            let path = path_of(
-                key.strip_suffix(SECRET_SUFFIX)
-                    .filter(|_| object.kind == ObjectKind::File)?,
-            );
+            let path = path_of(key.strip_suffix(SECRET_SUFFIX)?);
             let top = path.split_str("/").next()?;
-            class_of(path.as_bstr()).filter(|_| top == VALUES.as_bytes() || top == GOLDEN.as_bytes() && is_enabled)?;
+            let may_have_secrets = top == VALUES.as_bytes() || (top == GOLDEN.as_bytes() && is_enabled);
+            if object.kind != ObjectKind::File || !may_have_secrets || class_of(path.as_bstr()).is_none() {
+                return None;
+            }
+
             let content = File::open(contents.path(&object.digest)).and_then(|file| secrets::decrypt(master, file));
             Some((path, content.map_err(|error| error_text(&error))))
         };
@@ -50,16 +51,15 @@ impl Decrypted {
     pub fn apply(&self, entries: &mut Manifest) -> io::Result<()> {
         let mut decrypted = Vec::new();
         entries.retain(|mut entry| {
+            // A secret replaces a plain file of the same name.
             if self.0.contains_key(entry.path) {
                 return false;
             }
 
-            let Some((path, content)) = entry
-                .path
-                .strip_suffix(SECRET_SUFFIX.as_bytes())
-                .map(BStr::new)
-                .and_then(|path| Some((path, self.0.get(path)?)))
-            else {
+            let Some(path) = entry.path.strip_suffix(SECRET_SUFFIX.as_bytes()).map(BStr::new) else {
+                return true;
+            };
+            let Some(content) = self.0.get(path) else {
                 return true;
             };
 

@@ -16,9 +16,9 @@ pub type Departures = BTreeMap<String, Vec<String>>;
 
 /// Whether git has shown that a revision is on another branch than an earlier one, as a hotfix is. What it lacks was then not removed.
 fn is_other_branch(pushes: &[Push], revision: u64, earlier: u64) -> bool {
-    let first = pushes.iter().find(|push| push.tree == earlier);
-    first.is_some_and(|push| hash_of(&push.commit).is_some())
-        && recorded_ancestry(pushes, revision, earlier) == Some(Ancestry::Missing)
+    let first_push = pushes.iter().find(|push| push.tree == earlier);
+    let has_clean_commit = first_push.is_some_and(|push| hash_of(&push.commit).is_some());
+    has_clean_commit && recorded_ancestry(pushes, revision, earlier) == Some(Ancestry::Missing)
 }
 
 impl Targets {
@@ -28,9 +28,9 @@ impl Targets {
         let mut found = BTreeMap::new();
         let pushes = LazyCell::new(|| master.push_log().and_then(|log| log.pushes()).unwrap_or_default());
         for ((origin, revision), members) in by_revision.iter().skip(1) {
-            let tree = master.push_log().map(|log| log.tree_or_empty(*revision));
+            let tree = master.tree_or_empty(*revision);
             let is_earlier = |other: u64| other < *origin && !is_other_branch(&pushes, *origin, other);
-            for (group, hosts) in self.departures(master, &tree.unwrap_or_default(), members, &is_earlier) {
+            for (group, hosts) in self.departures(master, &tree, members, &is_earlier) {
                 found.extend(hosts.into_iter().map(|host| (host, (group.clone(), *revision))));
             }
         }
@@ -45,7 +45,7 @@ impl Targets {
         members: &[&str],
     ) -> Departures {
         let mut pushes = master.push_log().and_then(|log| log.pushes()).unwrap_or_default();
-        // Only a promotion has a revision before it is recorded.
+        // Only a push of a stored revision has a revision number before it is recorded. Any other is later than all revisions.
         let revision = if entry.tree == 0 { u64::MAX } else { entry.tree };
         pushes.push(Push {
             tree: revision,
@@ -58,13 +58,7 @@ impl Targets {
     /// For a rollback of `moved` from one revision to another: the other hosts that enter or leave one of their groups by it.
     pub(crate) fn regrouped_by_rollback(&self, master: &Master, revisions: [u64; 2], moved: &[&str]) -> Departures {
         let contents = master.contents();
-        let tree = |number| {
-            master
-                .push_log()
-                .map(|log| log.tree_or_empty(number))
-                .unwrap_or_default()
-        };
-        let outlines = revisions.map(|number| tree(number).outline("cfagent.conf", &contents));
+        let outlines = revisions.map(|number| master.tree_or_empty(number).outline("cfagent.conf", &contents));
         let groups = |name: &str| {
             outlines
                 .each_ref()
@@ -72,7 +66,8 @@ impl Targets {
         };
 
         let moved: BTreeSet<_> = moved.iter().map(|name| normalized_host_name(name)).collect();
-        let served = LazyCell::new(|| BTreeSet::from_iter(moved.iter().flat_map(|name| groups(name)).flatten()));
+        let affected_groups =
+            LazyCell::new(|| BTreeSet::from_iter(moved.iter().flat_map(|name| groups(name)).flatten()));
         let mut regrouped = Departures::new();
         for name in self
             .registry
@@ -84,7 +79,7 @@ impl Targets {
                 let [before, after] = groups(name);
                 for group in before
                     .symmetric_difference(&after)
-                    .filter(|group| served.contains(*group))
+                    .filter(|group| affected_groups.contains(*group))
                 {
                     regrouped.entry(group.clone()).or_default().push(name.clone());
                 }
@@ -93,7 +88,7 @@ impl Targets {
         regrouped
     }
 
-    /// By origin and revision, the oldest first.
+    /// The listed hosts by the origin and the number of their revision, the oldest first.
     fn hosts_by_revision(&self) -> BTreeMap<(u64, u64), Vec<&str>> {
         let mut hosts = BTreeMap::<_, Vec<&str>>::new();
         for name in self.registry.identities.keys() {
@@ -115,7 +110,7 @@ impl Targets {
         let members: BTreeSet<_> = members.iter().map(|name| normalized_host_name(name)).collect();
         let outline = LazyCell::new(|| tree.outline("cfagent.conf", &contents));
         let groups_now = |name: &str| groups_of(&outline, &self.registry, self.registry.known_host(name));
-        let served = LazyCell::new(|| BTreeSet::from_iter(members.iter().flat_map(|name| groups_now(name))));
+        let affected_groups = LazyCell::new(|| BTreeSet::from_iter(members.iter().flat_map(|name| groups_now(name))));
         let mut departures = Departures::new();
         for ((origin, revision), mut others) in self.hosts_by_revision() {
             others.retain(|name| !members.contains(*name));
@@ -123,10 +118,7 @@ impl Targets {
                 continue;
             }
 
-            let old = master
-                .push_log()
-                .map(|log| log.tree_or_empty(revision))
-                .unwrap_or_default();
+            let old = master.tree_or_empty(revision);
             if old.below("inputs").differing_files(&tree.below("inputs")).is_empty() {
                 continue;
             }
@@ -137,7 +129,7 @@ impl Targets {
                 let has = groups_now(name);
                 for group in had
                     .into_iter()
-                    .filter(|group| !has.contains(group) && served.contains(group))
+                    .filter(|group| !has.contains(group) && affected_groups.contains(group))
                 {
                     departures.entry(group).or_default().push(name.into());
                 }

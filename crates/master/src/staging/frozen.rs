@@ -21,6 +21,9 @@ use dsau_transfer::fsx::{Entry, EntryRef, Kind, Manifest, Revision};
 use dsau_transfer::state::Store;
 use dsau_transfer::wire::manifest_order;
 
+/// How long a failure to decrypt a secret is cached.
+const DECRYPTION_RETRY: Duration = Duration::from_secs(2);
+
 #[derive(Debug)]
 pub(super) struct FrozenTree {
     /// In the order of a manifest, with digests. Paths are below the top of the tree.
@@ -77,9 +80,10 @@ impl FrozenTree {
         })
     }
 
-    /// Whether it should be loaded again: age or the identity may have been installed since, or a download fetched.
+    /// Whether the revision should be loaded again, because a failure may have ended: the program age or its key may have been installed
+    /// since, or a download fetched.
     pub fn is_stale(&self) -> bool {
-        self.loaded.elapsed() > Duration::from_secs(2) && self.secrets.has_failures() || self.downloads.failures() > 0
+        (self.loaded.elapsed() > DECRYPTION_RETRY && self.secrets.has_failures()) || self.downloads.failures() > 0
     }
 
     pub fn get(&self, path: &BStr) -> Option<EntryRef<'_>> {
@@ -146,7 +150,8 @@ pub(super) fn below<'a>(top: &BStr, path: &'a BStr) -> Option<&'a BStr> {
     }
 }
 
-/// The attributes are the recorded ones, not those of the stored contents: equal files are hard links only if they were.
+/// The manifest of a tree. The attributes are the recorded ones, not those of the stored contents: equal files are hard links only if they
+/// were hard links in the source.
 fn entries(state: &TreeState) -> io::Result<Manifest> {
     let mut links: HashMap<(u64, i64, &str), u64> = HashMap::new();
     for object in state.objects.values().filter(|object| object.kind == ObjectKind::File) {

@@ -20,12 +20,12 @@ use dsau_policy::{KnownHost, Outline};
 pub struct RegisteredHost {
     pub name: String,
     pub aliases: Vec<String>,
-    /// The names that it was refused.
+    /// The names that the host was refused.
     pub conflicts: Vec<String>,
     pub addresses: Vec<IpAddr>,
     pub keys: Vec<String>,
     pub revision: u64,
-    /// Those of its revision that it certainly has.
+    /// The groups of its revision to which the host certainly belongs.
     pub groups: Vec<String>,
 }
 
@@ -37,11 +37,7 @@ impl Outlines {
     fn of(&mut self, master: &Master, revision: u64) -> &Outline {
         self.0.entry(revision).or_insert_with(|| {
             master
-                .push_log()
-                .and_then(|log| log.tree(revision))
-                .ok()
-                .flatten()
-                .unwrap_or_default()
+                .tree_or_empty(revision)
                 .outline("cfagent.conf", &master.contents())
         })
     }
@@ -72,9 +68,10 @@ impl Master {
 
     /// The files of the secrets that a listed host has got with its revision, or with an earlier one that is still known.
     pub fn secrets_of(&self, name: &str) -> Result<Vec<BString>, StagingError> {
-        let (Some(targets), name) = (Targets::read(self)?, normalized_host_name(name)) else {
+        let Some(targets) = Targets::read(self)? else {
             return Ok(Vec::new());
         };
+        let name = normalized_host_name(name);
 
         let log = self.push_log()?;
         let target = targets.target_of(&name);
@@ -99,33 +96,37 @@ impl Master {
         Ok(Vec::from_iter(secrets))
     }
 
-    /// Gets listed names, each with the name that its host has reported. Returns a sentence for each host whose agent goes by
-    /// that name, and has other groups by it.
+    /// `reported` has the listed name of each host, and the name that the host has reported. Returns a sentence for each host whose agent
+    /// goes by the reported name, and is in other groups because of that.
     pub fn misnamed_hosts<'a>(&self, reported: impl IntoIterator<Item = (&'a str, &'a str)>) -> Vec<String> {
         let differs = |(listed, own): &(&str, &str)| {
             !own.is_empty() && !same_host(HostName::new(listed).short(), HostName::new(own).short())
         };
         let reported: Vec<_> = reported.into_iter().filter(differs).collect();
-        let targets = (!reported.is_empty()).then(|| Targets::read(self).ok()?).flatten();
-        let (Some(targets), mut outlines) = (targets, Outlines::default()) else {
+        if reported.is_empty() {
+            return Vec::new();
+        }
+        let Ok(Some(targets)) = Targets::read(self) else {
             return Vec::new();
         };
+        let mut outlines = Outlines::default();
 
         let sentence = |(listed, own): (&str, &str)| {
             let listed = normalized_host_name(listed);
             let own = dsau_base::log::clean(own);
-            let outline = Some(outlines.of(self, targets.target_of(&listed).revision))
-                .filter(|outline| !outline.site_rules().names_from_master)?;
+            let outline = outlines.of(self, targets.target_of(&listed).revision);
+            if outline.site_rules().names_from_master {
+                return None;
+            }
+
             let host = targets.registry.known_host(&listed);
-            let [wanted, actual] = [
-                host,
-                KnownHost {
-                    name: &own,
-                    aliases: &[],
-                    ..host
-                },
-            ]
-            .map(|host| groups_of(outline, &targets.registry, host));
+            let as_reported = KnownHost {
+                name: &own,
+                aliases: &[],
+                ..host
+            };
+            let wanted = groups_of(outline, &targets.registry, host);
+            let actual = groups_of(outline, &targets.registry, as_reported);
             let group = wanted
                 .iter()
                 .chain(&actual)

@@ -1,4 +1,5 @@
-//! The master's own agent copies past `cfservd`. With staging it reads its revision, as every other host does.
+//! The source from which the master's own agent copies, without a connection to `cfservd`. With staging that agent reads its revision, as
+//! every other host does.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -49,8 +50,8 @@ impl LocalRevision {
 
     fn resolve(&self, root: &Path) -> Result<Resolved, SourceError> {
         let mut path = root.components().collect::<std::path::PathBuf>();
-        let given = root.as_os_str().as_bytes();
-        if given.ends_with(b"/") || given.ends_with(b"/.") {
+        let bytes = root.as_os_str().as_bytes();
+        if bytes.ends_with(b"/") || bytes.ends_with(b"/.") {
             path.push("");
         }
         let resolved = self.view.resolve(path.as_os_str().as_bytes().as_bstr());
@@ -103,9 +104,13 @@ impl Source for LocalRevision {
         for entry in wanted {
             match self.view.open(inside.as_bstr(), entry.path.as_bstr()) {
                 Ok((file, stored)) => {
-                    let hasher = blake3::Hasher::new();
-                    let entry_digest = stored.digest;
-                    deliver(entry, Ok(&mut Verified(file, hasher, stored.size, entry_digest)))?;
+                    let mut reader = VerifyingReader {
+                        file,
+                        hasher: blake3::Hasher::new(),
+                        size: stored.size,
+                        digest: stored.digest,
+                    };
+                    deliver(entry, Ok(&mut reader))?;
                 }
                 Err(error) => deliver(entry, Err(source_error(root, error)))?,
             }
@@ -115,16 +120,26 @@ impl Source for LocalRevision {
 }
 
 /// Reads a stored content, and fails before its last byte unless it has the recorded size and digest.
-struct Verified(File, blake3::Hasher, u64, Option<[u8; 32]>);
+struct VerifyingReader {
+    file: File,
+    hasher: blake3::Hasher,
+    size: u64,
+    digest: Option<[u8; 32]>,
+}
 
-impl ContentReader for Verified {}
+impl ContentReader for VerifyingReader {}
 
-impl Read for Verified {
+impl Read for VerifyingReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let Verified(file, hasher, size, digest) = self;
+        let VerifyingReader {
+            file,
+            hasher,
+            size,
+            digest,
+        } = self;
         let read = file.read(buffer)?;
         hasher.update(&buffer[..read]);
-        let is_end = hasher.count() >= *size || read == 0 && !buffer.is_empty();
+        let is_end = hasher.count() >= *size || (read == 0 && !buffer.is_empty());
         if is_end && Some(*hasher.finalize().as_bytes()) != *digest {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,

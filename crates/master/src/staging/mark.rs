@@ -1,5 +1,5 @@
-//! Tells lost records from disabled staging. A master that has lost them serves nothing: its working tree has drafts and the private
-//! files of all hosts.
+//! The mark is an empty file beside the keys which says that staging is on. It tells lost records from disabled staging. A master that has
+//! lost its records serves nothing, because its working tree has drafts and the private files of all hosts.
 
 use std::fs;
 use std::io;

@@ -81,7 +81,8 @@ const CANDIDATE: &str = "candidate";
 const PREVIEW: &str = "preview";
 /// The file in the records that has the private directories while staging is disabled.
 const PRIVATE: &str = "private-directories";
-/// Likewise the listed and the removed hosts, with their claims to these directories.
+/// The file in the records that has the listed and the removed hosts while staging is disabled, with their claims to the private
+/// directories.
 const KNOWN_HOSTS: &str = "known-hosts";
 
 /// Why revisions cannot be read or changed.
@@ -108,7 +109,7 @@ pub enum StagingError {
     Conflict(Conflict),
     #[error("{0}")]
     Members(String),
-    /// With its path, and the hosts that would get it.
+    /// The secret at `path` cannot be served. `hosts` are those that would get it.
     #[error("{path}: {cause}")]
     Secret {
         path: BString,

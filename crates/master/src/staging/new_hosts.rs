@@ -1,4 +1,5 @@
-//! The first revision of a host: that of the clients like it. It never gets one that was chosen only for other hosts.
+//! Chooses the first revision of a new host: that of its *peers*, the established clients in the same groups. A new host never gets a
+//! revision that was chosen only for other hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -22,7 +23,7 @@ control:
 pub struct NewHosts {
     pub names: Vec<String>,
     revisions: BTreeSet<u64>,
-    /// `None`: they wait for a push.
+    /// The revision that the new hosts get, or `None` if they wait for a push.
     gets: Option<u64>,
 }
 
@@ -54,10 +55,11 @@ impl<'a> Grouping<'a> {
     /// The clients that are in all of these groups; if there are none, those in any of them; if there are none, all.
     fn peers(&self, groups: &[String]) -> Vec<&'a str> {
         let sharing = |least: usize| {
-            let shares = |own: &[String]| groups.iter().filter(|group| own.contains(group)).count() >= least;
+            let shares =
+                |client_groups: &[String]| groups.iter().filter(|group| client_groups.contains(group)).count() >= least;
             self.clients
                 .iter()
-                .filter(|(_, own)| shares(own))
+                .filter(|(_, client_groups)| shares(client_groups))
                 .map(|(name, _)| *name)
                 .collect::<Vec<_>>()
         };
@@ -95,11 +97,11 @@ impl Staging<'_> {
                 });
             }
 
-            // It may have run the default revision already.
+            // The hosts may have run the default revision already, so they return from it.
             if let Some(first) = first.filter(|first| first.revision != self.targets.default.revision) {
-                names
-                    .iter()
-                    .for_each(|name| self.targets.target_mut(name).return_to(&first));
+                for name in &names {
+                    self.targets.target_mut(name).return_to(&first);
+                }
             }
         }
 
@@ -110,55 +112,58 @@ impl Staging<'_> {
         Ok(in_doubt)
     }
 
-    /// The new hosts by the hosts whose revision they follow. The groups are those of the newest revision that puts a host in one.
+    /// Groups the new hosts by their peers. The peers of a master are the other masters. For a client, the groups are those of the newest
+    /// revision that puts it in any.
     fn by_peers(&self, new: &[String]) -> Result<BTreeMap<Vec<String>, Vec<String>>, StagingError> {
         let targets = &self.targets;
         let masters = self.targets.registry.masters();
         let is_new: BTreeSet<_> = new.iter().map(String::as_str).collect();
-        let (own, clients): (Vec<&str>, Vec<&str>) = targets
+        let (established_masters, clients): (Vec<&str>, Vec<&str>) = targets
             .registry
             .identities
             .keys()
             .map(String::as_str)
             .filter(|name| !is_new.contains(name) && !targets.is_waiting(name))
             .partition(|name| masters.contains(name));
-        let clients = if clients.is_empty() { &own } else { &clients };
+        let clients = if clients.is_empty() {
+            &established_masters
+        } else {
+            &clients
+        };
         let log = self.master.push_log()?;
         let revisions: BTreeSet<_> = clients.iter().map(|name| targets.target_of(name).revision).collect();
+
+        let groups_in =
+            |outline: &Outline, name: &str| groups_of(outline, &targets.registry, targets.registry.known_host(name));
+        let mut groupings = Vec::new();
         // With one revision the groups make no difference.
-        let distinct = revisions.iter().rev().filter(|_| revisions.len() > 1);
-        let groupings = Vec::from_iter(distinct.map(|number| {
-            let outline = self.outline(&log.tree_or_empty(*number));
-            let clients = clients
-                .iter()
-                .map(|name| {
-                    (
-                        *name,
-                        groups_of(&outline, &targets.registry, targets.registry.known_host(name)),
-                    )
-                })
-                .collect();
-            Grouping { outline, clients }
-        }));
+        if revisions.len() > 1 {
+            for number in revisions.iter().rev() {
+                let outline = self.outline(&log.tree_or_empty(*number));
+                let clients = clients.iter().map(|name| (*name, groups_in(&outline, name))).collect();
+                groupings.push(Grouping { outline, clients });
+            }
+        }
 
         let mut by_groups = BTreeMap::<_, Vec<String>>::new();
         for name in new {
-            let groups = groupings
+            let newest_groups = groupings
                 .iter()
-                .map(|one| groups_of(&one.outline, &targets.registry, targets.registry.known_host(name)));
-            let groups = groups.enumerate().find(|(_, groups)| !groups.is_empty());
+                .map(|grouping| groups_in(&grouping.outline, name))
+                .enumerate()
+                .find(|(_, groups)| !groups.is_empty());
             by_groups
-                .entry((masters.contains(name.as_str()), groups))
+                .entry((masters.contains(name.as_str()), newest_groups))
                 .or_default()
                 .push(name.clone());
         }
 
         let mut by_peers = BTreeMap::<_, Vec<String>>::new();
-        for (key, names) in by_groups {
-            let peers = match key {
-                (true, _) => own.clone(),
-                (false, Some((at, groups))) => groupings[at].peers(&groups),
-                (false, None) => clients.clone(),
+        for ((is_master, newest_groups), names) in by_groups {
+            let peers = match newest_groups {
+                _ if is_master => established_masters.clone(),
+                Some((index, groups)) => groupings[index].peers(&groups),
+                None => clients.clone(),
             };
             by_peers
                 .entry(peers.into_iter().map(String::from).collect())
@@ -183,7 +188,8 @@ impl Staging<'_> {
             .get_mut("inputs/cfagent.conf")
             .ok_or(StagingError::NoPolicy)?;
         *policy = policy.with_content(content);
-        (policy.kind, policy.target) = (ObjectKind::File, String::new());
+        policy.kind = ObjectKind::File;
+        policy.target.clear();
 
         let outcome = Outcome::Placeholder(names.join(" "));
         let revision = self.record(&tree, outcome, true, Some(Vec::new()))?;

@@ -1,4 +1,5 @@
-//! Files that belong to whoever edited or checked them out. On a strict site that owner does not travel to the hosts.
+//! Hides the owner of files that belong to a person: whoever edited them or checked them out. On a strict site that owner does not travel
+//! to the hosts.
 
 use std::collections::HashMap;
 
@@ -6,6 +7,9 @@ use nix::unistd::{Uid, User};
 
 use dsau_base::sys::accounts::PersonalIds;
 use dsau_transfer::fsx::{EntryRef, Kind, Manifest, PERSON};
+
+const GROUP_WRITE: u32 = 0o020;
+const SETUID_AND_SETGID: u32 = 0o6000;
 
 /// Gives the objects of persons the owner [`PERSON`], for which each host chooses an account. A group stays only if it is that of a
 /// service.
@@ -19,26 +23,32 @@ pub(super) fn anonymize(entries: &mut Manifest, persons: &PersonalIds) {
 
         let primary = primary_groups
             .entry(entry.uid)
-            .or_insert_with(|| Some(User::from_uid(Uid::from_raw(entry.uid)).ok()??.gid.as_raw()));
+            .or_insert_with(|| primary_group(entry.uid));
         entry.uid = PERSON;
         if persons.has_group(entry.gid) || *primary == Some(entry.gid) {
             entry.gid = PERSON;
-            // It comes from the person's umask, and cron ignores files that have it.
-            entry.mode &= !0o020;
+            // The write permission of the group comes from the person's umask, and cron ignores files that have it.
+            entry.mode &= !GROUP_WRITE;
         }
 
-        // The directories of a shared clone pass on their group.
+        // The directories of a shared clone are setgid, to pass on their group.
         if entry.kind == Kind::Dir {
-            entry.mode &= !0o6000;
+            entry.mode &= !SETUID_AND_SETGID;
         }
         entries.set_perms(number, entry.mode, entry.uid, entry.gid);
     }
 }
 
-/// For a client that does not know [`PERSON`].
+fn primary_group(uid: u32) -> Option<u32> {
+    let user = User::from_uid(Uid::from_raw(uid)).ok().flatten()?;
+    Some(user.gid.as_raw())
+}
+
+/// Replaces [`PERSON`] by root, for a client that does not know that owner.
 pub(super) fn give_to_root(entry: &mut EntryRef<'_>) {
     if entry.uid == PERSON {
-        (entry.uid, entry.mode) = (0, entry.mode & !0o6000);
+        entry.uid = 0;
+        entry.mode &= !SETUID_AND_SETGID;
     }
     if entry.gid == PERSON {
         entry.gid = 0;

@@ -27,18 +27,22 @@ impl Plan {
 
     /// The hosts that get another revision.
     pub fn moves(&self, hosts: &[&str]) -> Vec<HostMove> {
-        let revisions = |host| [&self.before, &self.wanted].map(|targets| targets.target_of(host).revision);
-        HostMove::of(hosts.iter().map(|host| (*host, revisions(host)[0], revisions(host)[1])))
+        HostMove::of(hosts.iter().map(|host| {
+            let from = self.before.target_of(host).revision;
+            let to = self.wanted.target_of(host).revision;
+            (*host, from, to)
+        }))
     }
 
     /// Notes that the entries of this push came from a checkout.
     pub(crate) fn set_checkout(&mut self, push: u64) {
-        self.wanted
-            .targets_mut(None)
-            .into_iter()
-            .flat_map(|target| &mut target.stack)
-            .filter(|entry| entry.push == push)
-            .for_each(|entry| entry.is_checkout = true);
+        for target in self.wanted.targets_mut(None) {
+            for entry in &mut target.stack {
+                if entry.push == push {
+                    entry.is_checkout = true;
+                }
+            }
+        }
     }
 
     /// The same plan, in which these hosts keep what they have.
@@ -50,7 +54,7 @@ impl Plan {
         plan
     }
 
-    /// Whether it gives some host a revision, and is no rollback.
+    /// Whether the plan gives some host a revision, and is no rollback.
     pub(crate) fn is_push(&self) -> bool {
         self.pushed.is_some()
     }

@@ -8,6 +8,15 @@ use super::{Plan, Staging, StagingError};
 use crate::history::TreeState;
 use dsau_transfer::fsx::Revision;
 
+/// How the revision that a host has compares with the pushed one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Likeness {
+    Same,
+    /// Only the list of clients differs.
+    OtherClients,
+    Different,
+}
+
 impl Staging<'_> {
     /// Gives the revision of the tree `frozen` to some hosts; with `None`, to all. `push` is the number in the history.
     ///
@@ -20,21 +29,24 @@ impl Staging<'_> {
         hosts: Option<&[&str]>,
     ) -> Result<Plan, StagingError> {
         let mut plan = self.plan();
-        let mut is_alike = BTreeMap::new();
+        let mut likenesses = BTreeMap::new();
         let log = self.master.push_log()?;
         for number in self.targets.current() {
-            let has_id = self.targets.ids.get(&number) == Some(&revision.id);
-            is_alike.insert(
-                number,
-                (
-                    has_id,
-                    has_id || log.tree_or_empty(number).differs_only_in_clients(frozen),
-                ),
-            );
+            let likeness = if self.targets.ids.get(&number) == Some(&revision.id) {
+                Likeness::Same
+            } else if log.tree_or_empty(number).differs_only_in_clients(frozen) {
+                Likeness::OtherClients
+            } else {
+                Likeness::Different
+            };
+            likenesses.insert(number, likeness);
         }
-
         drop(log);
-        let same = self.targets.all().find(|target| is_alike[&target.revision].1);
+
+        let same = self
+            .targets
+            .all()
+            .find(|target| likenesses[&target.revision] != Likeness::Different);
         let entry = Entry {
             origin: same.map_or(revision.number, Target::origin),
             ..Entry::new(push, revision.number)
@@ -43,12 +55,14 @@ impl Staging<'_> {
         wanted.ids.insert(revision.number, revision.id.clone());
 
         for target in wanted.targets_mut(hosts) {
-            match is_alike[&target.revision] {
-                (true, _) => {}
-                (false, true) => target.amend(revision.number),
-                (false, false) => {
+            match likenesses[&target.revision] {
+                Likeness::Same => {}
+                Likeness::OtherClients => target.amend(revision.number),
+                Likeness::Different => {
                     match target.stack.iter().rposition(|old| old.revision == revision.number) {
-                        Some(at) => drop(target.truncate(at + 1)),
+                        Some(at) => {
+                            target.truncate(at + 1);
+                        }
                         None => target.push(entry),
                     }
                     plan.pushed = Some(target.origin());
@@ -62,8 +76,8 @@ impl Staging<'_> {
 }
 
 impl Targets {
-    /// Gives each host whose wait a push ends the earlier revisions of the hosts that have its new one, so that a rollback takes it
-    /// back with them.
+    /// Fills the stack of each new host that has waited for this push. It gets the earlier revisions of the other hosts that have its new
+    /// revision, so that a rollback takes it back with them.
     fn give_history(&mut self, before: &Targets) {
         let has_ended = |name: &&String| before.is_waiting(name) && !self.is_waiting(name);
         let mut histories = BTreeMap::<u64, Vec<Entry>>::new();
@@ -84,11 +98,9 @@ impl Targets {
 
             let target = self.target_mut(name);
             let top = target.stack.pop();
-            history
-                .iter()
-                .copied()
-                .chain(top)
-                .for_each(|entry| target.stack_up(entry));
+            for entry in history.iter().copied().chain(top) {
+                target.stack_up(entry);
+            }
         }
     }
 }

@@ -40,9 +40,9 @@ impl Staging<'_> {
             return Err(StagingError::Conflict(conflict.clone()));
         }
 
-        conflicts
-            .iter()
-            .for_each(|conflict| ::log::warn!("{conflict}; {}", conflict.consequence()));
+        for conflict in conflicts {
+            ::log::warn!("{conflict}; {}", conflict.consequence());
+        }
         Ok(())
     }
 

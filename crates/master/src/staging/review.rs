@@ -41,7 +41,7 @@ const MANY_DELETIONS: usize = 10;
 pub enum Warning {
     /// Its mode now lets everybody read it.
     Readable(BString),
-    /// The same, but a rule keeps it private on the hosts.
+    /// Its mode lets everybody read it on the master, but a rule keeps it private on the hosts.
     ReadableOnMaster(BString),
     /// A file of values whose name is that of no host and no class.
     UnownedValues(BString),
@@ -51,7 +51,7 @@ pub enum Warning {
     AbandonedValues(BString),
     /// It has moved from a private directory to one that all hosts get.
     Published { from: BString, to: BString },
-    /// The same with other content, as a secret that was encrypted anew.
+    /// As `Published`, but with other content, such as a secret that was encrypted anew.
     Replaced { from: BString, to: BString },
     /// It lies below a class that only clients can evaluate.
     ClientClass { class: BString, file: BString },
@@ -136,9 +136,10 @@ pub struct Review {
     pub lost_group: Option<String>,
     /// A directory that is no longer a role.
     pub lost_role: Option<String>,
-    /// The opened files that a rule keeps private: by the last push, and after [`Review::opened`] by this one.
+    /// The files that have become readable on the master, and that a rule keeps private on the hosts. This is first what the last push
+    /// recorded, and after [`Review::opened`] what holds for this push.
     private_by_rule: BTreeSet<BString>,
-    /// Those of them that were never private on the master, under their former names.
+    /// Those of `private_by_rule` that were never private on the master, under their former names.
     only_ruled: BTreeSet<BString>,
 }
 
@@ -178,9 +179,11 @@ fn mass_deletion(old: &TreeState, new: &TreeState, gone: &BTreeSet<BString>) -> 
         .filter(|digest| !kept.contains(*digest))
         .count();
     let is_most = deleted >= MANY_DELETIONS && deleted * 2 > before.len();
-    (is_most || deleted > 0 && after.is_empty()).then_some((deleted, before.len()))
+    let is_all = deleted > 0 && after.is_empty();
+    (is_most || is_all).then_some((deleted, before.len()))
 }
 
+/// The first golden file that belongs to a person in `new`, and did not have that owner in `old`.
 fn newly_personal(old: &TreeState, new: &TreeState, persons: &PersonalIds) -> Option<BString> {
     new.objects
         .iter()
@@ -219,7 +222,9 @@ impl Review {
         {
             match [old, new].map(|tree| digest_at(tree, &path)) {
                 [before, Some(after)] if before != Some(after) => written.push((path, after)),
-                [Some(_), None] => drop(gone.insert(path)),
+                [Some(_), None] => {
+                    gone.insert(path);
+                }
                 _ => {}
             }
         }
@@ -231,6 +236,7 @@ impl Review {
         let deleted = gone.iter().filter(|path| !is_in_download(path)).cloned().collect();
         review.mass_deletion = mass_deletion(old, new, &deleted);
 
+        // Find the private files that have moved from a restricted directory to one that all hosts get.
         let is_private = |class: String| {
             targets.registry.private.contains(&class) || targets.registry.private.contains(&network_key(&class))
         };
@@ -250,25 +256,24 @@ impl Review {
             .map(|(path, digest)| (*digest, path))
             .collect();
 
-        // Age never gives the same file twice.
+        // Encrypting a secret again never gives the same file, so a moved secret is recognized by its place.
         let by_place: HashMap<&[u8], &BString> = gone
             .iter()
             .filter(|path| is_secret(path) && is_restricted(path))
             .map(|path| (below_class(path), path))
             .collect();
         for (path, digest) in &written {
-            let moved = || {
-                by_place
-                    .get(below_class(path))
-                    .filter(|_| digest_at(old, path).is_none())
-            };
-            if let Some(from) = by_digest.get(digest).or_else(moved) {
-                let from = (*from).clone();
-                let to = path.clone();
-                review.warnings.push(if by_digest.contains_key(digest) {
-                    Warning::Published { from, to }
-                } else {
-                    Warning::Replaced { from, to }
+            if let Some(&from) = by_digest.get(digest) {
+                review.warnings.push(Warning::Published {
+                    from: from.clone(),
+                    to: path.clone(),
+                });
+            } else if let Some(&from) = by_place.get(below_class(path))
+                && digest_at(old, path).is_none()
+            {
+                review.warnings.push(Warning::Replaced {
+                    from: from.clone(),
+                    to: path.clone(),
                 });
             }
         }
@@ -309,9 +314,10 @@ impl Staging<'_> {
                 let hosts = privacy
                     .hosts()
                     .iter()
-                    .filter(|(host, access)| access.is_entrusted(class, *host));
+                    .filter(|(host, access)| access.is_entrusted(class, *host))
+                    .map(|(host, _)| host.name.into())
+                    .collect();
                 let path = format!("{path}{SECRET_SUFFIX}").into();
-                let hosts = hosts.map(|(host, _)| host.name.into()).collect();
                 return Err(StagingError::Secret { path, cause, hosts });
             }
         }
@@ -360,11 +366,13 @@ impl Staging<'_> {
         let groups = outline.groups();
         let new = losses::Side::new(frozen, Site::new(&outline, &groups, &targets.registry));
         let rules = outline.site_rules();
-        let list = rules
-            .confirms_losses
-            .then(|| CfrunHosts::read(&self.master.tree().join("inputs/cfrun.hosts")))
-            .and_then(Result::ok)
-            .unwrap_or_default();
+
+        // The login of each host, for the check that it keeps the files which that login needs.
+        let list = if rules.confirms_losses {
+            CfrunHosts::read(&self.master.tree().join("inputs/cfrun.hosts")).unwrap_or_default()
+        } else {
+            CfrunHosts::default()
+        };
         let users = HashMap::<_, _>::from_iter(
             list.hosts
                 .iter()
@@ -383,6 +391,7 @@ impl Staging<'_> {
                 &new,
             ];
 
+            // What the hosts with this revision lose.
             let moving: Vec<_> = names
                 .iter()
                 .filter(|name| targets.target_of(name).revision == number)
@@ -392,10 +401,8 @@ impl Staging<'_> {
             if rules.confirms_losses {
                 let lost = |host: &KnownHost<'_>| {
                     let user = users.get(host.name)?.unwrap_or("root");
-                    Some((
-                        host.name.into(),
-                        losses::lost_login_file(sides, *host, user, &contents)?,
-                    ))
+                    let file = losses::lost_login_file(sides, *host, user, &contents)?;
+                    Some((host.name.into(), file))
                 };
                 review.lost_login = review.lost_login.or_else(|| moving.iter().find_map(lost));
                 review.lost_role = review.lost_role.or_else(|| losses::lost_role(sides));
@@ -408,10 +415,11 @@ impl Staging<'_> {
                     .warnings
                     .extend(newly_personal(&old, frozen, &persons).map(Warning::Personal));
             }
+
+            // Merge the findings. Several revisions may cause the same warning.
             review.mass_deletion = review.mass_deletion.max(change.mass_deletion);
             review.private_by_rule.extend(change.private_by_rule);
             review.only_ruled.extend(change.only_ruled);
-
             review.warnings.extend(
                 change
                     .warnings
@@ -420,6 +428,7 @@ impl Staging<'_> {
             );
         }
 
+        // Who may read each directory depends only on the new tree.
         let privacy = Privacy::new(frozen, Site::new(&outline, &groups, &targets.registry), &inputs);
         for finding in privacy.findings().into_iter().chain(privacy.findings_about_values()) {
             review.warnings.extend(finding.warning);

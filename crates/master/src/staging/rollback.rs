@@ -1,8 +1,10 @@
 //! The targets and the working tree after a rollback. Both follow from the stacks of the hosts, not from the order of the history.
+//!
+//! The *origin* of a revision is the revision that it was before the wizard changed its own settings in it; see [`Entry::origin`].
 
 use std::collections::BTreeMap;
 
-use super::stack::{Entry, Target};
+use super::stack::Entry;
 use super::targets::UnfinishedRollback;
 use super::update::lost;
 use super::{Plan, Staging, StagingError};
@@ -18,7 +20,7 @@ pub struct Rollback {
     pub tree: TreeState,
     /// Some host gets the tree as a new revision, because it has never had it.
     pub is_new: bool,
-    /// It is older than the stack of some host, which therefore cannot revert all that came after it.
+    /// The tree is older than the stack of some host, which therefore cannot revert all that came after it.
     pub is_beyond_stack: bool,
 }
 
@@ -72,7 +74,7 @@ impl Staging<'_> {
             .map_err(|error| RollbackError::Lost(revision, error))
     }
 
-    /// A tree with the wizard's settings of the revision `current`, and whether that has changed it.
+    /// The tree of `revision` with the wizard's settings of the revision `current`, and whether these settings have changed the tree.
     fn with_settings(&self, revision: u64, current: u64) -> Result<(TreeState, bool), RollbackError> {
         let old = self.tree_of(revision)?;
         let current = self.tree_of(current)?;
@@ -95,8 +97,28 @@ impl Staging<'_> {
         self.targets.was_refused && self.targets.rollback.is_none() && self.targets.rollout.is_none()
     }
 
-    /// Withdraws the most recently pushed revision that one of the hosts has, from those that have it. After a rollout or rollback
-    /// that did not finish, it is the revision of that; after a refused push on a strict site, none. A dry run records no revision for the wizard's settings.
+    /// The origin of the most recently pushed revision that can be withdrawn from one of these hosts. For all hosts, the default revision
+    /// counts only if no known host has one to withdraw.
+    fn newest_origin(&self, hosts: Option<&[&str]>) -> Option<u64> {
+        let newest_of = |hosts: &mut dyn Iterator<Item = &str>| {
+            hosts
+                .map(|host| self.targets.target_of(host))
+                .filter(|target| target.previous().is_some())
+                .filter_map(|target| target.stack.last())
+                .max_by_key(|top| top.push)
+                .map(|top| top.origin)
+        };
+        match hosts {
+            Some(hosts) => newest_of(&mut hosts.iter().copied()),
+            // The empty name has the default target.
+            None => newest_of(&mut self.targets.registry.identities.keys().map(String::as_str))
+                .or_else(|| newest_of(&mut [""].into_iter())),
+        }
+    }
+
+    /// Withdraws the most recently pushed revision that one of the hosts has, from the hosts that have it. After a rollout or rollback that
+    /// did not finish, its revision is withdrawn instead. After a refused push on a strict site, none is. A dry run records no revision for
+    /// the wizard's settings.
     pub fn plan_rollback(&self, hosts: Option<&[&str]>, is_dry: bool) -> Result<Rollback, RollbackError> {
         let unfinished = match &self.targets.rollback {
             Some(UnfinishedRollback::Return(to, None)) => return self.plan_return(hosts, *to, is_dry),
@@ -106,31 +128,21 @@ impl Staging<'_> {
                 return self.plan_return(Some(&named), *to, is_dry);
             }
             Some(UnfinishedRollback::Withdraw(origin)) => Some(*origin),
+            // No revision has the origin 0, so nothing is withdrawn.
             None if self.was_refused() && self.site_rules().rollback_undoes_last_attempt => Some(0),
             None => self.targets.rollout.map(|rollout| rollout.revision),
         };
 
-        // The default revision counts only if no known host has one to withdraw.
-        let newest_of = |hosts: &mut dyn Iterator<Item = &str>| {
-            hosts
-                .map(|host| self.targets.target_of(host))
-                .filter_map(|target| target.previous().and(target.stack.last()))
-                .max_by_key(|top| top.push)
-                .map(|top| top.origin)
-        };
-        let newest = match hosts {
-            Some(hosts) => newest_of(&mut hosts.iter().copied()),
-            None => newest_of(&mut self.targets.registry.identities.keys().map(String::as_str))
-                .or_else(|| newest_of(&mut [""].into_iter())),
-        };
-        let withdrawn = unfinished.or(newest).ok_or(RollbackError::NoEarlier)?;
+        let withdrawn = unfinished
+            .or(self.newest_origin(hosts))
+            .ok_or(RollbackError::NoEarlier)?;
         let mut plan = self.plan();
         plan.note_rolled_back([withdrawn]);
 
         let wanted = &mut plan.wanted;
         if hosts.is_none() {
             // Hosts that are not known yet get nothing that all others have given up.
-            let is_had = |origin: u64| {
+            let is_on_some_host = |origin: u64| {
                 self.targets
                     .registry
                     .identities
@@ -139,23 +151,22 @@ impl Staging<'_> {
             };
             while wanted.default.stack.len() > 1
                 && wanted.rolled_back.contains(&wanted.default.origin())
-                && !is_had(wanted.default.origin())
+                && !is_on_some_host(wanted.default.origin())
             {
                 wanted.default.truncate(wanted.default.stack.len() - 1);
             }
         }
 
-        for target in wanted
-            .targets_mut(hosts)
-            .into_iter()
-            .filter(|target| target.origin() == withdrawn && target.previous().is_some())
-        {
-            target.truncate(target.stack.len().saturating_sub(1));
+        for target in wanted.targets_mut(hosts) {
+            if target.origin() == withdrawn && target.previous().is_some() {
+                target.truncate(target.stack.len().saturating_sub(1));
+            }
         }
         wanted.rollback = Some(UnfinishedRollback::Withdraw(withdrawn));
         self.update_settings(&mut plan, is_dry)?;
         plan.mark_rolled_back();
 
+        // The working tree returns to the newest revision that was not rolled back anywhere.
         let wanted = &plan.wanted;
         let entry = wanted
             .newest(|entry| !wanted.rolled_back.contains(&entry.origin))
@@ -228,11 +239,12 @@ impl Staging<'_> {
         self.update_settings(&mut plan, is_dry)?;
         plan.mark_rolled_back();
 
+        // The tree gets the current settings of the wizard, unless some host has it with these already.
         let current = self.targets.newest(|entry| !entry.has_old_settings);
-        let is_exact = plan
+        let up_to_date = plan
             .wanted
             .newest(|old| is_wanted(old) && old.revision == revision && !old.has_old_settings);
-        let tree = match (is_exact, current) {
+        let tree = match (up_to_date, current) {
             (None, Some(current)) => self.with_settings(revision, current.revision)?.0,
             _ => self.tree_of(revision)?,
         };
@@ -251,33 +263,38 @@ impl Staging<'_> {
         let mut amended = BTreeMap::new();
         let wanted = &mut plan.wanted;
         let mut ids = BTreeMap::new();
-        let own = wanted
+        let of_hosts = wanted
             .hosts
             .iter_mut()
             .map(|(name, target)| (before.target_of(name), target));
-        for (was, target) in own.chain([(&before.default, &mut wanted.default)]) {
-            let Target { revision, stack, .. } = &*target;
-            let key = (*revision, stack.last().is_some_and(|top| top.has_old_settings));
-            if key.0 == was.revision {
+        for (previous, target) in of_hosts.chain([(&before.default, &mut wanted.default)]) {
+            let revision = target.revision;
+            let has_old_settings = target.stack.last().is_some_and(|top| top.has_old_settings);
+            if revision == previous.revision {
                 continue;
             }
 
+            let key = (revision, has_old_settings);
             let number = match amended.get(&key) {
                 Some(number) => *number,
-                None if !key.1 => self.tree_of(key.0).map(|_| key.0)?,
-                None => match self.with_settings(key.0, was.revision)? {
+                None if !has_old_settings => {
+                    self.tree_of(revision)?;
+                    revision
+                }
+                None => match self.with_settings(revision, previous.revision)? {
                     (tree, true) if !is_dry => {
                         let new =
                             self.record(&tree, Outcome::Settings("settings kept".into()), true, Some(Vec::new()))?;
                         ids.insert(new.number, new.id);
                         new.number
                     }
+                    // A dry run can offer only one tree that is not recorded, as revision 0.
                     (tree, true) if plan.candidate.is_none() => {
                         ids.insert(0, tree.id());
                         plan.candidate = Some(tree);
                         0
                     }
-                    _ => key.0,
+                    _ => revision,
                 },
             };
             amended.insert(key, number);

@@ -29,12 +29,12 @@ impl Master {
             }
             Err(error) => return Err(error),
         };
-        let own = targets.registry.own_name(&this_machine(&HostFacts::detect()));
-        let own = targets.revision_of(own.unwrap_or_default()).number;
+        let own_name = targets.registry.own_name(&this_machine(&HostFacts::detect()));
+        let own_revision = targets.revision_of(own_name.unwrap_or_default()).number;
         let pushes = self.history_dir();
 
         // If its own revision is lost, the node still serves the others.
-        let mut revisions = [own].into_iter().chain(targets.current().into_iter().rev());
+        let mut revisions = [own_revision].into_iter().chain(targets.current().into_iter().rev());
         let load = |number| Store::peek::<TreeState>(&pushes.join(file_of(number))).ok().flatten();
         let Some(tree) = revisions.find_map(load) else {
             return Ok(BTreeMap::new());
@@ -57,6 +57,7 @@ impl Master {
     }
 }
 
+/// Reads `cfservd.conf` with its imports, and returns the texts of those that lie within `inputs`.
 fn files(mut inputs: Inputs<'_>) -> BTreeMap<BString, Vec<u8>> {
     Outline::read(ENTRY, &mut inputs);
     let is_inside = |name: &BString| !name.starts_with(b"/") && name.split_str("/").all(|part| part != b"..");

@@ -138,7 +138,9 @@ pub fn amend(master: &Master, what: &str, paths: &[&str], edit: &mut Edit<'_>) -
 
         for target in staging.targets.targets_mut(None) {
             if let Some(revision) = amended.get(&target.revision) {
-                target.stack.iter_mut().for_each(|entry| entry.has_old_settings = true);
+                for entry in &mut target.stack {
+                    entry.has_old_settings = true;
+                }
                 target.amend(*revision);
             }
         }

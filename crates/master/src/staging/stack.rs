@@ -1,4 +1,7 @@
 //! The revisions that one host has been given, as a stack: a push adds to it, and a rollback takes off it.
+//!
+//! Each entry of the stack is a *generation*: one revision as one push gave it to the host. The host keeps a journal for each generation,
+//! and reverts that journal when the master tells it that the generation is *withdrawn*.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -11,7 +14,7 @@ use dsau_transfer::fsx::Revision;
 
 /// Earlier targets that are remembered for each host.
 const MAX_EARLIER: usize = 4;
-/// Entries of a stack.
+/// The most entries of a stack.
 const MAX_STACK: usize = 16;
 /// Withdrawn generations that a host is told about.
 const MAX_WITHDRAWN: usize = 16;
@@ -40,11 +43,13 @@ pub(super) struct Entry {
 
 impl Entry {
     pub fn new(push: u64, revision: u64) -> Entry {
+        // A generation is the time in microseconds. If the clock is far off, it is a random number above the ordered ones.
         let now = u64::try_from(clock::now() / 1000)
             .ok()
             .filter(|now| Revision::ORDERED.contains(now));
         Entry {
-            generation: now.unwrap_or_else(|| RandomState::new().hash_one(clock::now()) >> 12 | Revision::ORDERED.end),
+            generation: now
+                .unwrap_or_else(|| (RandomState::new().hash_one(clock::now()) >> 12) | Revision::ORDERED.end),
             push,
             revision,
             origin: revision,
@@ -57,11 +62,12 @@ impl Entry {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Target {
     pub revision: u64,
-    /// The revisions that it had before, withdrawn or not, the latest first, each with its end in nanoseconds since the epoch.
+    /// The revisions that the host had before, withdrawn or not, the latest first. Each has the time at which it was replaced, in
+    /// nanoseconds since the epoch.
     pub earlier: Vec<(u64, i64)>,
-    /// The revision is not confirmed yet: the seconds after which the host reverts.
+    /// While the revision is not confirmed: the seconds after which the host reverts.
     pub trial: Option<u64>,
-    /// The oldest first; the last has `revision`. Empty as version 0.3 wrote it.
+    /// The oldest entry comes first, and the last one has `revision`. The stack is empty in targets that version 0.3 has written.
     #[serde(default)]
     pub stack: Vec<Entry>,
     /// The generations that were taken off the stack, the latest last.
@@ -83,6 +89,7 @@ impl Target {
         self.stack.last().map_or(self.revision, |top| top.origin)
     }
 
+    /// Whether the host is new, and waits for its first push.
     pub fn is_waiting(&self) -> bool {
         self.stack.last().is_some_and(|top| top.is_placeholder)
     }
@@ -94,8 +101,13 @@ impl Target {
 
     /// A generation that follows all that the host knows, even if the clock has gone back.
     fn next_generation(&self, proposed: u64) -> u64 {
-        let known = self.stack.iter().map(|entry| &entry.generation).chain(&self.withdrawn);
-        let last = known.filter(|known| Revision::ORDERED.contains(known)).max();
+        let last = self
+            .stack
+            .iter()
+            .map(|entry| &entry.generation)
+            .chain(&self.withdrawn)
+            .filter(|generation| Revision::ORDERED.contains(generation))
+            .max();
         last.map_or(proposed, |last| proposed.max(last + 1))
     }
 
@@ -111,7 +123,7 @@ impl Target {
         self.move_to(entry.revision);
     }
 
-    /// Withdraws the entries above the first `depth`, but never the last one. Returns their origins.
+    /// Withdraws the entries above the first `depth`, but never the bottom one. Returns their origins.
     pub fn truncate(&mut self, depth: usize) -> Vec<u64> {
         let above = self.stack.split_off(depth.max(1).min(self.stack.len()));
         self.withdrawn.extend(above.iter().rev().map(|entry| entry.generation));
@@ -124,14 +136,16 @@ impl Target {
     /// Gives the top entry a revision that differs only in the master's own settings.
     pub fn amend(&mut self, revision: u64) {
         if let Some(top) = self.stack.last_mut() {
-            (top.revision, top.has_old_settings) = (revision, false);
+            top.revision = revision;
+            top.has_old_settings = false;
         }
         self.move_to(revision);
     }
 
     /// Takes the stack of a planned target.
     pub fn adopt(&mut self, planned: &Target) {
-        (self.stack, self.withdrawn) = (planned.stack.clone(), planned.withdrawn.clone());
+        self.stack = planned.stack.clone();
+        self.withdrawn = planned.withdrawn.clone();
         self.trial = None;
         self.move_to(planned.revision);
     }
@@ -140,14 +154,14 @@ impl Target {
     pub fn return_to(&mut self, before: &Target) {
         let was_there = |entry: &Entry| before.stack.iter().any(|old| old.generation == entry.generation);
         self.truncate(self.stack.iter().take_while(|entry| was_there(entry)).count());
-        let mut next = self.next_generation(Entry::new(0, 0).generation)..;
+
+        let mut next = self.next_generation(Entry::new(0, 0).generation);
         self.stack = before.stack.clone();
-        for entry in self
-            .stack
-            .iter_mut()
-            .filter(|entry| self.withdrawn.contains(&entry.generation))
-        {
-            entry.generation = next.next().unwrap_or_default();
+        for entry in &mut self.stack {
+            if self.withdrawn.contains(&entry.generation) {
+                entry.generation = next;
+                next += 1;
+            }
         }
         self.trial = None;
         self.move_to(before.revision);
@@ -157,7 +171,9 @@ impl Target {
     pub fn expire(&mut self) {
         match (self.trial.take(), self.earlier.first()) {
             (Some(_), Some((previous, _))) if self.stack.is_empty() => self.move_to(*previous),
-            (Some(_), _) => drop(self.truncate(self.stack.len().saturating_sub(1))),
+            (Some(_), _) => {
+                self.truncate(self.stack.len().saturating_sub(1));
+            }
             (None, _) => {}
         }
     }
@@ -179,8 +195,8 @@ impl Target {
     /// The stack that the moves of version 0.3 amount to. Its generations have the numbers of their revisions, as on the hosts.
     pub fn derive_stack(&mut self, ids: &BTreeMap<u64, String>, pushes: &[Push]) {
         let push_of = |number: u64| pushes.iter().find(|push| push.number == number);
-        let moves = self.earlier.iter().rev().map(|(revision, _)| *revision);
-        for revision in moves.chain([self.revision]) {
+        let earlier = self.earlier.iter().rev().map(|(revision, _)| *revision);
+        for revision in earlier.chain([self.revision]) {
             let push = push_of(revision);
             let restored = push
                 .and_then(|push| push_of(push.restores))
@@ -188,17 +204,18 @@ impl Target {
             let is_same =
                 |entry: &Entry| ids.get(&entry.revision) == ids.get(&revision) || Some(entry.push) == restored;
             let is_amended = push.is_some_and(|push| push.outcome.is_amendment());
-            let replaced = self.stack.iter().rposition(is_same).or(self
-                .stack
-                .len()
-                .checked_sub(1)
-                .filter(|_| is_amended));
+
+            // A return to an earlier tree replaces the entry of that tree, and an amendment replaces the top entry.
+            let replaced = match self.stack.iter().rposition(is_same) {
+                None if is_amended => self.stack.len().checked_sub(1),
+                same => same,
+            };
             let push = replaced.map_or(restored.unwrap_or(revision), |at| self.stack[at].push);
             let origin = replaced.map_or(revision, |at| self.stack[at].origin);
             self.stack.retain(|entry| entry.push < push);
-            self.stack
-                .iter_mut()
-                .for_each(|entry| entry.has_old_settings |= is_amended);
+            for entry in &mut self.stack {
+                entry.has_old_settings |= is_amended;
+            }
 
             self.stack.push(Entry {
                 generation: revision,

@@ -1,5 +1,5 @@
-//! A change that was stopped or rolled back stays in the working tree or in git, where the next push would take it along. This finds it
-//! there, also in a file that has been edited further.
+//! Finds stopped changes in a tree. A change that was stopped or rolled back stays in the working tree or in git, where the next push would
+//! take it along. It is found even in a file that has been edited further.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeSet, HashMap};
@@ -33,19 +33,19 @@ pub struct StoppedChange {
     pub cause: StopCause,
     /// The files that still have their change.
     pub paths: Vec<BString>,
-    /// They are all that the revision changed.
+    /// `paths` are all the files that the revision changed.
     pub is_whole: bool,
 }
 
 impl Plan {
     /// Marks what a rollback takes from hosts.
     pub(super) fn mark_rolled_back(&mut self) {
-        let tops = self.before.registry.identities.keys().filter_map(|host| {
+        let withdrawn_moves = self.before.registry.identities.keys().filter_map(|host| {
             let [from, to] = [&self.before, &self.wanted].map(|targets| targets.target_of(host));
             let is_gone = to.withdrawn.contains(&from.stack.last()?.generation);
             is_gone.then_some((from.revision, to.revision))
         });
-        for (revision, base) in BTreeSet::from_iter(tops.filter(|(_, base)| *base > 0)) {
+        for (revision, base) in BTreeSet::from_iter(withdrawn_moves.filter(|(_, base)| *base > 0)) {
             self.wanted.add_stopped(Stopped {
                 revision,
                 base,
@@ -79,16 +79,20 @@ fn has_change([old, new, now]: [Option<&TreeObject>; 3], contents: &Contents) ->
     }
     counts.retain(|_, [old, new, _]| old != new);
     let is_kept = |[old, new, now]: &[usize; 3]| if new > old { now >= new } else { now <= new };
-    (!counts.is_empty() || old.is_some_and(|old| old.digest == new.digest)) && counts.values().all(is_kept)
+    if counts.is_empty() {
+        // No line was added or removed. The change counts only if it left the content alone, and so was one of permissions.
+        return old.is_some_and(|old| old.digest == new.digest);
+    }
+    counts.values().all(is_kept)
 }
 
 impl Stopped {
-    /// `None` if the tree has nothing of it, or the revisions are no longer kept.
+    /// What `tree` has of this change. Returns `None` if it has nothing of it, or the revisions are no longer kept.
     fn found_in(&self, tree: &TreeState, log: &PushLog) -> Option<StoppedChange> {
         let base = log.tree(self.base).ok()??;
         let stopped = log.tree(self.revision).ok()??;
         let mut paths: Vec<BString> = base.changes(&stopped).into_iter().map(|(path, _)| path).collect();
-        paths.retain(|path| MASTER_ONLY.iter().chain([&MEMBERS]).all(|own| path != own));
+        paths.retain(|path| path != MEMBERS && MASTER_ONLY.iter().all(|file| path != file));
         let is_directory = |path: &BString| {
             [&base, &stopped]
                 .into_iter()
@@ -97,8 +101,9 @@ impl Stopped {
         };
 
         // What no host gets, and the directories that git does not store, must not make the change seem partial.
-        let is_delivered = [&base, &stopped].map(|tree| tree.delivered(&log.contents));
-        paths.retain(|path| is_delivered.iter().any(|has| has(path)));
+        let base_delivers = base.delivered(&log.contents);
+        let stopped_delivers = stopped.delivered(&log.contents);
+        paths.retain(|path| base_delivers(path) || stopped_delivers(path));
         if !paths.iter().all(is_directory) {
             paths.retain(|path| !is_directory(path));
         }
@@ -137,22 +142,28 @@ impl Staging<'_> {
         }
 
         let log = self.master.push_log()?;
-        let current: BTreeSet<u64> = hosts.iter().map(|host| self.targets.target_of(host).revision).collect();
-        let current = LazyCell::new(|| Vec::from_iter(current.iter().map(|number| log.tree(*number).ok().flatten())));
+        let revisions: BTreeSet<u64> = hosts.iter().map(|host| self.targets.target_of(host).revision).collect();
+        let current_trees =
+            LazyCell::new(|| Vec::from_iter(revisions.iter().map(|number| log.tree(*number).ok().flatten())));
         let found = marks.into_iter().filter_map(|stopped| {
             let mut found = stopped.found_in(tree, &log)?;
-            let had = |tree: &Option<TreeState>| Some(stopped.found_in(tree.as_ref()?, &log)?.paths);
-            let had: Vec<BTreeSet<BString>> = current
+
+            // A path is left out if all the hosts have its change already.
+            let changed_paths = |tree: &Option<TreeState>| Some(stopped.found_in(tree.as_ref()?, &log)?.paths);
+            let present: Vec<BTreeSet<BString>> = current_trees
                 .iter()
-                .map(|tree| had(tree).into_iter().flatten().collect())
+                .map(|tree| changed_paths(tree).into_iter().flatten().collect())
                 .collect();
-            found.paths.retain(|path| !had.iter().all(|paths| paths.contains(path)));
+            found
+                .paths
+                .retain(|path| !present.iter().all(|paths| paths.contains(path)));
             (!found.paths.is_empty()).then_some(found)
         });
         Ok(found.max_by_key(|found| (found.is_whole, found.cause)))
     }
 
-    /// A revision that was rolled back on other hosts, with those of `hosts` from which a tree takes its whole change.
+    /// Finds a revision that was rolled back on other hosts, and of whose change `tree` has nothing. Returns its number, and those of
+    /// `hosts` that still have the revision and so would lose the change.
     pub fn spread_rollback(
         &self,
         tree: &TreeState,
@@ -176,13 +187,13 @@ impl Staging<'_> {
         Ok(None)
     }
 
-    /// For a push to all hosts, which an administrator wants although it has stopped changes: they are no longer marked once the plan
-    /// is committed.
+    /// Makes the plan forget the stopped changes that `tree` contains as a whole. This is for a push to all hosts, which the administrator
+    /// wants despite these changes.
     pub fn forgive(&self, plan: &mut Plan, tree: &TreeState) -> Result<(), StagingError> {
         self.unmark(plan, tree, |_| true)
     }
 
-    /// The same for a rollout to some hosts, and the changes whose rollouts it completes.
+    /// As [`Staging::forgive`], for a rollout to some hosts. It forgets only the changes whose stopped rollouts it completes.
     pub fn forgive_completed(&self, plan: &mut Plan, tree: &TreeState, hosts: &[&str]) -> Result<(), StagingError> {
         let hosts: BTreeSet<_> = hosts
             .iter()

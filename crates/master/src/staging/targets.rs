@@ -1,4 +1,7 @@
 //! The file `targets`: which revision each host gets, and how the master recognizes it. Its existence switches staging on.
+//!
+//! The *target* of a host is its revision, with the stack of those that it had before. The *origin* of a revision is the revision that it
+//! was before the wizard changed its own settings in it.
 
 mod stored;
 
@@ -51,9 +54,9 @@ pub struct UnfinishedRollout {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum UnfinishedRollback {
-    /// Of the revision with this origin.
+    /// It withdraws the revision with this origin.
     Withdraw(u64),
-    /// To this push, of these hosts or all.
+    /// It returns these hosts, or all, to this push.
     Return(u64, Option<Vec<String>>),
 }
 
@@ -85,7 +88,7 @@ pub(super) struct Stopped {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "StoredTargets", into = "StoredTargets")]
 pub struct Targets {
-    /// For hosts without an entry of their own: new and unknown ones, and those that had every push.
+    /// The target of the hosts without an entry of their own: new and unknown ones, and those that had every push.
     pub(super) default: Target,
     pub(super) hosts: Shared<BTreeMap<String, Target>>,
     /// The IDs of all revisions that are named here.
@@ -126,11 +129,10 @@ impl Targets {
         }
     }
 
+    /// Ends what is valid only while a `cfrun` is active: the running rollout, and the trials.
     pub(super) fn expire(&mut self) {
-        if let Some(rollout) = self
-            .rollout
-            .as_mut()
-            .filter(|rollout| rollout.state == RolloutState::Running)
+        if let Some(rollout) = &mut self.rollout
+            && rollout.state == RolloutState::Running
         {
             rollout.state = RolloutState::Interrupted;
         }
@@ -161,7 +163,11 @@ impl Targets {
         let Some(hosts) = hosts else {
             return self.hosts.values_mut().chain([&mut self.default]).collect();
         };
-        hosts.iter().for_each(|host| _ = self.target_mut(host));
+
+        // Each of the hosts first gets an entry of its own.
+        for host in hosts {
+            self.target_mut(host);
+        }
         let named: BTreeSet<_> = hosts.iter().map(|host| normalized_host_name(host)).collect();
         self.hosts
             .iter_mut()
@@ -199,9 +205,10 @@ impl Targets {
         let previous = self.all().filter_map(|target| Some(target.earlier.first()?.0));
         let stacked = self
             .all()
-            .flat_map(|target| target.stack.iter().rev().take(KEPT_REVISIONS));
+            .flat_map(|target| target.stack.iter().rev().take(KEPT_REVISIONS))
+            .map(|entry| entry.revision);
         let stopped = self.stopped.iter().flat_map(|stopped| [stopped.revision, stopped.base]);
-        let stacked = stacked.map(|entry| entry.revision);
+
         previous.chain(stacked).chain(stopped).chain(self.current()).collect()
     }
 
@@ -279,7 +286,8 @@ impl Targets {
             .copied()
     }
 
-    /// Marks the change from the newest revision before, and from those that the failed hosts had.
+    /// Records `revision` as a stopped change. The change is recorded from each of `bases`, which the failed hosts had, and from the newest
+    /// other revision.
     pub(super) fn mark_stopped(
         &mut self,
         revision: u64,
@@ -311,11 +319,11 @@ impl Targets {
 
     /// Marks the change of a rollout that has ended with its `cfrun`.
     pub(super) fn mark_interrupted(&mut self) {
-        let rollout = self
-            .rollout
-            .filter(|rollout| rollout.state == RolloutState::Interrupted);
         let is_marked = |revision| self.stopped.iter().any(|stopped| stopped.revision == revision);
-        if let Some(rollout) = rollout.filter(|rollout| !is_marked(rollout.revision)) {
+        if let Some(rollout) = self.rollout
+            && rollout.state == RolloutState::Interrupted
+            && !is_marked(rollout.revision)
+        {
             let hosts = self.unfinished_hosts.clone().unwrap_or_default();
             self.mark_stopped(rollout.revision, [], StopCause::Interruption, hosts);
         }

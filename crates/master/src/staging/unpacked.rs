@@ -18,10 +18,12 @@ use dsau_transfer::wire::manifest_order;
 pub(super) struct Unpacked(BTreeMap<BString, Result<bool, String>>);
 
 impl Unpacked {
+    /// Replaces the file of each download in `entries` by the members of the download. A download that cannot be served becomes an empty
+    /// directory.
     pub fn apply(master: &Master, tree: &TreeState, outline: &Outline, entries: &mut Manifest) -> io::Result<Unpacked> {
         let store = DownloadStore::of(master);
         let mut unpacked = Unpacked::default();
-        // What is there first wins, so a download within another one comes first.
+        // An entry that exists already is not replaced, so a download within another one is added first.
         for (path, pinned) in downloads::of_tree(master, tree, outline).into_iter().rev() {
             let name = [&path, DOWNLOAD_SUFFIX.as_bytes()].concat();
             let file = entries.position(name.as_bstr()).ok_or(io::ErrorKind::NotFound)?;
@@ -67,8 +69,8 @@ impl Unpacked {
     }
 }
 
-/// Adds the members at the path of `file`, and with its times. The objects and downloads that the site has there replace members. `is_program` makes a
-/// single file executable.
+/// Adds the members of a download at the path of `file`, and with its times. Where the site has an object or another download at the same
+/// path, that replaces the member. `is_program` makes a download of a single file executable.
 fn add(entries: &mut Manifest, file: &Entry, members: &Index, is_program: bool) -> io::Result<()> {
     let of_site: HashMap<BString, Entry> = entries
         .iter()
@@ -99,15 +101,20 @@ fn add(entries: &mut Manifest, file: &Entry, members: &Index, is_program: bool) 
 
         match member {
             Stored::Directory => entry.kind = Kind::Dir,
-            Stored::Link(target) => (entry.kind, entry.mode, entry.target) = (Kind::Link, 0o777, path_of(target)),
+            Stored::Link(target) => {
+                entry.kind = Kind::Link;
+                entry.mode = 0o777;
+                entry.target = path_of(target);
+            }
             Stored::File {
                 digest,
                 size,
                 executable,
             } => {
                 let digest = blake3::Hash::from_hex(digest).map_err(io::Error::other)?;
-                (entry.size, entry.digest) = (*size, Some(*digest.as_bytes()));
-                entry.mode = if *executable || is_program && key.is_empty() {
+                entry.size = *size;
+                entry.digest = Some(*digest.as_bytes());
+                entry.mode = if *executable || (is_program && key.is_empty()) {
                     0o755
                 } else {
                     0o644
@@ -124,7 +131,8 @@ fn add(entries: &mut Manifest, file: &Entry, members: &Index, is_program: bool) 
             None if !is_covered(&entry.path) => {}
             _ => continue,
         }
-        entry.mark_download(entry.path[file.path.len()..].find_iter("/").count() as u64);
+        let depth = entry.path[file.path.len()..].find_iter("/").count();
+        entry.mark_download(depth as u64);
         added.push(entry);
     }
     added.sort_by(|one, other| manifest_order(&one.path, &other.path));

@@ -28,7 +28,7 @@ pub struct Staging<'a> {
     active: Option<File>,
     /// The files of a preview exist.
     is_offering: bool,
-    /// Of the last registration.
+    /// What the last registration of hosts has found.
     pub(super) findings: Findings,
 }
 
@@ -89,15 +89,14 @@ impl<'a> Staging<'a> {
     /// The rules of the revision that was pushed last.
     pub fn site_rules(&self) -> SiteRules {
         let newest = self.targets.newest_top().map_or(0, |top| top.revision);
-        let tree = self.master.push_log().map(|log| log.tree_or_empty(newest));
-        self.outline(&tree.unwrap_or_default()).site_rules()
+        self.outline(&self.master.tree_or_empty(newest)).site_rules()
     }
 
     pub(crate) fn outline(&self, tree: &TreeState) -> Arc<Outline> {
         tree.outline("cfagent.conf", &self.master.contents())
     }
 
-    /// Notes that a push to these hosts, or to all, was refused. Nothing else of this value is written.
+    /// Notes on the disk that a push to these hosts, or to all, was refused. The changes that were made to `self` are not written.
     pub(crate) fn note_refusal(&self, hosts: Option<&[&str]>) -> Result<(), StagingError> {
         Store::open(self.master.records())?.update(TARGETS, |stored: &mut Targets| {
             let earlier = if stored.is_unfinished() {
@@ -105,19 +104,24 @@ impl<'a> Staging<'a> {
             } else {
                 Some(BTreeSet::new())
             };
-            stored.unfinished_hosts = earlier.zip(normalized(hosts)).map(|(earlier, new)| &earlier | &new);
+            // `None` means all hosts.
+            stored.unfinished_hosts = match (earlier, normalized(hosts)) {
+                (Some(earlier), Some(new)) => Some(&earlier | &new),
+                _ => None,
+            };
             stored.was_refused = true;
         })?;
         Ok(())
     }
 
-    /// Before a plan for these hosts, or for all, is carried out.
+    /// Notes the hosts of a plan before it is carried out. `None` means all hosts.
     pub(crate) fn note_hosts(&mut self, hosts: Option<&[&str]>) {
         self.remember_undeployed(hosts);
         self.targets.unfinished_hosts = normalized(hosts);
     }
 
-    /// Before a command for these hosts takes the place of the last one: keeps in mind the other hosts for which that has failed.
+    /// Updates [`Targets::undeployed`] before a command for these hosts takes the place of the last command. If the last one has failed,
+    /// its other hosts are remembered there.
     fn remember_undeployed(&mut self, hosts: Option<&[&str]>) {
         let targets = &mut self.targets;
         let is_stopped = targets
@@ -128,33 +132,36 @@ impl<'a> Staging<'a> {
             let failed = targets.unfinished_hosts.clone().unwrap_or_else(all);
             targets.undeployed.extend(failed);
         }
-        let own = normalized(hosts);
+        let named = normalized(hosts);
         targets
             .undeployed
-            .retain(|host| own.as_ref().is_some_and(|own| !own.contains(host)));
+            .retain(|host| named.as_ref().is_some_and(|named| !named.contains(host)));
     }
 
-    /// Before a rollback of these hosts: only what was left unfinished for them is theirs to complete.
+    /// Prepares a rollback of these hosts, so that it does not complete a command that was left unfinished only for other hosts.
     pub(crate) fn ignore_others(&mut self, hosts: Option<&[&str]>) {
-        let Some(own) = normalized(hosts) else { return };
-        let was_refused = own.is_subset(&self.targets.undeployed);
+        let Some(named) = normalized(hosts) else { return };
+        let was_refused = named.is_subset(&self.targets.undeployed);
         self.remember_undeployed(hosts);
         let targets = &mut self.targets;
-        if was_refused
-            || targets
-                .unfinished_hosts
-                .as_ref()
-                .is_some_and(|others| others.is_disjoint(&own))
-        {
-            (targets.rollout, targets.rollback, targets.was_refused) = (None, None, was_refused);
-            targets.unfinished_hosts = Some(own);
+        let concerns_only_others = targets
+            .unfinished_hosts
+            .as_ref()
+            .is_some_and(|others| others.is_disjoint(&named));
+        if was_refused || concerns_only_others {
+            targets.rollout = None;
+            targets.rollback = None;
+            targets.was_refused = was_refused;
+            targets.unfinished_hosts = Some(named);
         }
     }
 
     /// A plan that changes no target.
     pub(super) fn plan(&self) -> Plan {
         let mut wanted = self.targets.clone();
-        (wanted.rollout, wanted.rollback, wanted.was_refused) = (None, None, false);
+        wanted.rollout = None;
+        wanted.rollback = None;
+        wanted.was_refused = false;
         Plan {
             before: self.targets.clone(),
             wanted,
@@ -166,8 +173,8 @@ impl<'a> Staging<'a> {
     /// Sets the targets of a plan.
     pub fn commit(&mut self, plan: &Plan) -> Result<(), StagingError> {
         let wanted = &plan.wanted;
-        let own = self.targets.hosts.keys().chain(wanted.hosts.keys());
-        for host in own.cloned().collect::<BTreeSet<String>>() {
+        let hosts: BTreeSet<String> = self.targets.hosts.keys().chain(wanted.hosts.keys()).cloned().collect();
+        for host in hosts {
             self.targets.target_mut(&host).adopt(wanted.target_of(&host));
         }
 
@@ -175,8 +182,10 @@ impl<'a> Staging<'a> {
         targets.default.adopt(&wanted.default);
         targets.ids.extend(wanted.ids.clone());
         targets.was_refused = false;
-        (targets.rollout, targets.rollback) = (wanted.rollout, wanted.rollback.clone());
-        (targets.stopped, targets.rolled_back) = (wanted.stopped.clone(), wanted.rolled_back.clone());
+        targets.rollout = wanted.rollout;
+        targets.rollback = wanted.rollback.clone();
+        targets.stopped = wanted.stopped.clone();
+        targets.rolled_back = wanted.rolled_back.clone();
 
         let saved = self.save();
         // The sync of the directory can fail after the file has been replaced.
@@ -210,6 +219,7 @@ impl<'a> Staging<'a> {
             let target = self.targets.target_mut(host);
             let wanted = plan.wanted.target_of(host);
             let is_first = target.is_waiting() && !wanted.is_waiting();
+            // A revision is new if the plan puts it directly above the top of the present stack.
             let is_new = is_first || wanted.stack.iter().rev().nth(1) == target.stack.last();
             target.adopt(wanted);
             target.trial = is_new.then_some(confirm_timeout.as_secs().max(1));
@@ -227,7 +237,9 @@ impl<'a> Staging<'a> {
 
     /// Ends the trials of a good batch.
     pub fn keep(&mut self, hosts: &[&str]) -> Result<(), StagingError> {
-        hosts.iter().for_each(|host| self.targets.target_mut(host).trial = None);
+        for host in hosts {
+            self.targets.target_mut(host).trial = None;
+        }
         self.save()
     }
 
@@ -276,6 +288,7 @@ impl<'a> Staging<'a> {
         self.activate()
     }
 
+    /// Takes the lock [`ACTIVE_LOCK`], which keeps trials and the candidate of a preview valid.
     fn activate(&mut self) -> Result<(), StagingError> {
         if self.active.is_some() {
             return Ok(());

@@ -14,7 +14,7 @@ use dsau_transfer::wire::manifest_order;
 /// The paths of the files and directories directly in `values`, for one revision and one state of the registry.
 #[derive(Debug, Default)]
 pub(super) struct ValueIndex {
-    /// Those that only the owners of a name are served, by that name as a class in lower case.
+    /// The paths that are served only to the hosts which own their name. The key is that name as a class in lower case.
     by_owner: HashMap<String, Vec<BString>>,
     others: Vec<BString>,
 }
@@ -33,7 +33,7 @@ impl ValueIndex {
         index
     }
 
-    /// The paths that a host with these own directories may be served, in the order of a manifest.
+    /// The paths that may be served to a host which owns the names `own`, in the order of a manifest.
     pub fn candidates(&self, own: &[String]) -> Vec<&BStr> {
         let own = own.iter().filter_map(|class| self.by_owner.get(class)).flatten();
         let mut paths: Vec<_> = self.others.iter().chain(own).map(|path| path.as_bstr()).collect();

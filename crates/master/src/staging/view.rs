@@ -20,7 +20,7 @@ use dsau_policy::data::ValueFile;
 use dsau_policy::role_paths::{ROLES, RolePath};
 use dsau_transfer::fsx::{Entry, EntryRef, Kind, Manifest, Revision, Select, any_matches};
 
-/// Links that are followed for one path, as in Linux.
+/// The most links that are followed for one path, as in Linux.
 const MAX_LINKS: usize = 40;
 
 /// A listing of up to this many entries is made faster than it is found in a cache.
@@ -32,9 +32,9 @@ pub type Listing = (Manifest, Vec<(BString, String)>);
 /// Where an absolute path leads.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Resolved {
-    /// To this path below the top of the revision.
+    /// A path below the top of the revision.
     Inside(BString),
-    /// To this absolute path of the machine.
+    /// An absolute path of the machine, outside the revision.
     Outside(BString),
 }
 
@@ -52,11 +52,11 @@ pub enum LookupError {
 pub struct RevisionView {
     assignment: Assignment,
     tree: Arc<FrozenTree>,
-    /// The revisions that the host had before, the latest first, each with its end.
+    /// The revisions that the host had before, the latest first, each with the time at which it was replaced.
     earlier: Vec<(Arc<FrozenTree>, i64)>,
     access: Access,
     hides_secrets: bool,
-    /// Those of the revision, if the client knows them.
+    /// The rules of the revision, or the default ones for a client that does not know them.
     rules: SiteRules,
     /// The file that tells a listed host of a strict revision who it is, and its content.
     identity: Option<(Entry, String)>,
@@ -79,14 +79,12 @@ impl RevisionView {
             let text = site.identity(host, &access).to_string();
             let size = text.len() as u64;
             let digest = Some(dsau_base::digest::blake3(text.as_bytes()));
-            (
-                Entry {
-                    size,
-                    digest,
-                    ..place.to_entry()
-                },
-                text,
-            )
+            let entry = Entry {
+                size,
+                digest,
+                ..place.to_entry()
+            };
+            (entry, text)
         });
         RevisionView {
             access,
@@ -99,10 +97,12 @@ impl RevisionView {
         }
     }
 
-    /// For a client that would show a secret like any other file.
+    /// Hides all secrets, for a client that would show a secret like any other file.
     pub fn without_secrets(self) -> Self {
-        let hides_secrets = true;
-        RevisionView { hides_secrets, ..self }
+        RevisionView {
+            hides_secrets: true,
+            ..self
+        }
     }
 
     /// For a client that does not know `StrictSite`.
@@ -150,22 +150,27 @@ impl RevisionView {
         if let Some(RolePath { role, .. }) = RolePath::of(path) {
             return self.tree.outline.roles().contains(role) && !self.access.may_have_role(role);
         }
-        let Some(class) = class_of(path).filter(|_| self.identity_at(path).is_none()) else {
+        if self.identity_at(path).is_some() {
+            return false;
+        }
+        let Some(class) = class_of(path) else {
             return false;
         };
-        // Such as the backup of an editor, whose name says nothing about its class.
+
+        // A stray file in `values`, such as the backup of an editor, has a name that says nothing about its class.
         let is_stray = |name: &BStr| {
             ValueFile::of(name).is_none() && self.tree.get(path).is_some_and(|entry| entry.kind != Kind::Dir)
         };
         below(VALUES.into(), path).is_some_and(is_stray)
             || !self.is_served(class)
-            || self.tree.secrets.0.contains_key(path) && !self.is_entrusted(class)
+            || (self.tree.secrets.0.contains_key(path) && !self.is_entrusted(class))
     }
 
     fn identity_at(&self, path: &BStr) -> Option<&(Entry, String)> {
         self.identity.as_ref().filter(|(entry, _)| entry.path == path)
     }
 
+    /// Whether the client may get the secrets of a class.
     fn is_entrusted(&self, class: &BStr) -> bool {
         let host = self
             .assignment
@@ -183,7 +188,7 @@ impl RevisionView {
             .is_served(directory, host, &self.tree.outline, &targets.registry)
     }
 
-    /// The part of an absolute path below the top of the tree, under either of its names.
+    /// The part of an absolute path below the top of the tree. The top may be given by its usual path, or with links resolved.
     fn inside<'a>(&self, path: &'a BStr) -> Option<&'a BStr> {
         let usual = self.assignment.snapshot.master.paths().master();
         below(usual.as_os_str().as_bytes().as_bstr(), path).or_else(|| below(self.top(), path))
@@ -249,7 +254,8 @@ impl RevisionView {
         }
     }
 
-    /// Equal for views that have the same listing of `root` with this selection. `None` for a listing that is not worth caching.
+    /// A cache key that is equal for views with the same listing of `root` for this selection. Returns `None` for a listing that is not
+    /// worth caching.
     pub fn listing_key(&self, root: &BStr, select: &Select) -> Option<BString> {
         let parts = self.parts(root, select);
         if parts.iter().map(|part| part.len()).sum::<usize>() <= MAX_UNCACHED {
@@ -263,8 +269,9 @@ impl RevisionView {
             self.rules.owners_by_name,
             self.tree.downloads.failures()
         );
+
         // The names in `master_files`, which every run asks for, are the same for all hosts.
-        if root.is_empty() || root == GOLDEN && (select.recurse > 1 || select.digest) {
+        if root.is_empty() || (root == GOLDEN && (select.recurse > 1 || select.digest)) {
             let served = self
                 .tree
                 .directories
@@ -285,14 +292,13 @@ impl RevisionView {
             key += &format!(" {:?}", Vec::from_iter(paths));
         }
 
-        if let Some((_, text)) = self
-            .identity
-            .as_ref()
-            .filter(|(entry, _)| below(root, entry.path.as_bstr()).is_some())
+        if let Some((entry, text)) = &self.identity
+            && below(root, entry.path.as_bstr()).is_some()
         {
             key += text;
         }
 
+        // One letter for each secret in the listing: hidden, served or failed.
         let is_reached = |path: &BString| below(root, path.as_bstr()).is_some_and(|path| depth(path) <= select.recurse);
         let secrets = parts.into_iter().flat_map(|part| self.tree.secrets_in(part));
         for (path, content) in secrets.filter(|(path, _)| is_reached(path)) {
@@ -320,6 +326,7 @@ impl RevisionView {
         Ok(listing)
     }
 
+    /// Adds the entries with the numbers `rest` to a listing, and skips the directories that are not entered.
     fn list_part(
         &self,
         mut rest: Range<usize>,
@@ -333,14 +340,19 @@ impl RevisionView {
             let is_hidden = self.is_hidden(found.path);
             let is_left_out = is_hidden && below(GOLDEN.into(), found.path).is_none();
             let mut is_listed = (path.is_empty() || is_selected(select, path, found)) && !is_left_out;
-            if is_listed && found.is_secret() {
-                let why = is_hidden
-                    .then(|| LookupError::Private.to_string())
-                    .or_else(|| self.tree.secrets.failure(found.path));
-                is_listed = why.is_none();
-                unread.extend(why.map(|why| (path.into(), why)));
-            }
 
+            // A secret or download that cannot be served is reported with the reason, instead of being listed.
+            if is_listed && found.is_secret() {
+                let failure = if is_hidden {
+                    Some(LookupError::Private.to_string())
+                } else {
+                    self.tree.secrets.failure(found.path)
+                };
+                if let Some(why) = failure {
+                    is_listed = false;
+                    unread.push((path.into(), why));
+                }
+            }
             if is_listed && let Some(why) = self.tree.downloads.failure(found.path) {
                 is_listed = false;
                 unread.push((path.into(), why.clone()));
@@ -351,7 +363,11 @@ impl RevisionView {
                 let mut entry = Entry {
                     path,
                     ctime: self.ctime(found),
-                    digest: found.digest.filter(|_| select.digest && !is_hidden),
+                    digest: if select.digest && !is_hidden {
+                        found.digest
+                    } else {
+                        None
+                    },
                     ..*found
                 };
                 if !self.rules.owners_by_name {
@@ -370,6 +386,7 @@ impl RevisionView {
         Ok(())
     }
 
+    /// The change time that the client sees: no earlier than its last move from a revision in which the file differs.
     fn ctime(&self, entry: &EntryRef<'_>) -> i128 {
         let differs = |tree: &FrozenTree| tree.get(entry.path).is_none_or(|old| old.digest != entry.digest);
         self.earlier
@@ -425,7 +442,7 @@ fn is_selected(select: &Select, path: &BStr, entry: &EntryRef<'_>) -> bool {
                 .is_some_and(|path| any_matches(patterns, path.as_bstr()))
     };
     let is_included = entry.kind != Kind::File || select.include.is_empty() || matches(&select.include);
-    !matches(&select.ignore) && (entry.kind == Kind::Dir || is_included && !matches(&select.exclude))
+    !matches(&select.ignore) && (entry.kind == Kind::Dir || (is_included && !matches(&select.exclude)))
 }
 
 fn join(dir: &BStr, name: &BStr) -> BString {
@@ -439,6 +456,7 @@ fn join(dir: &BStr, name: &BStr) -> BString {
 /// The absolute path of `after` behind a link in the directory `from`, without `.` and `..`.
 fn follow(from: &BStr, target: &BStr, after: &[&[u8]]) -> BString {
     let from = if target.starts_with(b"/") { "".into() } else { from };
+    // The empty first name gives the leading slash, and `..` never removes it.
     let mut names = vec![&b""[..]];
     for name in from
         .split_str("/")
@@ -452,6 +470,7 @@ fn follow(from: &BStr, target: &BStr, after: &[&[u8]]) -> BString {
         }
     }
 
+    // An empty last name gives a trailing slash.
     if names.len() == 1 || matches!(after.last(), Some(&(b"" | b"."))) {
         names.push(b"");
     }

@@ -1,4 +1,5 @@
-//! Writes the members of groups into a frozen tree. They come from the master alone, so a host that is off stays listed.
+//! Writes the names and addresses of the members of groups into a frozen tree, for the templates and rules that use `members.GROUP`. The
+//! lists come from the registry of the master alone, so a host that is switched off stays listed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,11 +18,11 @@ impl Staging<'_> {
         let mut named = BTreeSet::new();
         let mut roles_with_groups = BTreeSet::new();
         let mut value_files = Vec::new();
-        for (key, object) in tree
+        let files = tree
             .objects
             .iter()
-            .filter(|(_, object)| object.kind == ObjectKind::File)
-        {
+            .filter(|(_, object)| object.kind == ObjectKind::File);
+        for (key, object) in files {
             let is_template = key.as_bytes().ends_with(TEMPLATE_SUFFIX);
             let in_role = tree.role_path(key.as_bytes());
             let is_part = |part| in_role.is_some_and(|path| path.part == part);
@@ -37,19 +38,25 @@ impl Staging<'_> {
                 {
                     roles_with_groups.insert(path.role);
                 }
-            } else if key.starts_with("values/") && key.ends_with(".toml") || is_part(RolePart::Defaults) {
+            } else if (key.starts_with("values/") && key.ends_with(".toml")) || is_part(RolePart::Defaults) {
                 value_files.push(key);
             }
         }
 
+        // A role that looks up members by a value may name a group in any of its values.
         if !roles_with_groups.is_empty() {
             for layer in value_files.into_iter().filter_map(|key| tree.values_in(key, &contents)) {
                 named.extend(roles_with_groups.iter().flat_map(|role| layer.texts_below(role)));
             }
         }
-        if tree.objects.keys().any(|key| key.ends_with(".cftemplate.age")) {
+
+        // Templates that are secrets must be decrypted first.
+        let has_secret_templates = tree.objects.keys().any(|key| key.ends_with(".cftemplate.age"));
+        if has_secret_templates {
             for (path, text) in Decrypted::of(self.master, tree).0 {
-                if let (true, Ok(text)) = (path.ends_with(TEMPLATE_SUFFIX), text) {
+                if path.ends_with(TEMPLATE_SUFFIX)
+                    && let Ok(text) = text
+                {
                     named.extend(member_groups(&text, true));
                 }
             }
@@ -57,7 +64,8 @@ impl Staging<'_> {
         named
     }
 
-    /// Adds the groups that templates and rules name. Returns why one of them had to be left out.
+    /// Adds the file with the members of the groups that templates and rules name. A group whose members cannot be determined is left out,
+    /// and the reason for the first such group is returned.
     pub(super) fn add_members(&self, tree: &mut TreeState, outline: &Outline) -> Result<Option<String>, StagingError> {
         let contents = self.master.contents();
         let mut named = self.named_groups(tree, outline);
@@ -69,44 +77,57 @@ impl Staging<'_> {
         }
 
         let site = Site::new(outline, &groups, &self.targets.registry);
-        let mut members: BTreeMap<String, Vec<Member>> = named.iter().map(|name| (name.clone(), Vec::new())).collect();
-        let mut doubt = None;
-        for host in self.targets.registry.known_hosts() {
-            let access = site.access(host);
-            let name = host.name;
-            let address = host
-                .addresses
-                .iter()
-                .min_by_key(|address| (address.is_loopback(), address.is_ipv6(), **address));
-            members.retain(|group, members| {
-                let problem = match (access.groups.get(group).unwrap_or(Membership::Yes), address) {
-                    (Membership::No, _) => return true,
-                    (Membership::Unknown, _) => format!("only {name} can tell whether it is a member"),
-                    (Membership::Yes, None) => format!("{name} has no address"),
-                    (Membership::Yes, Some(address)) if address.is_loopback() => {
-                        format!("{name} has only the address {address}; check /etc/hosts")
-                    }
-                    (Membership::Yes, Some(address)) => {
-                        members.push(Member {
-                            name: name.into(),
-                            address: address.to_string(),
-                        });
-                        return true;
-                    }
-                };
-                doubt.get_or_insert(format!("cannot determine members.{group}: {problem}"));
-                false
-            });
-        }
+        let (members, doubt) = list_members(&site, &named);
 
         let batch = contents.batch(0)?;
         let content = batch.add(&mut members_file(&members).as_bytes())?;
         batch.commit()?;
+
+        // The new file takes its other attributes from a file that every tree has.
         let model = tree.get(b"inputs/cfagent.conf").ok_or(StagingError::NoPolicy)?;
         let mut object = model.with_content(content);
-        (object.kind, object.mode, object.uid, object.gid) = (ObjectKind::File, 0o644, 0, 0);
+        object.kind = ObjectKind::File;
+        object.mode = 0o644;
+        object.uid = 0;
+        object.gid = 0;
         object.target.clear();
         tree.objects.insert(MEMBERS.into(), object);
         Ok(doubt)
     }
+}
+
+/// The members of each of the `named` groups. Also returns why the first group that is missing from the result had to be left out.
+fn list_members(site: &Site<'_>, named: &BTreeSet<String>) -> (BTreeMap<String, Vec<Member>>, Option<String>) {
+    let mut members: BTreeMap<String, Vec<Member>> = named.iter().map(|name| (name.clone(), Vec::new())).collect();
+    let mut doubt = None;
+    for host in site.registry.known_hosts() {
+        let access = site.access(host);
+        let name = host.name;
+        // IPv4 is preferred to IPv6, and a loopback address comes last.
+        let address = host
+            .addresses
+            .iter()
+            .min_by_key(|address| (address.is_loopback(), address.is_ipv6(), **address));
+        members.retain(|group, members| {
+            let problem = match (access.groups.get(group).unwrap_or(Membership::Yes), address) {
+                (Membership::No, _) => return true,
+                (Membership::Unknown, _) => format!("only {name} can tell whether it is a member"),
+                (Membership::Yes, None) => format!("{name} has no address"),
+                (Membership::Yes, Some(address)) if address.is_loopback() => {
+                    format!("{name} has only the address {address}; check /etc/hosts")
+                }
+                (Membership::Yes, Some(address)) => {
+                    members.push(Member {
+                        name: name.into(),
+                        address: address.to_string(),
+                    });
+                    return true;
+                }
+            };
+            doubt.get_or_insert(format!("cannot determine members.{group}: {problem}"));
+            false
+        });
+    }
+
+    (members, doubt)
 }

@@ -13,10 +13,12 @@ pub(super) fn add_host_list(tree: &mut TreeState, working_tree: &Path, log: &Pus
     let list = working_tree.join(CLIENTS);
     let hosts = CfrunHosts::read(&list).unwrap_or_default().hosts;
     let files: BTreeSet<_> = hosts.into_iter().map(|host| host.file).chain([list]).collect();
-    files
-        .iter()
-        .filter_map(|file| file.strip_prefix(working_tree).ok())
-        .try_for_each(|path| add_file(tree, working_tree, path, log))
+    for file in &files {
+        if let Ok(path) = file.strip_prefix(working_tree) {
+            add_file(tree, working_tree, path, log)?;
+        }
+    }
+    Ok(())
 }
 
 /// Adds a file of the working tree, if it exists and `tree` has its directory.
@@ -27,18 +29,17 @@ pub(super) fn add_file(tree: &mut TreeState, working_tree: &Path, path: &Path, l
             .get(&key(dir))
             .is_some_and(|dir| dir.kind == ObjectKind::Dir)
     };
-    let fits = path
+    let has_parent = path
         .parent()
-        .is_none_or(|dir| dir.as_os_str().is_empty() || is_dir(dir))
-        && !is_dir(path);
+        .is_none_or(|dir| dir.as_os_str().is_empty() || is_dir(dir));
 
-    if fits && working_tree.join(path).is_file() {
+    if has_parent && !is_dir(path) && working_tree.join(path).is_file() {
         let object = TreeState::freeze_file(&working_tree.join(path), &log.contents)?;
-        if tree
+        let is_unchanged = tree
             .objects
             .get(&key(path))
-            .is_none_or(|old| !old.has_content_of(&object))
-        {
+            .is_some_and(|old| old.has_content_of(&object));
+        if !is_unchanged {
             tree.objects.insert(key(path), object);
         }
     }

@@ -1,4 +1,7 @@
 //! Finds the owner of each directory of `master_files`, and the doubts about it.
+//!
+//! The *owner* is what the name of the directory stands for, such as a host or a group. It decides which hosts are served the directory. A
+//! file is *private* if not every user may read it.
 
 use std::cell::{LazyCell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,7 +56,10 @@ impl DirectoryVerdict {
         private_files: usize,
         checked: Result<Option<Warning>, Cause>,
     ) -> DirectoryVerdict {
-        let (warning, cause) = checked.map_or_else(|cause| (None, Some(cause)), |warning| (warning, None));
+        let (warning, cause) = match checked {
+            Ok(warning) => (warning, None),
+            Err(cause) => (None, Some(cause)),
+        };
         DirectoryVerdict {
             refusal: cause.map(|cause| AudienceRefusal {
                 directory: directory.clone(),
@@ -67,7 +73,7 @@ impl DirectoryVerdict {
     }
 }
 
-/// One tree with its policy and the hosts.
+/// Judges who may read the directories of one tree, by its policy and the registry of hosts.
 pub(super) struct Privacy<'a> {
     tree: &'a TreeState,
     pub site: Site<'a>,
@@ -77,7 +83,9 @@ pub(super) struct Privacy<'a> {
     /// The short names that several listed hosts have.
     shared_names: BTreeSet<String>,
     access: OnceCell<Vec<(KnownHost<'a>, Access)>>,
+    /// See [`Privacy::find_open_groups`].
     open_groups: OnceCell<BTreeMap<String, Cause>>,
+    /// By group: the result of [`Privacy::vague_host`].
     vague_groups: OnceCell<BTreeMap<BString, &'a str>>,
 }
 
@@ -102,26 +110,22 @@ impl<'a> Privacy<'a> {
         }
     }
 
-    /// The groups are evaluated once for each host, however many directories there are.
+    /// The known hosts with their access. It is evaluated once for each host, however many directories there are.
     pub fn hosts(&self) -> &[(KnownHost<'a>, Access)] {
         let hosts = self.site.registry.known_hosts();
         self.access
             .get_or_init(|| hosts.map(|host| (host, self.site.access(host))).collect())
     }
 
-    /// The first host that alone can tell whether it belongs to a group.
+    /// The first host whose membership of a group the master cannot determine.
     fn vague_host(&self, group: &[u8]) -> Option<&str> {
         let find = || {
             let mut vague = BTreeMap::new();
             for host in self.site.registry.known_hosts() {
-                for (group, _) in self
-                    .site
-                    .access(host)
-                    .groups
-                    .possible()
-                    .filter(|(_, is)| *is == Membership::Unknown)
-                {
-                    vague.entry(group.into()).or_insert(host.name);
+                for (group, membership) in self.site.access(host).groups.possible() {
+                    if membership == Membership::Unknown {
+                        vague.entry(group.into()).or_insert(host.name);
+                    }
                 }
             }
             vague
@@ -129,6 +133,7 @@ impl<'a> Privacy<'a> {
         self.vague_groups.get_or_init(find).get(group).copied()
     }
 
+    /// The verdicts about the directories of `master_files`, and about the roles.
     pub fn findings(&self) -> Vec<DirectoryVerdict> {
         let mut private = private_files(self.tree);
         let is_directory = |name: &BString| {
@@ -170,39 +175,44 @@ impl<'a> Privacy<'a> {
 
     /// As [`Privacy::findings`], for `values/CLASS.toml`, or else `values/CLASS`.
     pub fn findings_about_values(&self) -> Vec<DirectoryVerdict> {
-        let finding = |class: BString| {
-            let file = BString::from(format!("{VALUES}/{class}.toml"));
-            let secrets = BString::from(format!("{VALUES}/{class}"));
-            let is_directory = |path: &BString| self.tree.get(path).is_some_and(|found| found.kind == ObjectKind::Dir);
-            let has_plain = self.tree.get(&file).is_some();
-            let file = if has_plain {
-                file
-            } else {
-                Some(secrets).filter(is_directory)?
-            };
-            let private = Vec::from_iter((has_plain && self.tree.is_private(&file)).then(|| file.clone()));
-            let owner = self.owner(class.as_bstr());
-            let checked = match owner {
-                _ if class.starts_with(b".") => return None,
-                Owner::Removed => Ok(Some(Warning::AbandonedValues(file))),
-                Owner::Host
-                    if self.shared_names.contains(&class_name(&class)) && (!has_plain || !private.is_empty()) =>
-                {
-                    Ok(Some(Warning::Namesakes(file)))
-                }
-                // `doubt_about_secrets` covers these.
-                _ if !has_plain && owner != Owner::Host => return None,
-                Owner::Unknown if !private.is_empty() => Err(Cause::UnknownOwner(file)),
-                Owner::Unknown if self.site.outline.asks_for(canonify(&class).as_bstr()) => Ok(None),
-                Owner::Unknown => Ok(Some(Warning::UnownedValues(file))),
-                _ => self.check(class.as_bstr(), owner, &private).map(|warning| {
-                    let is_miscased = owner == Owner::Host && self.is_miscased(&class);
-                    warning.or(is_miscased.then_some(Warning::MiscasedValues(file)))
-                }),
-            };
-            Some(DirectoryVerdict::new(class, owner, private.len(), checked))
+        value_classes(self.tree)
+            .into_iter()
+            .filter_map(|class| self.finding_about_values(class))
+            .collect()
+    }
+
+    fn finding_about_values(&self, class: BString) -> Option<DirectoryVerdict> {
+        let plain_file = BString::from(format!("{VALUES}/{class}.toml"));
+        let secrets = BString::from(format!("{VALUES}/{class}"));
+        let has_plain = self.tree.get(&plain_file).is_some();
+        if !has_plain && self.tree.get(&secrets)?.kind != ObjectKind::Dir {
+            return None;
+        }
+
+        let file = if has_plain { plain_file } else { secrets };
+        let mut private = Vec::new();
+        if has_plain && self.tree.is_private(&file) {
+            private.push(file.clone());
+        }
+
+        let owner = self.owner(class.as_bstr());
+        let checked = match owner {
+            _ if class.starts_with(b".") => return None,
+            Owner::Removed => Ok(Some(Warning::AbandonedValues(file))),
+            Owner::Host if self.shared_names.contains(&class_name(&class)) && (!has_plain || !private.is_empty()) => {
+                Ok(Some(Warning::Namesakes(file)))
+            }
+            // `doubt_about_secrets` covers these.
+            _ if !has_plain && owner != Owner::Host => return None,
+            Owner::Unknown if !private.is_empty() => Err(Cause::UnknownOwner(file)),
+            Owner::Unknown if self.site.outline.asks_for(canonify(&class).as_bstr()) => Ok(None),
+            Owner::Unknown => Ok(Some(Warning::UnownedValues(file))),
+            _ => self.check(class.as_bstr(), owner, &private).map(|warning| {
+                let is_miscased = owner == Owner::Host && self.is_miscased(&class);
+                warning.or(is_miscased.then_some(Warning::MiscasedValues(file)))
+            }),
         };
-        value_classes(self.tree).into_iter().filter_map(finding).collect()
+        Some(DirectoryVerdict::new(class, owner, private.len(), checked))
     }
 
     /// A warning if a host would get other directories or groups with these aliases.
@@ -244,19 +254,12 @@ impl<'a> Privacy<'a> {
             Owner::Group => match self.vague_host(group.as_bytes()) {
                 Some(host) => Some(format!("only {host} can tell whether it has the class {class}")),
                 None => {
-                    let cause = self
-                        .open_groups
-                        .get_or_init(|| self.find_open_groups())
-                        .get(&group)?
-                        .clone();
-                    Some(
-                        AudienceRefusal {
-                            directory: class.into(),
-                            cause,
-                        }
-                        .to_string()
-                        .replace("master_files/", ""),
-                    )
+                    let open_groups = self.open_groups.get_or_init(|| self.find_open_groups());
+                    let refusal = AudienceRefusal {
+                        directory: class.into(),
+                        cause: open_groups.get(&group)?.clone(),
+                    };
+                    Some(refusal.to_string().replace("master_files/", ""))
                 }
             },
             _ => Some(format!(
@@ -280,8 +283,8 @@ impl<'a> Privacy<'a> {
             Owner::Public
         } else if groups.contains(&*class.to_str_lossy()) {
             Owner::Group
-        } else if is_restricted && self.host_directories.contains(&lower)
-            || !is_restricted && is_named_host(directory, outline)
+        } else if (is_restricted && self.host_directories.contains(&lower))
+            || (!is_restricted && is_named_host(directory, outline))
         {
             Owner::Host
         } else if outline.is_declared_public(directory) {
@@ -301,7 +304,7 @@ impl<'a> Privacy<'a> {
         }
     }
 
-    /// `files` are the private files of the directory.
+    /// Returns a warning about a directory, or the cause for which it must not be pushed. `files` are its private files.
     fn check(&self, directory: &BStr, owner: Owner, files: &[BString]) -> Result<Option<Warning>, Cause> {
         let outline = self.site.outline;
         let class = canonify(directory);
@@ -316,10 +319,10 @@ impl<'a> Privacy<'a> {
                 if let Some(cause) = self.open_groups.get_or_init(|| self.find_open_groups()).get(&*group) {
                     return Err(cause.clone());
                 }
-                Ok(files
-                    .first()
-                    .filter(|_| self.vague_host(&class).is_some())
-                    .map(client_class))
+                if self.vague_host(&class).is_none() {
+                    return Ok(None);
+                }
+                Ok(files.first().map(client_class))
             }
             Owner::Host if self.shared_names.contains(&class_name(directory)) => {
                 Ok(files.first().cloned().map(Warning::Namesakes))
@@ -330,6 +333,7 @@ impl<'a> Privacy<'a> {
         }
     }
 
+    /// As [`Privacy::check`], for a directory whose name the master cannot attribute.
     fn check_unknown(&self, directory: &BStr, files: &[BString]) -> Result<Option<Warning>, Cause> {
         let outline = self.site.outline;
         // The directory of a group is private whatever the modes of its files.
@@ -371,17 +375,19 @@ impl<'a> Privacy<'a> {
             let word = class_name(word);
             word == class || word == "module" || word == "prepmodule"
         };
-        let mut words = self
-            .inputs
-            .texts
-            .values()
-            .flat_map(|text| text.lines())
-            .filter(|line| !line.trim_start().starts_with(b"#"))
-            .flat_map(|line| line.split(|byte| !byte.is_ascii_alphanumeric() && !b"_-".contains(byte)));
+        let policy_has_hint = || {
+            self.inputs
+                .texts
+                .values()
+                .flat_map(|text| text.lines())
+                .filter(|line| !line.trim_start().starts_with(b"#"))
+                .flat_map(|line| line.split(|byte| !byte.is_ascii_alphanumeric() && !b"_-".contains(byte)))
+                .any(is_hint)
+        };
         directory.contains(&b'.')
             || is_address_class(directory)
             || self.site.registry.known_hosts().any(is_nameless)
-            || words.any(is_hint)
+            || policy_has_hint()
             || !addresses_of(&directory.to_str_lossy()).is_empty()
     }
 
@@ -412,7 +418,7 @@ impl<'a> Privacy<'a> {
                     groups.contains(&*class.to_str_lossy()) || self.host_directories.contains(&class_name(class));
                 by_address(class).or((!is_known).then_some(Membership::Unknown))
             };
-            // This goes through every member of every group.
+            // This is evaluated only if needed, because it goes through every member of every group.
             let strict = LazyCell::new(|| outline.classes_with(host, &unattributed));
             for (group, membership) in self.site.access(host).groups.possible() {
                 let is_new = membership == Membership::Yes && !open.contains_key(&*group.to_str_lossy());

@@ -17,9 +17,9 @@ use dsau_policy::KnownHost;
 pub struct Directory {
     pub name: BString,
     pub owner: Owner,
-    /// The hosts that are served it. `None`: all, including those that the master does not recognize.
+    /// The hosts that are served the directory. `None` means all, including those that the master does not recognize.
     pub hosts: Option<Vec<String>>,
-    /// How many of its files not every user may read.
+    /// The number of its files that not every user may read.
     pub private_files: usize,
     /// Why it cannot be pushed.
     pub refusal: Option<AudienceRefusal>,
@@ -49,9 +49,10 @@ impl Master {
         let privacy = Privacy::new(&tree, Site::new(&outline, &groups, &registry), &inputs);
         let stranger = privacy.site.access(KnownHost::default());
         let mut owners = HashMap::<&String, Vec<_>>::new();
-        for host in privacy.hosts() {
-            for class in BTreeSet::from_iter(&host.1.own) {
-                owners.entry(class).or_default().push(host);
+        for entry in privacy.hosts() {
+            let (_, access) = entry;
+            for class in BTreeSet::from_iter(&access.own) {
+                owners.entry(class).or_default().push(entry);
             }
         }
 

@@ -1,4 +1,4 @@
-//! What a push takes from a host that it cannot do without, or has already read.
+//! Finds what a push takes from a host: files that its login needs, groups and roles, and secrets that the host has already read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ const ADMIN_GROUPS: [&str; 4] = ["%sudo", "%wheel", "%admin", "%adm"];
 const SUDOERS: &str = "/etc/sudoers";
 const AUTHORIZED_KEYS: &str = "/authorized_keys";
 
-/// A tree with its policy.
+/// One side of a comparison: the old or the new tree, with its policy.
 pub(super) struct Side<'a> {
     tree: &'a TreeState,
     site: Site<'a>,
@@ -50,7 +50,7 @@ impl<'a> Side<'a> {
         }
     }
 
-    /// The files of keys and of sudo that a host has at least this certainly, each with its source in the tree.
+    /// The files of keys and of sudo that a host gets, each with its source in the tree. `least` is the lowest certainty that counts.
     fn login_files_of(&self, host: KnownHost<'_>, least: Membership) -> BTreeMap<BString, BString> {
         let outline = self.site.outline;
         let classes = outline.classes_with(host, &|_| None);
@@ -63,8 +63,10 @@ impl<'a> Side<'a> {
             .rules_of(&classes)
             .filter(|(_, applies)| *applies >= least)
             .filter_map(|(rule, _)| {
-                let destination =
-                    Some(outline.expand(rule.destination.as_ref()?.as_bstr())).filter(|to| is_login_file(to))?;
+                let destination = outline.expand(rule.destination.as_ref()?.as_bstr());
+                if !is_login_file(&destination) {
+                    return None;
+                }
                 let source = outline.expand(rule.promiser.as_bstr());
                 Some((destination, source.rsplit_str("/cfengine_master/").next()?.into()))
             });
@@ -77,11 +79,11 @@ impl<'a> Side<'a> {
             return path.split_str("/").any(|name| name == user.as_bytes());
         }
         let is_plain = !source.ends_with(TEMPLATE_SUFFIX) && !source.ends_with(SECRET_SUFFIX.as_bytes());
-        let text = self
-            .tree
-            .get(source)
-            .filter(|_| is_plain)
-            .and_then(|file| contents.text(&file.digest, MAX_POLICY));
+        // A file whose text is not known is taken to grant sudo.
+        let text = match self.tree.get(source) {
+            Some(file) if is_plain => contents.text(&file.digest, MAX_POLICY),
+            _ => None,
+        };
         let grants = |word: &[u8]| word == user.as_bytes() || ADMIN_GROUPS.iter().any(|group| word == group.as_bytes());
         user != "root" && text.is_none_or(|text| text.fields_with(|c| c.is_whitespace() || c == ',').any(grants))
     }
@@ -140,8 +142,12 @@ pub(super) fn lost_secrets([old, new]: [&Side<'_>; 2], hosts: &[KnownHost<'_>]) 
         .iter()
         .filter(|(path, digest)| new.secrets.get(*path) == Some(digest))
         .collect();
+    if unchanged.is_empty() {
+        return Vec::new();
+    }
+
     let mut lost = BTreeMap::<&BString, BTreeSet<String>>::new();
-    for host in hosts.iter().filter(|_| !unchanged.is_empty()) {
+    for host in hosts {
         let [before, after] = [old, new].map(|side| side.site.access(*host));
         for (path, _) in &unchanged {
             let class = class_of(path.as_bstr()).unwrap_or_default();

@@ -1,4 +1,7 @@
-//! Private files that become readable. Git keeps no modes, so any checkout can open one.
+//! Finds the private files that a push would make readable. Git keeps no modes, so any checkout can do that.
+//!
+//! A file is *closed* if the hosts install it as private, and has *opened* if it was closed and no longer is. It is *ruled* if its mode on
+//! the master is open, but a rule of the policy keeps it private on the hosts.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, HashSet};
@@ -9,11 +12,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{Review, Warning, directory};
 use crate::Master;
-use crate::history::{ObjectKind, RECIPIENTS, SECRET_SUFFIX, TreeObject, TreeState, path_of};
+use crate::history::{ObjectKind, RECIPIENTS, SECRET_SUFFIX, TreeObject, TreeState, WORLD_READ, WORLD_SEARCH, path_of};
 use dsau_policy::download::installed_name;
 use dsau_transfer::state::{Store, key_of};
 
-/// In the records of the master.
+/// The file of [`PrivateFiles`] in the records of the master.
 const FILE: &str = "private-files";
 
 /// The files that were private in any push, by their escaped paths, until one is pushed as readable with consent.
@@ -23,9 +26,9 @@ pub struct PrivateFiles(BTreeMap<String, PrivateFile>);
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct PrivateFile {
     digest: String,
-    /// Only a rule keeps it private, and a push has warned of that.
+    /// Only a rule keeps the file private, and a push has warned of that.
     is_readable_on_master: bool,
-    /// It was never private on the master. Its rule may open it, but a rename must not.
+    /// The file was never private on the master. A change of its rule may open it, but a rename must not.
     #[serde(default)]
     is_only_ruled: bool,
     /// Agents before 0.4.0 skip its rule.
@@ -52,12 +55,15 @@ impl PrivateFiles {
         let mut new = old.clone();
         if ruled.is_some() {
             new.0.retain(|_, file| !file.is_only_ruled);
-            new.0.values_mut().for_each(|file| file.needs_values = false);
+            for file in new.0.values_mut() {
+                file.needs_values = false;
+            }
         }
 
         let ruled = ruled.unwrap_or_default();
         // Nearly all files of a large tree are plainly readable, and nothing is recorded of them.
-        let is_closed_directory = |object: &TreeObject| object.kind == ObjectKind::Dir && object.mode & 0o001 == 0;
+        let is_closed_directory =
+            |object: &TreeObject| object.kind == ObjectKind::Dir && object.mode & WORLD_SEARCH == 0;
         let mut named: HashSet<_> = ruled
             .keys()
             .chain(&review.private_by_rule)
@@ -72,10 +78,10 @@ impl PrivateFiles {
 
         let may_matter = |key: &str, object: &TreeObject| {
             let mut ends = key.match_indices('/').map(|(end, _)| end).chain([key.len()]);
-            object.mode & 0o004 == 0
+            object.mode & WORLD_READ == 0
                 || key.ends_with(SECRET_SUFFIX)
                 || old.0.contains_key(key)
-                || !named.is_empty() && ends.any(|end| named.contains(&key[..end]))
+                || (!named.is_empty() && ends.any(|end| named.contains(&key[..end])))
         };
         for (path, digest) in sources(tree, may_matter) {
             let key = key_of(&path);
@@ -160,7 +166,7 @@ fn name_of(path: &BString) -> &[u8] {
 }
 
 impl Review {
-    /// What holds with or without staging: files whose mode has opened.
+    /// Finds the files that have opened from `old` to `new`. This part of a review is made with or without staging.
     pub fn of_modes(old: &TreeState, new: &TreeState, known: &PrivateFiles) -> Review {
         let changes = old.changes(new);
         // With unchanged modes, a file that both trees have is as private as it was. A secret also depends on `recipients`.
@@ -176,6 +182,7 @@ impl Review {
         let may_matter = |key: &str, _: &TreeObject| has_new_modes || !has_same_files || known.0.contains_key(key);
         let before = sources(old, may_matter);
         let after = sources(new, may_matter);
+
         let is_private = |path: &BString| is_closed(old, path) || known.get(path).is_some();
         let earlier: Vec<_> = known
             .0
@@ -183,30 +190,38 @@ impl Review {
             .map(|(key, file)| (path_of(key), file.digest.as_str()))
             .collect();
 
-        // Git also loses the mode of a file that was renamed, copied for another class, or made a template.
+        // Git also loses the mode of a file that was renamed, copied for another class, or made a template. So a new path is compared
+        // with the private files by place, content, directory and name. The sets for that are built only if there is a new path.
         let private = || before.iter().filter(|(path, _)| is_private(path));
-        let ever = || private().chain(earlier.iter().map(|(path, digest)| (path, digest)));
-        // Only a new path needs these.
-        let places = LazyCell::new(|| HashSet::<_>::from_iter(ever().map(|(path, _)| place_of(path))));
-        let empty = blake3::hash(b"").to_hex();
-        let digests = || {
-            ever()
-                .map(|(_, digest)| *digest)
-                .filter(|digest| *digest != empty.as_str())
+        let ever_private = || private().chain(earlier.iter().map(|(path, digest)| (path, digest)));
+        let removed = || private().filter(|(path, _)| !after.contains_key(*path));
+        let private_places = LazyCell::new(|| HashSet::<_>::from_iter(ever_private().map(|(path, _)| place_of(path))));
+        let private_digests = LazyCell::new(|| {
+            let mut digests: HashSet<_> = ever_private().map(|(_, digest)| *digest).collect();
+            digests.remove(blake3::hash(b"").to_hex().as_str());
+            digests
+        });
+        let removed_directories =
+            LazyCell::new(|| HashSet::<_>::from_iter(removed().map(|(path, _)| directory_of(path))));
+        let removed_names = LazyCell::new(|| HashSet::<_>::from_iter(removed().map(|(path, _)| name_of(path))));
+        let public_files = LazyCell::new(|| {
+            before
+                .iter()
+                .filter(|(path, _)| !is_private(path))
+                .map(|(path, digest)| (name_of(path), *digest))
+                .collect::<HashSet<_>>()
+        });
+
+        let may_be_renamed = |path: &BString, digest: &str| {
+            !public_files.contains(&(name_of(path), digest))
+                && (removed_directories.contains(directory_of(path)) || removed_names.contains(name_of(path)))
         };
-        let digests = LazyCell::new(|| HashSet::<_>::from_iter(digests()));
-        let gone = || private().filter(|(path, _)| !after.contains_key(*path));
-        let directories = LazyCell::new(|| HashSet::<_>::from_iter(gone().map(|(path, _)| directory_of(path))));
-        let names = LazyCell::new(|| HashSet::<_>::from_iter(gone().map(|(path, _)| name_of(path))));
-        let public = || before.iter().filter(|(path, _)| !is_private(path));
-        let public = LazyCell::new(|| HashSet::<_>::from_iter(public().map(|(path, digest)| (name_of(path), *digest))));
         let was_private = |path: &BString, digest: &str| match before.get(path) {
             Some(_) => is_closed(old, path) || known.get(path).is_some_and(|file| !file.is_only_ruled),
             None => {
-                places.contains(place_of(path))
-                    || digests.contains(digest)
-                    || !public.contains(&(name_of(path), digest))
-                        && (directories.contains(directory_of(path)) || names.contains(name_of(path)))
+                private_places.contains(place_of(path))
+                    || private_digests.contains(digest)
+                    || may_be_renamed(path, digest)
             }
         };
 
@@ -215,13 +230,13 @@ impl Review {
             .iter()
             .filter(|(path, digest)| {
                 may_have_opened(path)
-                    && (was_private(path, digest) || old.is_private(path) && !new.is_private(path))
+                    && (was_private(path, digest) || (old.is_private(path) && !new.is_private(path)))
                     && !is_closed(new, path)
             })
             .map(|(path, _)| path.clone())
             .collect();
 
-        let is_told = |path: &&BString| known.get(path).is_some_and(|file| file.is_readable_on_master);
+        let was_warned_of = |path: &&BString| known.get(path).is_some_and(|file| file.is_readable_on_master);
         let ruled: HashSet<&str> = known
             .0
             .values()
@@ -232,7 +247,7 @@ impl Review {
         Review {
             private_by_rule: opened
                 .iter()
-                .filter(|path| is_told(path) || is_only_ruled(path))
+                .filter(|path| was_warned_of(path) || is_only_ruled(path))
                 .cloned()
                 .collect(),
             only_ruled: opened.iter().filter(is_only_ruled).cloned().collect(),
@@ -252,13 +267,14 @@ impl Review {
             return opened;
         }
 
-        let told = std::mem::replace(&mut self.private_by_rule, stay_private(&opened).into_iter().collect());
+        let warned_of = std::mem::replace(&mut self.private_by_rule, stay_private(&opened).into_iter().collect());
+        // A file that a rule keeps private gets a milder warning, and only once.
         self.warnings.retain_mut(|warning| {
             let Some(path) = path(warning).filter(|path| self.private_by_rule.contains(path)) else {
                 return true;
             };
             *warning = Warning::ReadableOnMaster(path.clone());
-            !told.contains(&path)
+            !warned_of.contains(&path)
         });
         opened.retain(|path| !self.private_by_rule.contains(path));
         opened
