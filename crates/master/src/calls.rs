@@ -1,4 +1,5 @@
-//! Calls hosts in parallel.
+//! Calls hosts in parallel. A *call* connects to the `cfservd` of a host, asks it to run the agent, and collects the output and the report
+//! of that run.
 
 mod connector;
 pub mod events;
@@ -33,6 +34,8 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(20);
 const RESTART_INTERVAL: Duration = Duration::from_millis(500);
 /// Output kept per host, in bytes.
 const MAX_OUTPUT: usize = 16 << 20;
+/// The bytes that each line counts towards [`MAX_OUTPUT`] besides its text.
+const LINE_OVERHEAD: usize = 32;
 /// Time limit for connecting to each address of a host.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Each call needs a thread and a connection.
@@ -83,7 +86,7 @@ pub enum Lacks {
 pub struct CallResult {
     /// The output of the agent.
     pub lines: Vec<BString>,
-    /// Its end is omitted.
+    /// The output was too long, and its end is omitted.
     pub is_truncated: bool,
     pub failure: Option<(FailureKind, String)>,
     /// The counts of the run, from a cfservd that sends them.
@@ -193,10 +196,15 @@ impl Run<'_> {
                 let sender = sender.clone();
                 let next = &next;
                 let worker = move || {
-                    while let Some(&number) = hosts.get(next.fetch_add(1, Ordering::Relaxed))
-                        && sender.send(Progress::Began(number)).is_ok()
-                        && sender.send(Progress::Ended(number, work(number))).is_ok()
-                    {}
+                    while let Some(&number) = hosts.get(next.fetch_add(1, Ordering::Relaxed)) {
+                        if sender.send(Progress::Began(number)).is_err() {
+                            break;
+                        }
+                        let result = work(number);
+                        if sender.send(Progress::Ended(number, result)).is_err() {
+                            break;
+                        }
+                    }
                 };
 
                 let thread = thread::Builder::new().stack_size(THREAD_STACK);
@@ -236,7 +244,9 @@ impl Run<'_> {
             &host.own_address.map_or(host.name.clone(), |own| own.to_string()),
             &options,
         )?;
-        remote.take_notes().iter().for_each(|note| (self.note)(host, note));
+        for note in &remote.take_notes() {
+            (self.note)(host, note);
+        }
         Ok(remote)
     }
 
@@ -262,7 +272,8 @@ impl Run<'_> {
         self.call_with(number, revision, &self.options, self.keeps_newer)
     }
 
-    /// The same for the revision that it had before a stopped rollout, which is no push of that.
+    /// As [`Run::call`], for the revision that a host had before a stopped rollout. This is no push, so a host that is ahead of the master
+    /// keeps its revision.
     pub fn call_back(&self, number: usize, revision: &Revision) -> CallResult {
         self.call_with(number, Some(revision), &self.options, true)
     }
@@ -272,7 +283,8 @@ impl Run<'_> {
         self.call_with(number, None, &["--dry-run".into()], false)
     }
 
-    /// A host that has moved is reached where it has last connected from. Everything else goes by its name.
+    /// Warns if a host was reached at a new address to which its name does not resolve. A call finds such a host where it has last
+    /// connected from, but everything else goes by its name.
     fn note_stale_name(&self, host: &CfrunHost, reached: SocketAddr) {
         let location = Location::read(&self.paths, &normalized_host_name(&host.name));
         if location.is_some_and(|location| location.address == reached.ip() && location.previous != location.address)
@@ -297,9 +309,11 @@ impl Run<'_> {
     ) -> CallResult {
         let host = self.hosts[number];
         let mut result = CallResult::default();
-        let done = self.connect(number).and_then(|mut remote| {
+
+        // The exit status of the agent, or `None` if the host is too old for a preview.
+        let status = self.connect(number).and_then(|mut remote| {
             self.note_stale_name(host, remote.address());
-            if self.preview && !remote.reports() || self.offers_revisions && !remote.supports_revisions() {
+            if (self.preview && !remote.reports()) || (self.offers_revisions && !remote.supports_revisions()) {
                 return Ok(None);
             }
             if !remote.supports_revisions() {
@@ -318,22 +332,25 @@ impl Run<'_> {
                 args.extend(["--candidate", &revision.id].map(BString::from));
             }
 
-            // A host that can no longer fetch would not learn this from the server.
-            if let Some(revision) =
-                revision.filter(|revision| !revision.withdrawn.is_empty() && !result.lacks_generations)
+            // The withdrawn generations are passed in the call, because a host that can no longer fetch would not learn them from the
+            // server.
+            if let Some(revision) = revision
+                && !revision.withdrawn.is_empty()
+                && !result.lacks_generations
             {
                 let generations: Vec<String> = revision.withdrawn.iter().map(u64::to_string).collect();
                 args.push(format!("--withdraw={}", generations.join(",")).into());
-                args.extend(
-                    remote
-                        .supports_strict()
-                        .then(|| format!("--withdraw-to={}", revision.generation).into()),
-                );
+                if remote.supports_strict() {
+                    args.push(format!("--withdraw-to={}", revision.generation).into());
+                }
             }
-            args.extend((keeps_newer && remote.supports_strict()).then(|| "--keep-newer".into()));
+            if keeps_newer && remote.supports_strict() {
+                args.push("--keep-newer".into());
+            }
             self.exec(number, &mut remote, args, &mut result).map(Some)
         });
-        result.failure = match done {
+
+        result.failure = match status {
             Ok(Some(0)) => None,
             Ok(Some(status)) => Some((
                 FailureKind::Failed,
@@ -366,7 +383,7 @@ impl Run<'_> {
         ))
     }
 
-    /// Runs the agent with an option that takes a revision, if it has that option. A failure comes with its last line.
+    /// Runs the agent with an option that takes a revision, if the agent has that option. The text of a failure is its last line of output.
     fn ask(
         &self,
         number: usize,
@@ -410,21 +427,22 @@ impl Run<'_> {
             args.push("--silent".into());
         }
 
-        let by_agent = self.soft_classes && remote.reports();
-        if by_agent {
+        let agent_checks_classes = self.soft_classes && remote.reports();
+        if agent_checks_classes {
             args.push("--if-class".into());
             args.push(bstr::join(",", &self.classes).into());
         }
 
-        let classes = if by_agent { &[][..] } else { &self.classes };
+        let classes = if agent_checks_classes { &[][..] } else { &self.classes };
         if !remote.keeps_transcripts() {
             return collect(remote, &args, classes, result);
         }
 
+        // The run gets an ID, by which its output can be requested again on a new connection.
         let random = || RandomState::new().hash_one(number);
         let id = format!("{:016x}{:016x}", random(), random());
         args.insert(0, format!("{RUN_ID}{id}").into());
-        let mut status = collect(remote, &args, classes, result);
+        let status = collect(remote, &args, classes, result);
 
         // The agent may have restarted cfservd, and restarts it again if it reverts the change.
         args[0] = format!("{RESUME}{id}").into();
@@ -441,8 +459,10 @@ impl Run<'_> {
             let began = Instant::now();
             match collect(&mut remote, &args, classes, &mut resumed) {
                 Ok(code) => {
-                    (result.lines, result.ran, result.report) = (resumed.lines, resumed.ran, resumed.report);
-                    (status, is_interrupted) = (Ok(code), false);
+                    result.lines = resumed.lines;
+                    result.ran = resumed.ran;
+                    result.report = resumed.report;
+                    return Ok(code);
                 }
                 Err(_) => is_interrupted = remote.was_disconnected(),
             }
@@ -463,7 +483,7 @@ fn collect(
     let mut dropped = 0u64;
     let lines = &mut result.lines;
     let status = remote.exec(args, classes, &mut |line| {
-        size += line.len() + 32;
+        size += line.len() + LINE_OVERHEAD;
         if size <= MAX_OUTPUT {
             lines.push(line.to_owned())
         } else {
@@ -480,9 +500,9 @@ fn collect(
     status
 }
 
-/// The wording of cfengine 2 with the cause.
+/// Classifies an error of a call. The message has the wording of cfengine 2, followed by the cause.
 fn failure(host: &str, error: &SourceError) -> (FailureKind, String) {
-    let said = match error {
+    let summary = match error {
         SourceError::Unreachable(_) => format!("No response hailing {host}"),
         SourceError::Authentication(_) => format!("Key-authentication for {host} failed"),
         SourceError::Protocol(_) => format!("Hail succeeded, but unable to open channel to {host}"),
@@ -494,5 +514,5 @@ fn failure(host: &str, error: &SourceError) -> (FailureKind, String) {
         SourceError::Unreachable(_) => FailureKind::Unreachable,
         _ => FailureKind::Failed,
     };
-    (kind, format!("{said}: {cause}"))
+    (kind, format!("{summary}: {cause}"))
 }

@@ -8,13 +8,13 @@ use dsau_transfer::sync::{self, CredentialsCache};
 
 pub struct Connector {
     pub(super) credentials: CredentialsCache,
-    /// For hosts whose line has none.
+    /// The port of the hosts whose line in `cfrun.hosts` names none.
     pub(super) port: u16,
     addresses: HashMap<String, Vec<IpAddr>>,
 }
 
 impl Connector {
-    /// Gets names of `cfrun.hosts`, each with the addresses to which it has just resolved.
+    /// `hosts` are names of `cfrun.hosts`, each with the addresses to which it has just resolved.
     pub fn new<'a>(hosts: impl IntoIterator<Item = (&'a str, &'a [IpAddr])>) -> Connector {
         let hosts = hosts.into_iter();
         Connector {
@@ -26,10 +26,9 @@ impl Connector {
 
     /// Where a host is tried first. The master itself is called at its own address.
     pub(super) fn addresses_of(&self, host: &CfrunHost) -> Vec<IpAddr> {
-        self.addresses
-            .get(&host.name)
-            .filter(|_| host.own_address.is_none())
-            .cloned()
-            .unwrap_or_default()
+        if host.own_address.is_some() {
+            return Vec::new();
+        }
+        self.addresses.get(&host.name).cloned().unwrap_or_default()
     }
 }

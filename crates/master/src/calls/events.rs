@@ -47,8 +47,11 @@ pub struct Objects {
 }
 
 impl AgentEvent {
-    /// `None`: the line is a message.
+    /// Returns `None` if the line is an ordinary message.
     pub fn parse(line: &[u8]) -> Option<AgentEvent> {
-        serde_json::from_slice(line.starts_with(b"{").then_some(line)?).ok()
+        if !line.starts_with(b"{") {
+            return None;
+        }
+        serde_json::from_slice(line).ok()
     }
 }

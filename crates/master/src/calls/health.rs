@@ -8,7 +8,7 @@ use super::Run;
 use super::events::AgentEvent;
 use dsau_transfer::fsx::Revision;
 
-/// The worst comes last.
+/// Whether a host takes requests. The variants are ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Availability {
     InService,
@@ -21,12 +21,12 @@ pub(crate) enum Availability {
 /// The services with `drain=` of one host.
 pub(crate) struct Health {
     pub worst: Availability,
-    /// Those that take requests.
+    /// The services that take requests.
     pub serving: BTreeSet<String>,
 }
 
 impl Run<'_> {
-    /// Goes by the lines of `cfagent --health`. `None` if the host names no such service.
+    /// Asks a host by `cfagent --health`. Returns `None` if the host names no service with `drain=`.
     pub(crate) fn health(&self, host: usize) -> Option<Health> {
         let mut lines = Vec::new();
         let asked = self
@@ -39,6 +39,7 @@ impl Run<'_> {
             });
         }
 
+        // A line is `STATE: NAME` for a service with `drain=`, or `service NAME: PROBLEM` for an unhealthy one.
         let pairs = || lines.iter().filter_map(|line| line.split_once(": "));
         let is_unhealthy = |service: &str| {
             pairs().any(|(subject, _)| subject.trim_end_matches(".service").strip_prefix("service ") == Some(service))

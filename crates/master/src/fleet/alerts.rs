@@ -43,7 +43,7 @@ struct Failures {
 
 impl Failures {
     fn of(host: &HostView) -> Failures {
-        let why = Some(digest(&host.why)).filter(|_| !host.why.is_empty());
+        let why = (!host.why.is_empty()).then(|| digest(&host.why));
         let mut more = BTreeMap::new();
         for note in &host.failures {
             let count = more.entry(digest(&note.promise)).or_default();
@@ -56,6 +56,7 @@ impl Failures {
         }
     }
 
+    /// Whether a failure is new compared with these, or concerns more objects.
     fn lacks(&self, note: &PromiseNote) -> bool {
         note.first_and_more().1 > self.more.get(&digest(&note.promise)).copied().unwrap_or(0)
             || identities(note).iter().any(|one| !self.described.contains(one))
@@ -84,7 +85,7 @@ fn identities(note: &PromiseNote) -> Vec<String> {
     all
 }
 
-/// A promise may have the arguments of a command, which are not stored.
+/// Only digests are stored, because a promise may have the arguments of a command.
 fn digest(text: &str) -> String {
     blake3::hash(text.as_bytes()).to_hex()[..16].to_string()
 }
@@ -101,7 +102,8 @@ fn is_alarming(state: HostState) -> bool {
     matches!(state, HostState::Failing | HostState::Silent)
 }
 
-/// Calls `deliver` if there is news since the last delivery that succeeded. Two callers take turns, so that only one delivers.
+/// Calls `deliver` if there is news since the last delivery that succeeded. Two callers take turns, so that only one delivers. The outer
+/// error is that of the records, and the inner one that of the delivery.
 pub fn alert<E>(
     records: &Path,
     overview: &Overview,
@@ -110,10 +112,10 @@ pub fn alert<E>(
 ) -> io::Result<Result<(), E>> {
     let mut result = Ok(());
     let store = Store::open(records)?;
-    let mut saved = Ok(None);
-    let mut noted = Ok(());
+    let mut failures_saved = Ok(None);
+    let mut others_saved = Ok(());
     store.update(FILE, |reported: &mut Reported| {
-        let told_pauses: BTreeSet<String> = Store::peek(&records.join(PAUSES_FILE))
+        let reported_pauses: BTreeSet<String> = Store::peek(&records.join(PAUSES_FILE))
             .ok()
             .flatten()
             .unwrap_or_default();
@@ -121,9 +123,9 @@ pub fn alert<E>(
             .ok()
             .flatten()
             .unwrap_or_default();
-        saved = store.update(FAILURES_FILE, |known: &mut BTreeMap<String, Failures>| {
+        failures_saved = store.update(FAILURES_FILE, |known: &mut BTreeMap<String, Failures>| {
             let mut new_pauses = long_pauses(overview);
-            new_pauses.retain(|key, _| !told_pauses.contains(key));
+            new_pauses.retain(|key, _| !reported_pauses.contains(key));
             if let Some(alert) = compose(reported, known, &new_pauses, &outages, overview, fold) {
                 result = deliver(&alert);
             }
@@ -137,7 +139,8 @@ pub fn alert<E>(
             }
         });
 
-        if result.is_ok() && saved.is_ok() {
+        // After a delivery, remember what has been reported. A host that cannot be judged keeps its last state.
+        if result.is_ok() && failures_saved.is_ok() {
             let state = |host: &HostView| match host.state {
                 HostState::Unknown | HostState::Paused => reported.get(&host.name).copied(),
                 state => is_alarming(state).then_some(state),
@@ -146,17 +149,19 @@ pub fn alert<E>(
             *reported = overview.hosts.iter().filter_map(entry).collect();
 
             let pauses = BTreeSet::from_iter(long_pauses(overview).into_keys());
-            if pauses != told_pauses {
-                noted = store.put(PAUSES_FILE, &pauses);
+            if pauses != reported_pauses {
+                others_saved = store.put(PAUSES_FILE, &pauses);
             }
 
             let current = outages.updated(overview);
-            if current != outages && noted.is_ok() {
-                noted = store.put(Outages::FILE, &current);
+            if current != outages && others_saved.is_ok() {
+                others_saved = store.put(Outages::FILE, &current);
             }
         }
     })?;
-    noted.and(saved).map(|_| result)
+    others_saved?;
+    failures_saved?;
+    Ok(result)
 }
 
 /// The pauses that may have been forgotten, each with its host, by their keys in [`PAUSES_FILE`].
@@ -174,7 +179,7 @@ fn long_pauses(overview: &Overview) -> BTreeMap<String, (&str, Pause)> {
     found
 }
 
-/// With the output of a program, but without arguments, which a note that has no structured cause may quote.
+/// Words a failure with the output of its program, but without arguments, which a note that has no structured cause may quote.
 fn describe(note: &PromiseNote) -> String {
     if note.cause.is_empty() {
         note.public_summary("failed")
@@ -183,7 +188,7 @@ fn describe(note: &PromiseNote) -> String {
     }
 }
 
-/// A host with only what it did not have before, or `None`.
+/// A copy of a failing host with only the failures that it did not have before. Returns `None` if it has no new ones.
 fn new_failures(host: &HostView, known: Option<&Failures>) -> Option<HostView> {
     let now = Failures::of(host);
     let known = known.cloned().unwrap_or_default();
@@ -205,6 +210,7 @@ fn new_failures(host: &HostView, known: Option<&Failures>) -> Option<HostView> {
     Some(host)
 }
 
+/// The message about what has changed since the last one; `None` if nothing has.
 fn compose(
     reported: &Reported,
     known: &BTreeMap<String, Failures>,
@@ -214,7 +220,9 @@ fn compose(
     fold: Fold,
 ) -> Option<Alert> {
     let mut worse = Vec::new();
-    let (mut new, mut recovered, mut still) = (Vec::new(), Vec::new(), Vec::new());
+    let mut new = Vec::new();
+    let mut recovered = Vec::new();
+    let mut still = Vec::new();
     let is_judged = |host: &&HostView| !matches!(host.state, HostState::Unknown | HostState::Paused);
     for host in overview.hosts.iter().filter(is_judged) {
         match (reported.get(&host.name), is_alarming(host.state)) {
@@ -228,6 +236,7 @@ fn compose(
         }
     }
 
+    // The subject counts the hosts of each kind of news.
     let count = |state| new.iter().filter(|host| host.state == state).count();
     let counts = [
         (count(HostState::Failing), "failing"),
@@ -248,6 +257,7 @@ fn compose(
         return None;
     }
 
+    // The text gives the causes.
     let mut text = String::new();
     for problem in problems(new.into_iter().chain(&worse), describe)
         .iter()

@@ -61,7 +61,7 @@ pub struct StoredReport {
     pub last_change: Option<LastChange>,
     /// The newest report.
     pub report: RunReport,
-    /// The oldest first.
+    /// The recent runs, the oldest first.
     pub runs: Vec<PastRun>,
     /// In a published copy: the member of the cluster that received the report.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -97,7 +97,7 @@ impl StoredReport {
         !is_last && self.runs.iter().any(is_meant)
     }
 
-    /// `next_sequence` gets the arrival.
+    /// Makes a report the newest one. `next_sequence` gets the time of arrival, and returns the sequence number.
     fn add(&mut self, report: RunReport, now: i64, next_sequence: impl FnOnce(i64) -> i64) {
         if self.received > 0 && now > self.received {
             self.interval.add((now - self.received) as f64);
@@ -115,6 +115,7 @@ impl StoredReport {
             });
         }
 
+        // `now` has only whole seconds. The milliseconds come from the clock, which may have reached the next second.
         let clock = jiff::Timestamp::now();
         self.received = now;
         self.received_millis = match clock.as_second() - now {
@@ -258,29 +259,22 @@ impl Archive {
 
     /// All reports; a host may have several. Damaged files are left out.
     pub fn all(&self) -> io::Result<Vec<StoredReport>> {
-        const SHARE: usize = 500;
+        /// The fewest files for which a thread is started.
+        const MIN_SHARE: usize = 500;
         let store = Store::reading(&self.dir);
         let files = self.files()?;
         let read_all = |files: &[String]| Vec::from_iter(files.iter().filter_map(|file| read(&store, file)));
         let threads = thread::available_parallelism().map_or(1, usize::from);
-        let mut shares = files.chunks(files.len().div_ceil(threads).max(SHARE));
-        let own = shares.next().unwrap_or_default();
+        let mut shares = files.chunks(files.len().div_ceil(threads).max(MIN_SHARE));
+        let first_share = shares.next().unwrap_or_default();
         thread::scope(|scope| {
-            let others = shares.map(|share| {
-                (
-                    share,
-                    thread::Builder::new().spawn_scoped(scope, move || read_all(share)),
-                )
-            });
-            let others = Vec::from_iter(others);
-            let mut all = read_all(own);
-            for (share, thread) in others {
-                all.extend(
-                    thread
-                        .ok()
-                        .and_then(|thread| thread.join().ok())
-                        .unwrap_or_else(|| read_all(share)),
-                );
+            let spawn = |share| thread::Builder::new().spawn_scoped(scope, move || read_all(share));
+            let workers: Vec<_> = shares.map(|share| (share, spawn(share))).collect();
+            let mut all = read_all(first_share);
+            for (share, worker) in workers {
+                // If a thread cannot be started or has failed, this one reads its share.
+                let reports = worker.ok().and_then(|worker| worker.join().ok());
+                all.extend(reports.unwrap_or_else(|| read_all(share)));
             }
             Ok(all)
         })
@@ -365,8 +359,10 @@ impl Archive {
         if files.len() < MAX_FILES {
             return Ok(());
         }
-        let oldest = files.iter().min_by_key(|file| modified(&self.dir.join(file)));
-        oldest.map_or(Ok(()), |oldest| fs::remove_file(self.dir.join(oldest)))
+        if let Some(oldest) = files.iter().min_by_key(|file| modified(&self.dir.join(file))) {
+            fs::remove_file(self.dir.join(oldest))?;
+        }
+        Ok(())
     }
 }
 

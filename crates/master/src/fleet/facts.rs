@@ -19,7 +19,7 @@ pub struct Facts {
     pub kernel: String,
     /// In seconds. Spans, unlike times, do not depend on the clock of the host.
     pub uptime: u64,
-    /// `None`: unknown.
+    /// `None` if the host cannot tell.
     pub reboot_needed: Option<bool>,
     /// Empty if none is needed, and from agents before 0.6.0.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -39,7 +39,10 @@ pub struct Updates {
 impl Facts {
     /// Finds out what takes too long for each run of the agent, and leaves it for [`Facts::read`].
     pub fn refresh(paths: &Paths) -> io::Result<()> {
-        updates::refresh(paths).and(reboot::refresh(paths))
+        // A failure of the first step does not prevent the second.
+        let counted = updates::refresh(paths);
+        let surveyed = reboot::refresh(paths);
+        counted.and(surveyed)
     }
 
     pub(super) fn shorten(&mut self) {
@@ -65,7 +68,7 @@ impl Facts {
         }
     }
 
-    /// `12 (3 h old)`
+    /// The pending updates for people, such as `12 (3 h old)`.
     pub fn updates_text(&self) -> String {
         self.updates.map_or("unknown".into(), |Updates { count, age }| {
             format!("{count} ({} old)", dsau_base::text::duration_text(age))

@@ -1,4 +1,7 @@
 //! What the report of a run says about trials and withdrawals.
+//!
+//! A *generation* is a revision as one push gave it to a host. The host reverts a generation when the master withdraws it, or does not
+//! confirm it in time.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,11 +16,11 @@ const MAX_REMAINS: usize = 6 * 1024;
 pub struct GenerationsReport {
     /// The revision has changed something on the host, in this run or an earlier one.
     pub has_effect: bool,
-    /// It has started or reloaded services.
+    /// The revision has started or reloaded services.
     pub has_services: bool,
     /// The agent refuses a confirmation for any failure that the revision before did not have.
     pub knows_earlier_failures: bool,
-    /// The oldest first.
+    /// The generations that the host has reverted, the oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub withdrawn: Vec<Withdrawn>,
     /// The host has this revision, which is later than the one that it was served, and has copied nothing.
@@ -38,15 +41,18 @@ pub struct Withdrawn {
 }
 
 impl GenerationsReport {
-    /// Cuts it to its limits, at the expense of the older generations.
+    /// Cuts the report to its limits, at the expense of the older generations.
     pub fn shorten(&mut self) {
         self.withdrawn
             .drain(..self.withdrawn.len().saturating_sub(MAX_WITHDRAWN));
         let mut room = MAX_REMAINS;
         for Withdrawn { remains, .. } in self.withdrawn.iter_mut().rev() {
             remains.iter_mut().for_each(shorten);
-            let fits = |line: &&String| room.checked_sub(line.len()).map(|left| room = left).is_some();
-            let kept = remains.iter().take_while(fits).count();
+            let mut kept = 0;
+            while kept < remains.len() && remains[kept].len() <= room {
+                room -= remains[kept].len();
+                kept += 1;
+            }
             if kept < remains.len() {
                 remains.truncate(kept);
                 remains.push("and more".into());

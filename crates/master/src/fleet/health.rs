@@ -17,7 +17,7 @@ pub struct HostLogs {
     pub is_planned: bool,
 }
 
-/// It has no hosts if the master is not a log server.
+/// The state of the collection of logs. It has no hosts if the master is not a log server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Collection {
     /// `csync_wizard --enable clog` is on.

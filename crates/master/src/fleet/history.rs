@@ -31,10 +31,10 @@ pub struct PastRun {
     pub is_paused: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<PromiseNote>,
-    /// With the work that is still owed.
+    /// The failures, and the work that is still owed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub failures: Vec<PromiseNote>,
-    /// Changes and failures beyond those.
+    /// The number of changes and failures that are not described.
     pub left_out: u64,
 }
 
@@ -110,7 +110,8 @@ pub(super) fn limit(runs: &mut Vec<PastRun>) {
         if size > MAX_TEXT {
             let count = run.changes.len() + run.failures.len();
             run.left_out = run.left_out.saturating_add(count as u64);
-            (run.changes, run.failures) = Default::default();
+            run.changes = Vec::new();
+            run.failures = Vec::new();
         }
     }
 }

@@ -31,9 +31,12 @@ pub struct MasterTree {
 #[derive(Debug)]
 struct Listing {
     entries: Vec<Entry>,
+    /// The number of objects, and their digest.
     digest: (u64, String),
-    /// The latest change of an object, in milliseconds since the epoch, and its path below the tree.
-    newest: (i64, String),
+    /// The latest change of an object, in milliseconds since the epoch.
+    changed_at: i64,
+    /// The path of that object below the tree.
+    changed_path: String,
 }
 
 impl MasterTree {
@@ -66,7 +69,7 @@ impl MasterTree {
         let Some(sources) = &report.sources else {
             // Without digests, any change since the start of the run may be missing.
             let whole = self.whole.get_or_init(|| self.golden_files());
-            return (whole.newest.0 >= started).then(|| whole.newest.1.clone());
+            return (whole.changed_at >= started).then(|| whole.changed_path.clone());
         };
         sources
             .iter()
@@ -75,6 +78,7 @@ impl MasterTree {
             .map(|(_, path)| path)
     }
 
+    /// If a source has other content than the client got: the time and the path of its latest change.
     fn differs(&self, source: &SourceDigest, report: &RunReport, started: i64) -> Option<(i64, String)> {
         let listing = self.listing(&source.selection)?;
         let (objects, digest) = if source.class_dirs {
@@ -83,11 +87,11 @@ impl MasterTree {
             listing.digest.clone()
         };
         // `deny` hides objects from a client. Its digest then never equals that of the whole selection, and only the times tell.
-        let is_hidden = source.objects < objects && listing.newest.0 < started;
-        (digest != source.digest && !is_hidden).then(|| listing.newest.clone())
+        let is_hidden = source.objects < objects && listing.changed_at < started;
+        (digest != source.digest && !is_hidden).then(|| (listing.changed_at, listing.changed_path.clone()))
     }
 
-    /// None for a root outside of the tree: a report must not make the master read other files.
+    /// Lists a selection. Returns `None` for a root outside the tree, because a report must not make the master read other files.
     fn listing(&self, selection: &Selection) -> Option<Rc<Listing>> {
         let list = || {
             let root = Path::new(&selection.root);
@@ -123,10 +127,8 @@ impl MasterTree {
         let path: PathBuf = root.join(below).components().collect();
         Listing {
             digest: source::digest(&entries, None),
-            newest: (
-                i64::try_from(at / 1_000_000).unwrap_or(i64::MAX),
-                path.to_string_lossy().into_owned(),
-            ),
+            changed_at: i64::try_from(at / 1_000_000).unwrap_or(i64::MAX),
+            changed_path: path.to_string_lossy().into_owned(),
             entries,
         }
     }
@@ -152,8 +154,10 @@ impl PolicyTree for MasterTree {
             // A report must not make the master read other files.
             let is_served = file.starts_with(&self.root) || file.starts_with(&self.inputs);
             let meta = file.metadata().ok()?;
-            let content = (is_served && meta.is_file() && meta.len() <= MAX_POLICY).then(|| std::fs::read(&file))?;
-            Some(file_digest(&content.ok()?))
+            if !is_served || !meta.is_file() || meta.len() > MAX_POLICY {
+                return None;
+            }
+            Some(file_digest(&std::fs::read(&file).ok()?))
         };
         let mut digests = self.digests.borrow_mut();
         digests.entry(path.to_path_buf()).or_insert_with(read).clone()

@@ -36,60 +36,60 @@ pub fn openmetrics(overview: &Overview) -> String {
         &mut rollout,
     );
 
-    let mut each = |name: &str, help: &str, value: fn(&HostView) -> Option<i64>| {
+    let mut per_host = |name: &str, help: &str, value: fn(&HostView) -> Option<i64>| {
         let sample = |host: &HostView| Some((format!("host=\"{}\"", escaped(&host.name)), value(host)?));
         family(name, help, &mut hosts.iter().filter_map(sample));
     };
-    each("dsau_host_in_sync", "1 if the host is in sync.", |host| {
+    per_host("dsau_host_in_sync", "1 if the host is in sync.", |host| {
         Some(i64::from(host.state == HostState::InSync))
     });
-    each(
+    per_host(
         "dsau_host_failed_promises",
         "Promises that the last run could not keep.",
         |host| i64::try_from(host.failed).ok(),
     );
-    each(
+    per_host(
         "dsau_host_leftovers",
         "Things that are left behind or not undone.",
         |host| i64::try_from(host.leftover_count).ok(),
     );
-    each(
+    per_host(
         "dsau_host_revision",
         "The revision of the last run, if staging is enabled.",
         |host| i64::try_from(host.revision?).ok(),
     );
-    each(
+    per_host(
         "dsau_host_target_revision",
         "The revision that the host should have, if staging is enabled.",
         |host| i64::try_from(host.target?).ok(),
     );
-    each(
+    per_host(
         "dsau_host_seen_timestamp_seconds",
         "Time of the last contact.",
         |host| (host.seen > 0).then_some(host.seen),
     );
-    each(
+    per_host(
         "dsau_host_changed_timestamp_seconds",
         "The last run that changed something.",
         |host| host.last_change.as_ref().map(|last| last.at),
     );
-    each("dsau_host_paused", "1 if the host is paused.", |host| {
+    per_host("dsau_host_paused", "1 if the host is paused.", |host| {
         Some(i64::from(host.pause.is_some()))
     });
-    each(
+    per_host(
         "dsau_host_uptime_seconds",
         "Time since the boot, by the last report.",
         |host| i64::try_from(host.facts.as_ref()?.uptime).ok(),
     );
-    each(
+    per_host(
         "dsau_host_reboot_needed",
         "1 if the host needs a reboot; absent if that is unknown.",
         |host| host.facts.as_ref()?.reboot_needed.map(i64::from),
     );
-    each("dsau_host_pending_updates", "Packages with a newer version.", |host| {
+    per_host("dsau_host_pending_updates", "Packages with a newer version.", |host| {
         i64::try_from(host.facts.as_ref()?.updates?.count).ok()
     });
-    each(
+    per_host(
         "dsau_host_pending_updates_age_seconds",
         "The age of the package lists that were counted.",
         |host| i64::try_from(host.facts.as_ref()?.updates?.age).ok(),
@@ -106,8 +106,11 @@ pub fn openmetrics(overview: &Overview) -> String {
         &mut systems,
     );
 
-    let logs = overview.logs.hosts.iter();
-    let mut logs = logs.map(|(name, logs)| (format!("host=\"{}\"", escaped(name)), i64::from(logs.collected)));
+    let mut logs = overview
+        .logs
+        .hosts
+        .iter()
+        .map(|(name, logs)| (format!("host=\"{}\"", escaped(name)), i64::from(logs.collected)));
     family(
         "dsau_host_logs_collected",
         "1 if new log entries of the host arrive.",

@@ -1,4 +1,7 @@
-//! Which of the records of a host has its last run.
+//! Finds the report of the last run of a host.
+//!
+//! A master may have several records of one host: `cfservd` files the reports that the host sends, and `cfrun` files those that answer a
+//! push, each in its own [`Archive`]. The same run can therefore be in two records.
 
 use std::collections::HashMap;
 use std::io;
@@ -15,9 +18,17 @@ use crate::registry::Registry;
 #[derive(Debug, Default)]
 pub struct NewestReports {
     archives: Vec<Archive>,
+    /// Tells which listed host a short name means.
     namesakes: Namesakes,
-    /// By short name in lower case, and by address: the number of an archive, and a file in it.
-    by_host: HashMap<String, Vec<(usize, String)>>,
+    /// The files that may have a record of a host, by its short name in lower case, and by its address.
+    by_host: HashMap<String, Vec<RecordFile>>,
+}
+
+#[derive(Debug)]
+struct RecordFile {
+    /// An index into [`NewestReports::archives`].
+    archive: usize,
+    name: String,
 }
 
 /// The fields of a [`StoredReport`] that say whose it is.
@@ -36,10 +47,17 @@ impl NewestReports {
         for (number, archive) in archives.iter().enumerate() {
             for file in archive.files()? {
                 let Sender { name, address } = archive.read(&file).unwrap_or_default();
-                for name in [name, address].into_iter().filter(|name| !name.is_empty()) {
-                    let files = by_host.entry(index_key(&name)).or_default();
+                for host in [name, address] {
+                    if host.is_empty() {
+                        continue;
+                    }
+                    let files = by_host.entry(index_key(&host)).or_default();
+                    // Most hosts have one or two files, and a vector would allocate room for four.
                     files.reserve_exact(1);
-                    files.push((number, file.clone()));
+                    files.push(RecordFile {
+                        archive: number,
+                        name: file.clone(),
+                    });
                 }
             }
         }
@@ -52,29 +70,38 @@ impl NewestReports {
         })
     }
 
-    /// `host` is a name or address as `cfrun.hosts` has it.
+    /// The report of the last run of `host`, which is a name or address as `cfrun.hosts` has it.
     pub fn of(&self, host: &str) -> Option<RunReport> {
         let files = self.by_host.get(&index_key(host))?;
-        let records = files
+        let is_of_host = |stored: &StoredReport| self.namesakes.means(&stored.name, host) || stored.address == host;
+        let records: Vec<StoredReport> = files
             .iter()
-            .filter_map(|(archive, file)| self.archives[*archive].read(file));
-        let is_its = |stored: &StoredReport| self.namesakes.means(&stored.name, host) || stored.address == host;
-        let records = Vec::from_iter(records.filter(is_its));
-        let newest = last_run(&Vec::from_iter(&records), jiff::Timestamp::now().as_millisecond());
-        newest.map(|stored| stored.report.clone())
+            .filter_map(|file| self.archives[file.archive].read(&file.name))
+            .filter(is_of_host)
+            .collect();
+
+        let candidates: Vec<&StoredReport> = records.iter().collect();
+        let newest = last_run(&candidates, jiff::Timestamp::now().as_millisecond())?;
+        Some(newest.report.clone())
     }
 }
 
 /// The record with the last run, among those of one host. `now` is in milliseconds since the epoch.
 pub(super) fn last_run<'a>(records: &[&'a StoredReport], now: i64) -> Option<&'a StoredReport> {
-    // cfrun files its copy of a report after the confirmation, by which time the host may have run again.
+    // The record that was filed last need not have the last run: cfrun files its copy of a report after the confirmation, by which
+    // time the host may have run again. So records whose run another record knows to be superseded rank lowest.
     let is_superseded = |stored: &StoredReport| records.iter().any(|other| other.has_run_since(&stored.report));
-    let all = || records.iter().copied();
-    let newest = all().max_by_key(|stored| (!is_superseded(stored), stored.position(now)))?;
-    // A pushed run is reported twice. The copy of cfservd knows the revision of an older client.
-    all()
+    let newest = records
+        .iter()
+        .max_by_key(|stored| (!is_superseded(stored), stored.position(now)))?;
+
+    // A pushed run is in two records. That of cfservd is preferred, because it knows the revision of an older client.
+    let is_from_cfservd = |stored: &StoredReport| !stored.address.is_empty();
+    records
+        .iter()
+        .copied()
         .filter(|stored| stored.report.is_same_run(&newest.report))
-        .max_by_key(|stored| (!stored.address.is_empty(), stored.position(now)))
+        .max_by_key(|stored| (is_from_cfservd(stored), stored.position(now)))
 }
 
 #[cfg(test)]

@@ -83,7 +83,9 @@ impl PromiseNote {
 
     /// Adds the object, what happened to it, and the output of a program.
     pub fn about(mut self, object: impl Into<String>, cause: impl Into<String>, output: Vec<String>) -> Self {
-        (self.object, self.cause, self.output) = (object.into(), cause.into(), output);
+        self.object = object.into();
+        self.cause = cause.into();
+        self.output = output;
         self.shorten();
         self
     }

@@ -150,17 +150,19 @@ impl Overview {
                 hosts.entry(revision).or_default().push(&host.name);
             }
         }
-        let differ = hosts.len() > 1;
-        hosts.into_iter().rev().filter(|_| differ).collect()
+        if hosts.len() <= 1 {
+            return Vec::new();
+        }
+        hosts.into_iter().rev().collect()
     }
 
     /// Each thing that is left behind or not undone, with its hosts.
     pub fn leftovers(&self) -> BTreeMap<&str, Vec<&str>> {
         let mut hosts = BTreeMap::<&str, Vec<&str>>::new();
         for host in &self.hosts {
-            host.leftovers
-                .iter()
-                .for_each(|line| hosts.entry(line).or_default().push(&host.name));
+            for line in &host.leftovers {
+                hosts.entry(line).or_default().push(&host.name);
+            }
         }
         hosts
     }
@@ -212,9 +214,14 @@ pub fn problems<'a>(
 ) -> Vec<HostProblem<'a>> {
     let mut causes: BTreeMap<(HostState, String), Vec<&HostView>> = BTreeMap::new();
     for host in hosts {
-        let failures = host.failures.iter().filter(|_| host.state == HostState::Failing);
-        let why = Some(host.why.clone()).filter(|why| !why.is_empty());
-        for cause in why.into_iter().chain(failures.map(&describe)) {
+        let mut host_causes = Vec::new();
+        if !host.why.is_empty() {
+            host_causes.push(host.why.clone());
+        }
+        if host.state == HostState::Failing {
+            host_causes.extend(host.failures.iter().map(&describe));
+        }
+        for cause in host_causes {
             let known = causes.entry((host.state, cause)).or_default();
             if !known.last().is_some_and(|last| std::ptr::eq(*last, host)) {
                 known.push(host);
@@ -270,7 +277,9 @@ impl Sources {
         let mut all = Vec::with_capacity(self.expected.len());
         for host in &self.expected {
             let found = self.reports_of(host, &index);
-            found.iter().for_each(|at| taken[*at] = true);
+            for at in &found {
+                taken[*at] = true;
+            }
             all.push(self.view(host, &found, &index));
         }
 
@@ -291,7 +300,10 @@ impl Sources {
                 target: self.default_target.clone(),
             };
             let mut found = self.reports_of(&host, &index);
-            found.retain(|at| !std::mem::replace(&mut taken[*at], true));
+            found.retain(|at| !taken[*at]);
+            for at in &found {
+                taken[*at] = true;
+            }
 
             let view = self.view(&host, &found, &index);
             let is_current = |at: &usize| self.reports[*at].arrival() > self.list_changed;
@@ -347,9 +359,11 @@ impl Sources {
         for address in &host.addresses {
             for at in index.by_address.get(address.as_str()).into_iter().flatten() {
                 let name = &self.reports[*at].name;
-                let mut similar = index.expected.get(&index_key(name)).into_iter().flatten();
-                let mut is_other = || !name.is_empty() && similar.any(|other| index.namesakes.means(name, other));
-                if !found.contains(at) && !is_other() {
+                let is_of_other_host = || {
+                    let similar = index.expected.get(&index_key(name)).map_or(&[][..], Vec::as_slice);
+                    !name.is_empty() && similar.iter().any(|other| index.namesakes.means(name, other))
+                };
+                if !found.contains(at) && !is_of_other_host() {
                     found.push(*at);
                 }
             }
@@ -357,6 +371,7 @@ impl Sources {
         found
     }
 
+    /// `found` are the indices of the host's records in `reports`.
     fn view(&self, host: &ExpectedHost, found: &[usize], index: &Index<'_>) -> HostView {
         let mut records: Vec<&StoredReport> = found.iter().map(|at| &self.reports[*at]).collect();
         records.sort_by_key(|stored| stored.position(self.now));
@@ -374,6 +389,7 @@ impl Sources {
             .filter(|stored| !stored.address.is_empty())
             .map(|stored| &stored.interval)
             .max_by_key(|interval| interval.count);
+
         let evidence = Evidence {
             stored,
             interval: interval.map_or(0.0, |interval| interval.average),
@@ -409,49 +425,57 @@ impl Sources {
             last_change,
             ..HostView::default()
         };
-        let Some(stored) = stored else {
-            let policy = contact.and_then(|contact| contact.policy.as_ref());
-            view.policy = policy.map(|policy| policy.id.clone()).unwrap_or_default();
-            return view;
-        };
-
-        let report = &stored.report;
-        view.seen = view.seen.max(stored.received);
-        view.policy.clone_from(&report.policy);
-        view.own_name.clone_from(&report.host);
-        view.version.clone_from(&report.version);
-        view.revision = report.revision.as_ref().map(|revision| revision.number);
-        if report.pause.is_some() {
-            view.revision = view.runs.iter().rev().find_map(|run| run.revision);
+        match stored {
+            Some(stored) => view.add_report(stored, self.now),
+            None => {
+                let policy = contact.and_then(|contact| contact.policy.as_ref());
+                view.policy = policy.map(|policy| policy.id.clone()).unwrap_or_default();
+            }
         }
-        view.drained = report.drained().chain(&report.retired_drains).cloned().collect();
-        view.pause = stored.pause(self.now);
+        view
+    }
+}
 
-        let age = u64::try_from(self.now / 1000 - stored.received).unwrap_or(0);
-        view.facts = report.facts.clone().map(|facts| facts.aged(age));
-        view.leftovers = report
+impl HostView {
+    /// Fills in what the record with the last run says. `now` is in milliseconds since the epoch.
+    fn add_report(&mut self, stored: &StoredReport, now: i64) {
+        let report = &stored.report;
+        self.seen = self.seen.max(stored.received);
+        self.policy.clone_from(&report.policy);
+        self.own_name.clone_from(&report.host);
+        self.version.clone_from(&report.version);
+        self.revision = report.revision.as_ref().map(|revision| revision.number);
+        if report.pause.is_some() {
+            self.revision = self.runs.iter().rev().find_map(|run| run.revision);
+        }
+        self.drained = report.drained().chain(&report.retired_drains).cloned().collect();
+        self.pause = stored.pause(now);
+
+        let age = u64::try_from(now / 1000 - stored.received).unwrap_or(0);
+        self.facts = report.facts.clone().map(|facts| facts.aged(age));
+        self.leftovers = report
             .leftovers
             .iter()
             .map(|leftover| leftover.text.clone())
             .chain(report.further_leftovers())
             .collect();
-        view.leftover_count = report.leftover_count;
+        self.leftover_count = report.leftover_count;
 
         if report.has_failed() {
-            view.failures = report.failures.iter().chain(&report.owed).cloned().collect();
-            view.failed = report.failed.max(view.failures.len() as u64);
+            self.failures = report.failures.iter().chain(&report.owed).cloned().collect();
+            self.failed = report.failed.max(self.failures.len() as u64);
+
+            // The record may know of an earlier beginning than the runs that are kept.
             let failed = |run: &&PastRun| run.outcome == RunOutcome::Failed;
-            let first = view.runs.iter().rev().take_while(failed).last();
-            let last_good = view.runs.iter().rfind(|run| !failed(run)).map_or(0, |run| run.at);
-            let recorded = Some(stored.failing_since).filter(|since| *since > last_good);
-            view.failing_since = first
-                .map(|run| run.at)
+            let first_failed = self.runs.iter().rev().take_while(failed).last().map(|run| run.at);
+            let last_good = self.runs.iter().rfind(|run| !failed(run)).map_or(0, |run| run.at);
+            let recorded = (stored.failing_since > last_good).then_some(stored.failing_since);
+            self.failing_since = first_failed
                 .into_iter()
                 .chain(recorded)
                 .min()
                 .unwrap_or(stored.received);
         }
-        view
     }
 }
 

@@ -80,7 +80,8 @@ pub fn page(overview: &Overview, fold: Fold) -> Result<String, PageError> {
     Ok(engine.render_template(TEMPLATE, &values)?)
 }
 
-/// The problems of logs, and what follows the colon in a reason of the cluster, may quote programs and name private files.
+/// The notes about the cluster and the logs, without details. The problems of logs, and what follows the colon in a reason of the cluster,
+/// may quote programs and name private files.
 fn health_notes(overview: &Overview, fold: Fold) -> Vec<String> {
     let public = |note: &String| Vec::from_iter(note.split(": ").take(2)).join(": ");
     let mut notes: Vec<_> = overview.cluster_notes().iter().map(public).collect();
@@ -108,16 +109,14 @@ fn notes(overview: &Overview) -> Vec<String> {
         .filter(|host| host.leftover_count > 0)
         .map(|host| format!("{} ({})", host.name, host.leftover_count))
         .collect();
-    let note = format!(
-        "left behind or not undone on {}; 'cfshow --fleet' lists it",
-        hosts.join(", ")
-    );
-    overview
-        .notes
-        .iter()
-        .cloned()
-        .chain((!hosts.is_empty()).then_some(note))
-        .collect()
+    let mut notes = overview.notes.clone();
+    if !hosts.is_empty() {
+        notes.push(format!(
+            "left behind or not undone on {}; 'cfshow --fleet' lists it",
+            hosts.join(", ")
+        ));
+    }
+    notes
 }
 
 /// The hosts that need a reboot, and those with pending updates.

@@ -22,15 +22,13 @@ pub(super) trait PolicyTree {
 pub(super) fn stale_file(tree: &dyn PolicyTree, report: &RunReport) -> Option<String> {
     let is_stale = |(name, digest): &(&String, &String)| {
         let name = Path::new(name);
-        let differs = tree
-            .digest(&Path::new("inputs").join(name))
-            .is_some_and(|own| own != **digest);
-        differs
-            && !match &report.policy_copies {
-                Some(copies) => has_other_source(tree, copies, name, digest),
-                // Version 0.3 does not name its sources.
-                None => tree.has_anywhere(name, digest),
-            }
+        let is_from_elsewhere = || match &report.policy_copies {
+            Some(copies) => has_other_source(tree, copies, name, digest),
+            // Version 0.3 does not name its sources.
+            None => tree.has_anywhere(name, digest),
+        };
+        let expected = tree.digest(&Path::new("inputs").join(name));
+        expected.is_some_and(|expected| expected != **digest) && !is_from_elsewhere()
     };
     // The list of hosts is served from the working tree, whatever the revision has.
     report
@@ -41,6 +39,7 @@ pub(super) fn stale_file(tree: &dyn PolicyTree, report: &RunReport) -> Option<St
         .map(|(name, _)| name.clone())
 }
 
+/// Whether one of the host's copy rules explains why its policy file `name` has this digest.
 fn has_other_source(tree: &dyn PolicyTree, copies: &[PolicyCopy], name: &Path, digest: &str) -> bool {
     let in_tree = |copy: &PolicyCopy| {
         tree.tops()

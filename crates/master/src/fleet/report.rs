@@ -17,6 +17,8 @@ pub const MAX_NOTES: usize = 40;
 const MIN_CHANGES: usize = 10;
 /// Bytes of all leftovers in one report.
 const MAX_LEFTOVER_BYTES: usize = 4 * 1024;
+/// The bytes of JSON that a leftover needs besides its text.
+const LEFTOVER_OVERHEAD: usize = 40;
 /// Policy files that are named with their digests.
 const MAX_FILES: usize = 250;
 /// Hexadecimal digits in the digest of a policy file.
@@ -99,7 +101,7 @@ pub struct RunReport {
     pub generations: Option<super::GenerationsReport>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub leftovers: Vec<Leftover>,
-    /// Their number, with those that did not fit.
+    /// The number of leftovers, including those that did not fit.
     pub leftover_count: u64,
     /// The host is paused, or was just resumed. Unless the run is dry, it has not evaluated the policy.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -170,12 +172,14 @@ impl RunReport {
         }
     }
 
-    /// Beyond the limit, services that are not drained are left out first.
+    /// Sets the services with `drain=`. Beyond the limit, those that are not drained are left out first.
     pub fn set_drains(&mut self, all: impl IntoIterator<Item = (String, bool)>) {
         let mut all = Vec::from_iter(all);
         all.sort_by_key(|(_, is_drained)| !is_drained);
         all.truncate(MAX_NOTES);
-        all.iter_mut().for_each(|(service, _)| shorten(service));
+        for (service, _) in &mut all {
+            shorten(service);
+        }
         self.drains = all.into_iter().collect();
     }
 
@@ -192,20 +196,23 @@ impl RunReport {
             .map(|(service, _)| service)
     }
 
-    /// Those that do not fit are only counted; failures and new ones fit first.
+    /// Sets the leftovers. Those that do not fit are only counted; failures and new ones are taken first.
     pub fn set_leftovers(&mut self, all: impl IntoIterator<Item = Leftover>) {
         let mut all = Vec::from_iter(all);
         let mut room = MAX_LEFTOVER_BYTES;
         self.leftover_count = self.leftover_count.max(all.len() as u64);
         all.sort_by_key(|leftover| (!leftover.is_failure, !leftover.is_new));
-        all.iter_mut().for_each(|leftover| shorten(&mut leftover.text));
-        // An empty text still has its brackets.
-        let fits = |leftover: &Leftover| {
-            room.checked_sub(leftover.text.len() + 40)
-                .map(|left| room = left)
-                .is_some()
-        };
-        self.leftovers = all.into_iter().take_while(fits).collect();
+
+        self.leftovers = Vec::new();
+        for mut leftover in all {
+            shorten(&mut leftover.text);
+            let size = leftover.text.len() + LEFTOVER_OVERHEAD;
+            if size > room {
+                break;
+            }
+            room -= size;
+            self.leftovers.push(leftover);
+        }
     }
 
     /// A last line about the leftovers that are only counted.
@@ -258,31 +265,37 @@ impl RunReport {
             if bytes.len() <= MAX_REPORT {
                 return bytes;
             }
-            if report.changes.len() <= MIN_CHANGES && report.sources.take().is_some() {
+            if report.changes.len() <= MIN_CHANGES && report.sources.is_some() {
+                report.sources = None;
                 report.classes.clear();
                 continue;
             }
 
+            // Drop a note from the longest list that is above its minimum. After the notes go the policy copies, then the files and
+            // classes, and last the texts of the remaining notes.
             let lists = [
                 (&mut report.owed, 1),
                 (&mut report.failures, 1),
                 (&mut report.changes, 0),
             ];
-            let lists = lists.into_iter().filter(|(notes, least)| notes.len() > *least);
-            match lists
+            let longest = lists
+                .into_iter()
+                .filter(|(notes, least)| notes.len() > *least)
                 .map(|(notes, _)| notes)
-                .max_by_key(|notes| notes.len())
-                .and_then(Vec::pop)
-            {
+                .max_by_key(|notes| notes.len());
+            match longest.and_then(Vec::pop) {
                 Some(_) => report.left_out += 1,
-                None if report.policy_copies.take().is_some() => {}
+                None if report.policy_copies.is_some() => report.policy_copies = None,
                 None if report.files.is_empty() && report.classes.is_empty() => {
                     for note in report.owed.iter_mut().chain(&mut report.failures) {
                         *note = PromiseNote::new(&note.rule, &note.promise, "");
                     }
                     return serde_json::to_vec(&report).unwrap_or_default();
                 }
-                None => (report.files, report.classes) = Default::default(),
+                None => {
+                    report.files.clear();
+                    report.classes.clear();
+                }
             }
         }
     }
@@ -299,19 +312,21 @@ impl RunReport {
             notes.truncate(MAX_NOTES);
             notes.iter_mut().for_each(PromiseNote::shorten);
         }
-        report
-            .revision
-            .iter_mut()
-            .for_each(|revision| shorten(&mut revision.id));
-        [&mut report.host, &mut report.version, &mut report.policy]
-            .into_iter()
-            .for_each(shorten);
-        report
-            .generations
-            .iter_mut()
-            .for_each(super::GenerationsReport::shorten);
-        report.awaits_owner.iter_mut().for_each(shorten);
-        report.facts.iter_mut().for_each(super::Facts::shorten);
+        for text in [&mut report.host, &mut report.version, &mut report.policy] {
+            shorten(text);
+        }
+        if let Some(revision) = &mut report.revision {
+            shorten(&mut revision.id);
+        }
+        if let Some(generations) = &mut report.generations {
+            generations.shorten();
+        }
+        if let Some(why) = &mut report.awaits_owner {
+            shorten(why);
+        }
+        if let Some(facts) = &mut report.facts {
+            facts.shorten();
+        }
 
         let mut pauses = report.pause.take().map(|pause| pause.all()).unwrap_or_default();
         pauses.truncate(MAX_NOTES);

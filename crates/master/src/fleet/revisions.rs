@@ -16,10 +16,11 @@ use crate::history::{ObjectKind, TreeState, file_of, path_of};
 /// Links that are followed for one file.
 const MAX_LINKS: usize = 8;
 
-/// Each tree is read once, when it is first needed. No lock is taken: the tree of a revision never changes.
+/// Reads each tree once, when it is first needed. No lock is taken, because the tree of a revision never changes.
 #[derive(Debug)]
 pub struct Revisions {
     master: Master,
+    /// The absolute paths by which clients may know the master's tree.
     tops: Vec<PathBuf>,
     trees: RefCell<HashMap<u64, TreeState>>,
     edits: RefCell<HashMap<ReportedRevision, Edits>>,
@@ -38,7 +39,9 @@ pub(super) enum Edits {
 impl Revisions {
     pub fn of(master: &Master) -> Revisions {
         let mut tops = vec![master.paths().master(), master.tree().to_path_buf()];
-        tops.extend(master.tree().canonicalize());
+        if let Ok(real) = master.tree().canonicalize() {
+            tops.push(real);
+        }
         Revisions {
             master: master.clone(),
             tops,
@@ -130,7 +133,7 @@ impl PolicyTree for Frozen<'_> {
     }
 }
 
-/// Without `.` and `..`; `None` for a path that leaves the tree.
+/// Removes `.` and `..` from a path. Returns `None` if the path leaves the tree.
 fn normalized(path: &Path) -> Option<PathBuf> {
     let mut result = PathBuf::new();
     for part in path.components() {

@@ -45,11 +45,11 @@ pub(super) fn next(own: &Path, other: Option<&Path>, now: i64, highest: fn(&Path
     Store::open(own)?;
     let file = Dir::open(own)?.open_or_create(FILE.as_bytes().as_bstr(), 0o600)?;
     lock::exclusive(&file)?;
-    let last = read(&file).map_or_else(
-        || [own].into_iter().chain(other).map(highest).max(),
-        |last| Some(last.floor()),
-    );
-    let number = now.max(last.unwrap_or_default().max(floor).saturating_add(1));
+    let last = match read(&file) {
+        Some(counter) => counter.floor(),
+        None => [own].into_iter().chain(other).map(highest).max().unwrap_or_default(),
+    };
+    let number = now.max(last.max(floor).saturating_add(1));
     // Not synced: after a power cut the clock has passed the numbers that were lost.
     file.write_all_at(format!("{number} {}\n", kernel_host_name()).as_bytes(), 0)?;
     Ok(number)

@@ -63,7 +63,7 @@ pub struct SourceDigest {
 }
 
 impl SourceDigest {
-    /// Of the entries that a server listed; there are none for a missing root. With `classes`, only their directories count.
+    /// The digest of the entries that a server has listed; there are none for a missing root. With `classes`, only their directories count.
     pub fn of<'e>(
         root: &Path,
         select: &Select,
@@ -94,7 +94,7 @@ pub(super) fn relevant<'e, E: Into<EntryRef<'e>> + Copy>(
     entries: impl IntoIterator<Item = E>,
     classes: Option<&[String]>,
 ) -> impl Iterator<Item = E> {
-    // Entries follow their directory.
+    // The last entry that was ignored. If it is a directory, its entries follow it directly.
     let mut ignored: Option<&[u8]> = None;
     entries.into_iter().filter(move |entry| {
         let entry: EntryRef<'e> = (*entry).into();

@@ -120,10 +120,10 @@ impl Evidence<'_> {
                 None => (HostState::Behind, "has not run since its pause ended".into()),
             };
         }
+
         if !report.failures.is_empty() || !report.owed.is_empty() {
             return (HostState::Failing, String::new());
         }
-
         if report.status != 0 {
             return (
                 HostState::Failing,
@@ -140,32 +140,40 @@ impl Evidence<'_> {
             return (HostState::Failing, "a rollback could not revert a file".into());
         }
 
-        let behind = match self.wanted {
-            _ if report.awaits_owner.is_some() => report.awaits_owner.as_deref().map(dsau_base::log::clean),
-            _ if report.unapplied => Some("DryRun in its policy keeps it from making changes".into()),
-            TargetState::Revision(wanted) => match self.lacks_revision(wanted, report) {
-                Ok(why) => why,
-                Err(error) => {
-                    return (
-                        HostState::Unknown,
-                        format!("cannot read revision {}: {error}", wanted.number),
-                    );
-                }
-            },
-            TargetState::Tree(tree) => self.lacks_tree(tree, stored),
-        };
-        match behind {
-            Some(why) => (HostState::Behind, why),
-            // It would otherwise stay in sync without a report until the clock has caught up.
-            None if -age > patience => (HostState::Unknown, "its last report is dated in the future".into()),
-            None => (HostState::InSync, String::new()),
+        match self.lag(stored) {
+            Ok(Some(why)) => (HostState::Behind, why),
+            Err(why) => (HostState::Unknown, why),
+            // The host would otherwise stay in sync without a report until the clock has caught up.
+            Ok(None) if -age > patience => (HostState::Unknown, "its last report is dated in the future".into()),
+            Ok(None) => (HostState::InSync, String::new()),
+        }
+    }
+
+    /// Why a host whose run has succeeded is behind; `None` if it is not. The error says why the master cannot tell.
+    fn lag(&self, stored: &StoredReport) -> Result<Option<String>, String> {
+        let report = &stored.report;
+        if let Some(why) = &report.awaits_owner {
+            return Ok(Some(dsau_base::log::clean(why)));
+        }
+        if report.unapplied {
+            return Ok(Some("DryRun in its policy keeps it from making changes".into()));
+        }
+        match self.wanted {
+            TargetState::Revision(wanted) => self
+                .lacks_revision(wanted, report)
+                .map_err(|error| format!("cannot read revision {}: {error}", wanted.number)),
+            TargetState::Tree(tree) => Ok(self.lacks_tree(tree, stored)),
         }
     }
 
     /// With staging: why the run did not apply the revision.
     fn lacks_revision(&self, wanted: &ReportedRevision, report: &RunReport) -> io::Result<Option<String>> {
         let number = wanted.number;
-        if let Some(own) = report.generations.as_ref().and_then(|said| said.ahead_with) {
+        if let Some(own) = report
+            .generations
+            .as_ref()
+            .and_then(|generations| generations.ahead_with)
+        {
             return Ok(Some(format!(
                 "has revision {own}, which this master does not know; it waits for a push"
             )));

@@ -1,4 +1,5 @@
-//! The first hosts of each change. Until a host has proved a change, a batch has few hosts that get it.
+//! Chooses the canaries: the first hosts that get each change of a revision. A change is *proved* once a good host has shown it in its run.
+//! Until then, a batch has only a few hosts that get the change. Hosts of one *kind* get the same changes.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -8,27 +9,30 @@ use crate::fleet::PromiseNote;
 use crate::staging::changes::{Changes, Evidence};
 use dsau_base::hosts::BatchSizes;
 
-/// A change may have no effect on any host. For each this many hosts on which it had none, a batch may try it on one more.
+/// A change may have no effect on any host. Each time that it has had none on this many hosts, a batch may try it on one more host.
 const MISSES_PER_HOST: usize = 10;
 
 /// What is tried on few hosts first, by its number in [`Changes`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Subject {
+    /// One change.
     Change(usize),
-    /// Changes may fail only together.
+    /// All changes of one kind of host, because changes may fail only in combination.
     Kind(usize),
 }
 
-/// Hosts are indices into the names.
+/// Hosts are indices into `names`.
 pub(super) struct Canaries<'a> {
     changes: Changes<'a>,
     names: Vec<&'a str>,
+    /// The kind of each host.
     kinds: Vec<usize>,
     /// For each kind: what is not proved yet.
     open: Vec<Vec<Subject>>,
     proved: HashSet<Subject>,
+    /// For each subject: the number of good hosts whose run did not show it.
     misses: HashMap<Subject, usize>,
-    /// The hosts of a batch that may get something which is not proved.
+    /// The most hosts of a batch that may get the same unproved subject.
     limit: usize,
     good: Vec<usize>,
 }
@@ -61,11 +65,12 @@ impl<'a> Canaries<'a> {
     pub fn new(mut changes: Changes<'a>, names: Vec<&'a str>, limit: usize) -> Self {
         let kinds: Vec<_> = names.iter().map(|name| changes.kind_of(name, name)).collect();
         let subjects = |(kind, numbers): (usize, &Vec<usize>)| {
-            let whole = (!numbers.is_empty()).then_some(Subject::Kind(kind));
-            whole
-                .into_iter()
-                .chain(numbers.iter().copied().map(Subject::Change))
-                .collect()
+            let mut subjects = Vec::new();
+            if !numbers.is_empty() {
+                subjects.push(Subject::Kind(kind));
+            }
+            subjects.extend(numbers.iter().copied().map(Subject::Change));
+            subjects
         };
         Canaries {
             open: changes.kinds.iter().enumerate().map(subjects).collect(),
@@ -82,9 +87,10 @@ impl<'a> Canaries<'a> {
     /// Takes up to `size` hosts out of `rest`, in their order, and passes over those that must wait for a proof or for drained hosts.
     pub fn next_batch(&mut self, rest: &mut Vec<usize>, size: usize, drains: &DrainLimit) -> Vec<usize> {
         drains.sort(rest);
-        self.open
-            .iter_mut()
-            .for_each(|open| open.retain(|subject| !self.proved.contains(subject)));
+        for open in &mut self.open {
+            open.retain(|subject| !self.proved.contains(subject));
+        }
+
         let mut tried = HashMap::<Subject, usize>::new();
         let mut batch = Vec::new();
         rest.retain(|host| {
@@ -97,7 +103,9 @@ impl<'a> Canaries<'a> {
             };
             let is_taken = batch.len() < size && open.iter().all(has_room) && drains.admits(*host, &batch);
             if is_taken {
-                open.iter().for_each(|subject| *tried.entry(*subject).or_default() += 1);
+                for subject in open {
+                    *tried.entry(*subject).or_default() += 1;
+                }
                 batch.push(*host);
             }
             !is_taken
@@ -113,7 +121,9 @@ impl<'a> Canaries<'a> {
                 Subject::Change(number) if !shows(result, &self.changes.all[*number].evidence, has_effect) => {
                     *self.misses.entry(*subject).or_default() += 1;
                 }
-                _ => drop(self.proved.insert(*subject)),
+                _ => {
+                    self.proved.insert(*subject);
+                }
             }
         }
         self.good.push(host);
@@ -132,12 +142,9 @@ impl<'a> Canaries<'a> {
         let mut known = HashMap::new();
         for host in skipped {
             let model = self.names[*host];
-            let own = self.changes.kinds[self.kinds[*host]].clone();
-            let mut open = own
-                .into_iter()
-                .filter(|number| !self.proved.contains(&Subject::Change(*number)))
-                .peekable();
-            if open.peek().is_none() {
+            let mut unproved = self.changes.kinds[self.kinds[*host]].clone();
+            unproved.retain(|number| !self.proved.contains(&Subject::Change(*number)));
+            if unproved.is_empty() {
                 continue;
             }
 
@@ -153,7 +160,7 @@ impl<'a> Canaries<'a> {
                 HashSet::<usize>::from_iter(kinds.into_iter().flat_map(|kind| self.changes.kinds[kind].clone()))
             });
             let is_untested = |number: &usize| !(self.changes.all[*number].is_certain && of_others.contains(number));
-            if let Some(number) = open.find(is_untested) {
+            if let Some(number) = unproved.into_iter().find(is_untested) {
                 untested
                     .entry(self.changes.all[number].name.clone())
                     .or_default()

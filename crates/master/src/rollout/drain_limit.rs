@@ -1,7 +1,8 @@
 //! Keeps half of the hosts of a service with `drain=` in service.
 //!
-//! The master cannot know whether a call will drain its host, so each one counts. Reports give the exact names of services, and the
-//! policy knows the rules that hosts have yet to get. Each of the two gives pools, and a host must fit into all of its pools.
+//! The master cannot know whether a call will drain its host, so every call counts as a drain. A *pool* is a set of hosts that provide one
+//! service. Reports give the exact names of services, and the policy knows the rules that hosts have yet to get. Both yield pools, and a
+//! host may be called only if that keeps all of its pools within the limit.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -46,14 +47,16 @@ fn hosts_of_rules(staging: &Staging<'_>, plan: &Plan, names: &[&str]) -> BTreeMa
 /// Hosts are indices into [`Run::hosts`]. The other hosts of the list follow those.
 #[derive(Default)]
 pub(crate) struct DrainLimit {
+    /// The pools by the names of services in reports.
     of_services: BTreeMap<String, BTreeSet<usize>>,
+    /// The pools of the rules in the policy.
     of_rules: Vec<BTreeSet<usize>>,
     /// The hosts of rules that name their services by a variable, which may be an empty list. They become a pool when one of them
     /// reports a new service.
     of_variables: Vec<BTreeSet<usize>>,
     /// The hosts that are drained or unhealthy, or have not answered.
     out: BTreeSet<usize>,
-    /// Those of them that no call will bring back.
+    /// Those hosts of `out` that no call will bring back.
     absent: BTreeSet<usize>,
     /// The services for which a host still takes requests although it is out. It may be the last host of one of them.
     serving: BTreeMap<usize, BTreeSet<String>>,
@@ -95,7 +98,8 @@ impl DrainLimit {
         limit
     }
 
-    /// A host may have been drained, or its service may have crashed, since its last report. The first `called` hosts get a run.
+    /// Asks the hosts for their health, because a host may have been drained, or its service may have crashed, since its last report. The
+    /// first `called` hosts of `run` are those that the push calls.
     fn survey(&mut self, run: &Run<'_>, called: usize) {
         let hosts = Vec::from_iter(
             self.of_services
@@ -160,7 +164,7 @@ impl DrainLimit {
         }
     }
 
-    /// The host may not take requests.
+    /// Notes that a host may not be taking requests.
     pub fn set_out(&mut self, host: usize) {
         self.serving.remove(&host);
         if self.pools_of(host).next().is_some() {
@@ -177,12 +181,12 @@ impl DrainLimit {
     pub fn admits(&self, host: usize, batch: &[usize]) -> bool {
         self.pools_of(host).all(|pool| {
             let called: Vec<_> = batch.iter().filter(|other| pool.contains(other)).collect();
-            let going = called.iter().filter(|other| !self.out.contains(other)).count();
+            let newly_out = called.iter().filter(|other| !self.out.contains(other)).count();
             // A host may be back since its last report, so those that are out keep to the limit too.
             let absent = if self.out.contains(&host) {
                 called.len()
             } else {
-                pool.intersection(&self.out).count() + going
+                pool.intersection(&self.out).count() + newly_out
             };
             called.is_empty() || absent < pool.len() / 2
         })
@@ -200,10 +204,9 @@ impl DrainLimit {
         self.is_last(host) || self.of_services.get(service).is_some_and(is_last_of)
     }
 
-    /// Whether that holds for any service.
+    /// Whether [`DrainLimit::is_needed_for`] holds for any service.
     pub fn is_needed(&self, host: usize) -> bool {
-        let mut services = self.of_services.keys();
-        self.is_last(host) || services.any(|service| self.is_needed_for(host, service))
+        self.is_last(host) || self.of_services.keys().any(|service| self.is_needed_for(host, service))
     }
 
     fn serves(&self, host: usize, service: &str) -> bool {

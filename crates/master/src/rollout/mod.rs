@@ -23,6 +23,7 @@ mod witnesses;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::Master;
 use crate::calls::{CallResult, FailureKind, Progress, Run};
 use crate::fleet::{MAX_NOTES, NewestReports};
 use crate::staging::changes::Changes;
@@ -45,7 +46,7 @@ pub enum Event<'a> {
     Batch(usize, usize, &'a [usize]),
     /// The revision has changed nothing on these hosts, or they are standbys. So the first batch goes on with others.
     Untested(&'a [usize]),
-    /// The same if one of them waits for the owner of a package.
+    /// As `Untested`, if one of the hosts waits for the owner of a package.
     Standbys(&'a [usize]),
     Call(Progress<CallResult>),
     /// These skipped hosts would get this change, which no host has tested. On a strict site they keep their revisions.
@@ -56,7 +57,7 @@ pub enum Event<'a> {
     },
     /// The hosts so far are checked again after this time.
     Pausing(Duration),
-    /// A host that was good is no longer.
+    /// A host that was good has failed since.
     Relapsed(usize, (FailureKind, String)),
     /// These hosts failed. Those that were touched go back now.
     Stopping(&'a [usize]),
@@ -84,9 +85,9 @@ pub(crate) struct Rollout<'a> {
     pub run: &'a Run<'a>,
     pub plan: &'a Plan,
     pub batches: &'a Batches<'a>,
-    /// Those of the revision.
+    /// The rules of the revision.
     pub rules: SiteRules,
-    /// It stops before it drains the last host of a service. Otherwise it only warns.
+    /// The rollout stops before it drains the last host of a service. Otherwise it only warns.
     pub spares_last: bool,
 }
 
@@ -104,7 +105,8 @@ pub enum RolloutError {
 }
 
 impl Rollout<'_> {
-    /// `None`: all batches were good, and the skipped hosts get the revision with their next run, unless it is withheld.
+    /// Carries out the plan. Returns `None` if all batches were good. The skipped hosts then get the revision with their next run, unless
+    /// it is withheld.
     pub fn run(
         &self,
         staging: &mut Staging<'_>,
@@ -112,10 +114,11 @@ impl Rollout<'_> {
     ) -> Result<Option<Stopped>, RolloutError> {
         let mut drains = DrainLimit::new(staging, self.plan, self.run);
         let (mut rest, mut master) = self.probe(&mut drains, observe)?;
-        let own = staging.master().clone();
         let sizes = &self.batches.sizes;
         let clients = rest.len();
         let all = Vec::from_iter(0..self.run.hosts.len());
+
+        // Stop before the first batch if some host is the last of its service whatever the others do.
         let last: Vec<_> = rest
             .iter()
             .chain(&master)
@@ -124,28 +127,17 @@ impl Rollout<'_> {
             .collect();
         self.spare_last(staging, &last, &drains)?;
 
+        let site = staging.master().clone();
         let limit = if self.rules.single_canary {
             1
         } else {
             sizes.size(0, clients)
         };
-        let mut canaries = Canaries::new(Changes::new(&own, self.plan, MAX_NOTES), self.names(&all), limit);
-        let mut proofs = Proofs::new(self, &own);
-        let mut standbys = BTreeSet::new();
-
-        // Without the reports no failure is excused.
-        let newest = NewestReports::read(&own).unwrap_or_default();
-        for (host, report) in all
-            .iter()
-            .filter_map(|host| Some((*host, newest.of(self.name(*host))?)))
-        {
-            standbys.extend(report.is_standby.then_some(host));
-            proofs.note_last_run(host, report);
-        }
-
-        drop(newest);
+        let mut canaries = Canaries::new(Changes::new(&site, self.plan, MAX_NOTES), self.names(&all), limit);
+        let mut proofs = Proofs::new(self, &site);
+        let standbys = self.read_last_runs(&site, &mut proofs);
         // The revisions have been compared, and the proofs read only the new one.
-        own.recent_trees.shrink();
+        site.recent_trees.shrink();
         release_free_heap();
         // A standby cannot try the change of a package's unit.
         rest.sort_by_key(|host| standbys.contains(host));
@@ -153,16 +145,19 @@ impl Rollout<'_> {
         let mut touched = Vec::new();
         let mut index = 0;
         while !(rest.is_empty() && master.is_none()) {
-            let count = index + sizes.count(index, rest.len(), clients) + master.iter().len();
+            // Choose the batch. The total is an estimate: the batches that the sizes need, or more if the drain limit needs more.
+            let total_by_sizes = index + sizes.count(index, rest.len(), clients) + usize::from(master.is_some());
             let mut batch = if rest.is_empty() {
                 Vec::from_iter(master.take())
             } else {
                 canaries.next_batch(&mut rest, batch_size(sizes, index, clients, touched.len()), &drains)
             };
-            let count = count.max(index + 1 + drains.batch_count(&rest) + master.iter().len());
+            let total_by_drains = index + 1 + drains.batch_count(&rest) + usize::from(master.is_some());
+
+            // Run the batch with the revision on trial.
             self.spare_last(staging, &batch, &drains)?;
             staging.try_out(self.plan, &self.names(&batch), self.batches.confirm_timeout)?;
-            observe(Event::Batch(index + 1, count, &batch));
+            observe(Event::Batch(index + 1, total_by_sizes.max(total_by_drains), &batch));
             if !self.spares_last {
                 drains.warn_of_last(self.run, &batch);
             }
@@ -182,6 +177,7 @@ impl Rollout<'_> {
                 continue;
             }
 
+            // After the wait, check the hosts so far again.
             let batch = &batch;
             touched.extend(batch);
             let is_tested = batch.iter().any(|host| proofs.has_tested(*host));
@@ -190,17 +186,21 @@ impl Rollout<'_> {
                 observe(Event::Pausing(self.batches.wait));
                 std::thread::sleep(self.batches.wait);
             }
-
             if bad.is_empty() {
                 // A batch that has just been confirmed need not be asked again.
                 let fresh = if self.batches.wait.is_zero() { batch.len() } else { 0 };
                 bad = proofs.check_again(&touched[..touched.len() - fresh], observe);
-                bad.iter().for_each(|host| drains.set_out(*host));
+                for host in &bad {
+                    drains.set_out(*host);
+                }
             }
+
             if !bad.is_empty() {
                 observe(Event::Stopping(&bad));
                 return Ok(Some(self.take_back(staging, &touched, &bad, &mut drains, observe)?));
             }
+
+            // The batch is good. The first one goes on with other hosts until one of them has tested the revision.
             staging.keep(&self.names(batch))?;
             if index == 0 && !is_tested && rest.iter().any(|host| self.moves(*host)) {
                 observe(Event::Untested(batch));
@@ -209,9 +209,37 @@ impl Rollout<'_> {
             }
         }
 
-        let touched = BTreeSet::from_iter(touched);
-        let skipped: Vec<_> = all
-            .into_iter()
+        self.commit(staging, &BTreeSet::from_iter(touched), &mut canaries, observe)?;
+        Ok(None)
+    }
+
+    /// Gives `proofs` the last report of each host, and returns the hosts that are standbys.
+    fn read_last_runs(&self, master: &Master, proofs: &mut Proofs<'_>) -> BTreeSet<usize> {
+        // Without the reports no failure is excused.
+        let newest = NewestReports::read(master).unwrap_or_default();
+        let mut standbys = BTreeSet::new();
+        for host in 0..self.run.hosts.len() {
+            let Some(report) = newest.of(self.name(host)) else {
+                continue;
+            };
+            if report.is_standby {
+                standbys.insert(host);
+            }
+            proofs.note_last_run(host, report);
+        }
+        standbys
+    }
+
+    /// Commits the plan after the last batch, also for the hosts that were skipped. On a strict site, those that would get an untested
+    /// change keep their revisions.
+    fn commit(
+        &self,
+        staging: &mut Staging<'_>,
+        touched: &BTreeSet<usize>,
+        canaries: &mut Canaries<'_>,
+        observe: &mut dyn FnMut(Event<'_>),
+    ) -> Result<(), StagingError> {
+        let skipped: Vec<_> = (0..self.run.hosts.len())
             .filter(|host| !touched.contains(host) && self.plan.is_push())
             .collect();
         let untested = canaries.untested(&skipped, &|host| self.plan.revision_before(self.name(host)).number);
@@ -229,7 +257,7 @@ impl Rollout<'_> {
                 is_withheld: self.rules.withholds_untested,
             });
         }
-        Ok(None)
+        Ok(())
     }
 
     /// Ends the rollout before it drains the last host of a service. The hosts of completed batches keep the revision.
@@ -261,25 +289,29 @@ impl Rollout<'_> {
         observe: &mut dyn FnMut(Event<'_>),
     ) -> Result<(Vec<usize>, Option<usize>), RolloutError> {
         let all: Vec<usize> = (0..self.run.hosts.len()).collect();
-        let mut is_old = BTreeMap::new();
+        // For each host that answers: whether its dsau is too old for generations.
+        let mut answered = BTreeMap::new();
         self.run
             .each(&all, &|host| self.run.probe(host), &mut |progress| match progress {
                 Progress::Ended(host, result) if result.failure.is_some() => {
                     drains.set_out(host);
                     observe(Event::Skipped(host, result));
                 }
-                Progress::Ended(host, result) => drop(is_old.insert(host, result.lacks_generations)),
+                Progress::Ended(host, result) => {
+                    answered.insert(host, result.lacks_generations);
+                }
                 Progress::Began(_) => {}
             });
 
-        let master = self.batches.master.filter(|master| is_old.contains_key(master));
-        let clients: Vec<usize> = is_old.keys().copied().filter(|host| Some(*host) != master).collect();
-        if is_old.is_empty() || clients.is_empty() && all.len() > 1 {
+        let master = self.batches.master.filter(|master| answered.contains_key(master));
+        let clients: Vec<usize> = answered.keys().copied().filter(|host| Some(*host) != master).collect();
+        if answered.is_empty() || (clients.is_empty() && all.len() > 1) {
             return Err(RolloutError::NoHost);
         }
-        is_old.retain(|_, is_old| *is_old);
-        if !is_old.is_empty() {
-            observe(Event::OldHosts(&is_old.into_keys().collect::<Vec<_>>()));
+
+        let old_hosts: Vec<usize> = answered.keys().copied().filter(|host| answered[host]).collect();
+        if !old_hosts.is_empty() {
+            observe(Event::OldHosts(&old_hosts));
         }
         Ok((clients, master))
     }

@@ -1,5 +1,6 @@
-//! When a host is good. Its run has no failure that it did not have before. Then, on a new connection, its agent confirms that it has
-//! reverted nothing, can still fetch, and has healthy services. The master itself is confirmed only after clients have fetched from it.
+//! Decides whether a host is *good* with the new revision. First, its run must have no failure that the host did not have before. Then, on
+//! a new connection, its agent must confirm that it has reverted nothing, can still fetch, and has healthy services. The master itself is
+//! confirmed only after clients have fetched from it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Mutex, PoisonError};
@@ -24,10 +25,11 @@ pub(super) struct Proofs<'a> {
     good: BTreeMap<usize, Good>,
 }
 
+/// What a good host has shown.
 struct Good {
-    /// The revision has changed something on it.
+    /// The revision has changed something on the host.
     has_effect: bool,
-    /// That was not just a repair of drift.
+    /// The effect was a change of the revision, and not just a repair of drift.
     has_tested: bool,
     has_services: bool,
 }
@@ -37,10 +39,13 @@ impl Good {
     fn of(host: usize, result: &CallResult, canaries: &mut Canaries<'_>) -> Good {
         let report = result.report.as_ref();
         let generations = report.and_then(|report| report.generations.as_ref());
-        let has_changed = || report.is_none_or(RunReport::has_changed);
-        let has_effect = generations.map_or_else(has_changed, |generations| generations.has_effect)
-            // A standby has only stored the files.
-            && report.is_none_or(|report| report.awaits_owner.is_none());
+        let has_changed = match generations {
+            Some(generations) => generations.has_effect,
+            None => report.is_none_or(RunReport::has_changed),
+        };
+        // A standby has only stored the files.
+        let is_standby = report.is_some_and(|report| report.awaits_owner.is_some());
+        let has_effect = has_changed && !is_standby;
         Good {
             has_effect,
             has_tested: canaries.note_good(host, result, has_effect),
@@ -64,11 +69,7 @@ impl<'a> Proofs<'a> {
     pub fn note_last_run(&mut self, host: usize, report: RunReport) {
         let wanted = self.rollout.plan.revision_of(self.rollout.name(host));
         let has_revision = !self.rollout.moves(host) || report.revision.as_ref().is_some_and(|had| had.id == wanted.id);
-        let can_judge = report.owed.is_empty()
-            && report
-                .generations
-                .as_ref()
-                .is_some_and(|said| said.knows_earlier_failures);
+        let can_judge = report.owed.is_empty() && knows_earlier_failures(&report);
         if report.has_failed() && (can_judge || !has_revision) {
             self.failing_before.insert(host, report);
         }
@@ -112,12 +113,14 @@ impl<'a> Proofs<'a> {
         (bad, paused)
     }
 
+    /// Runs the agent of a host, and has it confirm the revision. Returns whether the host is good, and the result of the call.
     fn prove(&self, host: usize) -> (bool, CallResult) {
         let run = self.rollout.run;
         let revision = self.rollout.plan.revision_of(self.rollout.name(host));
         let is_master = Some(host) == self.rollout.batches.master && self.rollout.moves(host);
-        let witnesses =
-            is_master.then(|| Witnesses::find(self.rollout, &self.master, host, self.good.keys().next().copied()));
+        let first_good = self.good.keys().next().copied();
+        let witnesses = is_master.then(|| Witnesses::find(self.rollout, &self.master, host, first_good));
+
         let mut result = run.call(host, Some(&revision)).expecting(run.hosts[host], &revision);
         if result.failure.is_some()
             || result.pause().is_some()
@@ -126,13 +129,14 @@ impl<'a> Proofs<'a> {
             return (false, result);
         }
 
-        result.failure = self.stale_policy(host, revision.number, &result);
-        result.failure = result.failure.or_else(|| witnesses?.failure());
-        result.failure = result.failure.or_else(|| run.confirm(host, revision.number));
+        result.failure = self
+            .stale_policy(host, revision.number, &result)
+            .or_else(|| witnesses.and_then(|witnesses| witnesses.failure()))
+            .or_else(|| run.confirm(host, revision.number));
         (result.failure.is_none(), result)
     }
 
-    /// A host that has run other policy files than the revision has, has not tried it.
+    /// Returns a failure if the host has run other policy files than those of the revision, and so has not tried it.
     fn stale_policy(&self, host: usize, revision: u64, result: &CallResult) -> Option<Failure> {
         // An older agent does not say which of its files come from elsewhere.
         let report = result.report.as_ref().filter(|report| report.policy_copies.is_some())?;
@@ -153,7 +157,7 @@ impl<'a> Proofs<'a> {
         let rollout = self.rollout;
         let mut bad = Vec::new();
         // After a wait a host may also have become unreachable.
-        let is_due = |good: &Good| good.has_services || good.has_effect && !rollout.batches.wait.is_zero();
+        let is_due = |good: &Good| good.has_services || (good.has_effect && !rollout.batches.wait.is_zero());
         let hosts: Vec<usize> = hosts
             .iter()
             .copied()
@@ -176,22 +180,27 @@ impl<'a> Proofs<'a> {
     }
 }
 
+/// Whether the agent itself compares each error with those of the revision before.
+fn knows_earlier_failures(report: &RunReport) -> bool {
+    report
+        .generations
+        .as_ref()
+        .is_some_and(|generations| generations.knows_earlier_failures)
+}
+
 /// Whether a run has a failure that the host did not have before. Rules are not compared: their line numbers change.
 fn has_new_failure(result: &CallResult, before: Option<&RunReport>) -> bool {
     let report = result.run();
-    let Some(before) = before.filter(|_| result.report.is_some()) else {
+    let (Some(before), Some(_)) = (before, &result.report) else {
         return report.has_failed();
     };
 
-    // A summary changes with line numbers and partial repairs. An agent that can compares each error itself.
-    let agent_compares = report
-        .generations
-        .as_ref()
-        .is_some_and(|said| said.knows_earlier_failures);
+    // The text of a failure changes with line numbers and partial repairs, so it is compared only if the agent cannot compare the errors.
+    let agent_compares = knows_earlier_failures(&report);
     let key = |note: &PromiseNote| (note.promise.clone(), (!agent_compares).then(|| note.text.clone()));
     let known: BTreeSet<_> = before.failures.iter().map(key).collect();
     report.failed > before.failed
-        || report.has_failed() && !before.has_failed()
+        || (report.has_failed() && !before.has_failed())
         || report.failures.iter().any(|note| !known.contains(&key(note)))
 }
 

@@ -10,7 +10,7 @@ use dsau_transfer::fsx::Revision;
 
 /// Time beyond the confirmation timeout that a host gets to revert and reload.
 const REVERT_TIME: Duration = Duration::from_secs(30);
-/// Time between calls of a host that does not answer after a stop.
+/// The time between calls of a host that does not answer after a stop.
 const RECALL: Duration = Duration::from_secs(1);
 
 /// A rollout that was taken back.
@@ -18,10 +18,11 @@ const RECALL: Duration = Duration::from_secs(1);
 pub struct Stopped {
     /// Hosts that have reported their previous revision since.
     pub returned: Vec<usize>,
-    /// Hosts that have not. They go back with their next run.
+    /// Hosts that have not reported it yet. They go back with their next run.
     pub pending: Vec<usize>,
     /// Hosts that had the revision before the rollout, and keep it.
     pub kept: Vec<usize>,
+    /// The number of hosts that the rollout has not given the revision.
     pub untouched: usize,
 }
 
@@ -30,18 +31,21 @@ fn is_back(result: &CallResult, previous: &Revision, tried: u64) -> bool {
     let Some(report) = &result.report else {
         return result.failure.is_none();
     };
-    let mut withdrawn = report.generations.iter().flat_map(|generations| &generations.withdrawn);
-    withdrawn.any(|withdrawn| withdrawn.generation == tried)
-        || result.failure.is_none()
-            && report.pause.is_none()
-            && report
-                .revision
-                .as_ref()
-                .is_none_or(|has| has.id == previous.id && !report.partial)
-            && (report.revision.is_some() || !report.has_failed())
+    let has_reverted = report
+        .generations
+        .iter()
+        .flat_map(|generations| &generations.withdrawn)
+        .any(|withdrawn| withdrawn.generation == tried);
+    let has_run = result.failure.is_none() && report.pause.is_none();
+    let has_previous = match &report.revision {
+        Some(revision) => revision.id == previous.id && !report.partial,
+        None => !report.has_failed(),
+    };
+    has_reverted || (has_run && has_previous)
 }
 
 impl Rollout<'_> {
+    /// Withdraws the revision from the `touched` hosts, and calls them so that they revert it.
     pub(super) fn take_back(
         &self,
         staging: &mut Staging<'_>,
@@ -97,13 +101,12 @@ impl Rollout<'_> {
                 drains.note(host, &result);
                 // A host that has cut itself off may still count the broken connection, and refuse a second one.
                 if result.failure.is_some() && result.report.is_none() && !is_last {
-                    return silent.push(host);
+                    silent.push(host);
+                    return;
                 }
-                if is_back(
-                    &result,
-                    &previous(host),
-                    self.plan.revision_of(self.name(host)).generation,
-                ) {
+
+                let tried = self.plan.revision_of(self.name(host)).generation;
+                if is_back(&result, &previous(host), tried) {
                     stopped.returned.push(host);
                 } else {
                     stopped.pending.push(host);
@@ -114,7 +117,8 @@ impl Rollout<'_> {
             waiting.extend(&silent);
 
             if !silent.is_empty() {
-                if std::mem::take(&mut is_first) {
+                if is_first {
+                    is_first = false;
                     observe(Event::Waiting(&silent, patience.saturating_sub(began.elapsed())));
                 }
                 thread::sleep(RECALL);

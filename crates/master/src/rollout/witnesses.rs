@@ -1,4 +1,5 @@
-//! Whether the master still serves its clients once it has the revision itself. They make a dry run before and after.
+//! Checks that the master still serves its clients once it has the revision itself. Some clients, the *witnesses*, make a dry run before
+//! and after the run of the master.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +38,7 @@ fn rehearse(clients: &Run<'_>, hosts: &[usize]) -> BTreeMap<usize, CallResult> {
 }
 
 impl<'a> Witnesses<'a> {
-    /// Before the run of the master, which is the host `own`. One `good` host is enough, unless the access rules change.
+    /// Makes the dry runs before the run of the master, which is the host `own`. One `good` host is enough, unless the access rules change.
     pub fn find(rollout: &'a Rollout<'a>, master: &Master, own: usize, good: Option<usize>) -> Self {
         let clients = rollout.batches.clients;
         let name = rollout.name(own);
@@ -47,7 +48,12 @@ impl<'a> Witnesses<'a> {
         };
         let has_new_rules =
             rules(rollout.plan.revision_before(name).number) != rules(rollout.plan.revision_of(name).number);
-        let only = good.filter(|_| !has_new_rules).map(|host| rollout.name(host));
+
+        let only = if has_new_rules {
+            None
+        } else {
+            good.map(|host| rollout.name(host))
+        };
         let is_asked = |client: &usize| only.is_none_or(|only| only == clients.hosts[*client].name);
         let mut before = rehearse(clients, &Vec::from_iter((0..clients.hosts.len()).filter(is_asked)));
         before.retain(|_, result| result.failure.is_none());
@@ -63,7 +69,7 @@ impl<'a> Witnesses<'a> {
         }
     }
 
-    /// After the run of the master.
+    /// Repeats the dry runs after the run of the master, and returns the first new failure.
     pub fn failure(&self) -> Option<(FailureKind, String)> {
         let master = self.master;
         if self.before.is_empty() && self.has_new_rules && !self.clients.hosts.is_empty() {
@@ -71,19 +77,21 @@ impl<'a> Witnesses<'a> {
             return Some((FailureKind::Failed, text));
         }
 
-        let after = rehearse(self.clients, &Vec::from_iter(self.before.keys().copied()));
-        after.into_iter().find_map(|(client, result)| {
-            let before = self.before.get(&client)?;
-            let why = failed_copies(&result)
-                .into_iter()
-                .find(|(promise, _)| !before.contains_key(promise))
-                .map(|(_, why)| dsau_base::log::clean(&why))
-                .or(result.failure.map(|(_, why)| why))?;
-            let client = &self.clients.hosts[client].name;
-            Some((
-                FailureKind::Failed,
-                format!("with this revision, {master} no longer serves {client}: {why}"),
-            ))
-        })
+        let witnesses: Vec<usize> = self.before.keys().copied().collect();
+        rehearse(self.clients, &witnesses)
+            .into_iter()
+            .find_map(|(client, result)| {
+                let before = self.before.get(&client)?;
+                let why = failed_copies(&result)
+                    .into_iter()
+                    .find(|(promise, _)| !before.contains_key(promise))
+                    .map(|(_, why)| dsau_base::log::clean(&why))
+                    .or(result.failure.map(|(_, why)| why))?;
+                let client = &self.clients.hosts[client].name;
+                Some((
+                    FailureKind::Failed,
+                    format!("with this revision, {master} no longer serves {client}: {why}"),
+                ))
+            })
     }
 }

@@ -16,7 +16,7 @@ pub(super) struct Outages {
     logs: BTreeSet<String>,
     /// Each host with each kind of its problems.
     faults: BTreeSet<(String, String)>,
-    /// From [`identity`].
+    /// The reasons for which the cluster was degraded, each as its [`identity`].
     cluster: BTreeSet<String>,
 }
 
@@ -29,7 +29,8 @@ fn identity(reason: &str) -> String {
 impl Outages {
     pub const FILE: &str = "alerted-outages";
 
-    /// What is wrong now. Maintenance is no news: it adds no problem, and ends none that it hides.
+    /// What is wrong now. A host or cluster in maintenance keeps its problems of the last check: it gets no new ones, and loses none that
+    /// the maintenance may hide.
     pub fn updated(&self, overview: &Overview) -> Outages {
         let mut now = Outages::default();
         for (name, logs) in &overview.logs.hosts {

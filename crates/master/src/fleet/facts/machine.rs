@@ -35,8 +35,8 @@ impl Facts {
 }
 
 fn system(paths: &Paths) -> Option<String> {
-    let files = ["/etc/os-release", "/usr/lib/os-release"];
-    let text = files.iter().find_map(|file| fs::read_to_string(paths.at(file)).ok())?;
+    let read = |file| fs::read_to_string(paths.at(file)).ok();
+    let text = read("/etc/os-release").or_else(|| read("/usr/lib/os-release"))?;
     let name = text.lines().find_map(|line| line.strip_prefix("PRETTY_NAME="))?;
     Some(name.trim().trim_matches(['"', '\'']).into())
 }

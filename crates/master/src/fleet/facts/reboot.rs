@@ -1,5 +1,5 @@
-//! Whether something old still runs: the rule of cfshow(8). `crates/fanout/src/fan/reboot/needed.sh` has the same one, for hosts
-//! without dsau.
+//! Decides whether this machine needs a reboot because old code still runs, by the rule of cfshow(8).
+//! `crates/fanout/src/fan/reboot/needed.sh` has the same rule, for hosts without dsau.
 //!
 //! A run of the agent starts no program for this, and reads the mappings of all processes only if it has to. [`refresh`] does both
 //! before a scheduled run, and leaves what it has found.
@@ -24,7 +24,7 @@ const FILE: &str = "reboot-reasons";
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct Survey {
-    /// It holds for this boot, and for the installed packages with this time.
+    /// The survey holds only for this boot, and while the package database has the time `installed`.
     boot_id: String,
     installed: Option<(i64, i64)>,
     /// The processes of services that ran old code.
@@ -67,7 +67,8 @@ pub(super) fn refresh(paths: &Paths) -> io::Result<()> {
     Store::open(&paths.state())?.cache(FILE, &serde_json::to_vec(&survey)?)
 }
 
-/// Its status is 1 both for a needed reboot and if the plugin is missing, so only its list counts.
+/// The packages for which dnf asks for a reboot. Its exit status is 1 both for a needed reboot and if the plugin is missing, so only its
+/// list counts.
 fn ask_dnf(paths: &Paths) -> io::Result<Vec<String>> {
     let Some(program) = dnf(paths) else {
         return Ok(Vec::new());
@@ -96,7 +97,7 @@ fn old_code(paths: &Paths, pid: u32) -> Option<(String, String)> {
     let read = |name: &str| fs::read(paths.at(&format!("/proc/{pid}/{name}"))).ok();
     let service = || {
         let groups = read("cgroup")?;
-        let path = groups.lines().find_map(|line| line.split_once_str("/system.slice/"))?.1;
+        let (_, path) = groups.lines().find_map(|line| line.split_once_str("/system.slice/"))?;
         let unit = path.rsplit_str("/").find(|name| name.ends_with(b".service"))?;
         Some(unit.to_str_lossy().into_owned())
     };
@@ -107,7 +108,8 @@ fn old_code(paths: &Paths, pid: u32) -> Option<(String, String)> {
         let is_code = line.fields().nth(1)?.ends_with(b"xp");
         let top = path.split_str("/").next()?;
         let is_installed = matches!(top, b"usr" | b"lib" | b"lib64" | b"bin" | b"sbin" | b"opt");
-        path.rsplit_str("/").next().filter(|_| is_code && is_installed)
+        let name = path.rsplit_str("/").next()?;
+        (is_code && is_installed).then_some(name)
     })?;
     Some((unit, file.to_str_lossy().into()))
 }
@@ -123,7 +125,8 @@ fn numbers(release: &str) -> Vec<u64> {
         .collect()
 }
 
-/// `None`: unknown. `booted` is in seconds since the epoch, and `running` is the release of the kernel.
+/// The reasons for a reboot, or `None` if they are unknown. `booted` is in seconds since the epoch, and `running` is the release of the
+/// kernel.
 pub(super) fn reasons(paths: &Paths, booted: i64, running: &str) -> Option<Vec<String>> {
     // Packages keep the time of modification that a file had when it was built.
     let is_new = |file: &PathBuf| file.metadata().is_ok_and(|meta| meta.ctime() > booted);
@@ -150,10 +153,14 @@ pub(super) fn reasons(paths: &Paths, booted: i64, running: &str) -> Option<Vec<S
     }
 
     let microcode = ["intel-ucode", "amd-ucode"].map(|name| paths.at("/lib/firmware").join(name));
-    reasons.extend(microcode.iter().any(is_new).then(|| "microcode was installed".into()));
+    if microcode.iter().any(is_new) {
+        reasons.push("microcode was installed".into());
+    }
     let multiarch = format!("/lib/{}-linux-gnu", std::env::consts::ARCH);
     let libc = ["/lib", "/lib64", &multiarch].map(|dir| paths.at(dir).join("libc.so.6"));
-    reasons.extend(libc.iter().any(is_new).then(|| "the C library was replaced".into()));
+    if libc.iter().any(is_new) {
+        reasons.push("the C library was replaced".into());
+    }
 
     let survey = Survey::stored(paths).unwrap_or_else(|| {
         let has_changed = installed_packages(paths).is_some_and(|(seconds, _)| seconds > booted);

@@ -18,7 +18,7 @@ const FILE: &str = "updates";
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 struct Manager {
-    /// The first that exists counts.
+    /// The paths of its program. The first that exists is used.
     programs: &'static [&'static str],
     /// A query that neither uses the network nor changes anything.
     arguments: &'static [&'static str],
@@ -121,7 +121,9 @@ fn program(paths: &Paths, names: &[&str]) -> Option<PathBuf> {
 
 /// The program dnf, on a machine whose packages rpm manages.
 pub(super) fn dnf(paths: &Paths) -> Option<PathBuf> {
-    program(paths, DNF).filter(|_| RPM_DATABASES.iter().any(|file| paths.at(file).exists()))
+    let dnf = program(paths, DNF)?;
+    let has_rpm_database = RPM_DATABASES.iter().any(|file| paths.at(file).exists());
+    has_rpm_database.then_some(dnf)
 }
 
 /// When the newest index below a directory was written.
@@ -133,7 +135,7 @@ fn fetched(dir: &Path, indexes: &[&str], depth: usize) -> Option<i64> {
             return fetched(&entry.path(), indexes, depth.checked_sub(1)?);
         }
         let is_index = indexes.iter().any(|part| name.as_encoded_bytes().contains_str(part));
-        // The time of modification is that of the server.
+        // The time of modification is that of the server, so the time of the last status change is used.
         is_index.then(|| meta.ctime())
     };
     fs::read_dir(dir).ok()?.flatten().filter_map(time).max()
@@ -166,7 +168,10 @@ pub(super) fn refresh(paths: &Paths) -> io::Result<()> {
         Some((manager, program(paths, manager.programs)?, basis))
     };
     let Some((manager, program, basis)) = MANAGERS.iter().find_map(find) else {
-        return stored(paths).map_or(Ok(()), |_| Store::open(&paths.state())?.cache(FILE, b""));
+        if stored(paths).is_some() {
+            Store::open(&paths.state())?.cache(FILE, b"")?;
+        }
+        return Ok(());
     };
     if stored(paths).is_some_and(|(known, _)| known == basis) {
         return Ok(());
