@@ -1,4 +1,5 @@
-//! What the nodes have sent alerts about: failovers, and the absence of the master.
+//! The record of the alerts that the nodes have sent. They are about failovers, and about the absence of the configuration master,
+//! which runs as a package of the cluster.
 //!
 //! Any node may send such an alert, because any may be the one that is left. Each has a copy of the record on its own disk. The sender
 //! locks and merges the copies of all nodes that answer, and replaces them after the delivery. So one alert is sent, with or without
@@ -25,16 +26,16 @@ pub struct Alerted {
     changed: u64,
     /// That alert said that there is no master.
     is_master_down: bool,
-    /// The [`Event::order`] and the [`Event::origin`] of each.
+    /// The [`Event::order`] and the [`Event::origin`] of each failover that has been reported.
     failovers: BTreeSet<(u64, String)>,
 }
 
 /// What is known of the master now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MasterState {
-    /// On this node.
+    /// The master is running on the named node.
     Running(String),
-    /// It is away for maintenance.
+    /// The master is away for maintenance, and is expected to return.
     Expected,
     Down,
 }
@@ -76,7 +77,7 @@ impl Alerted {
         replace(&file, &serde_json::to_vec(self)?, 0o600)
     }
 
-    /// The node leaves its cluster.
+    /// Removes the record when the node leaves its cluster.
     pub(crate) fn remove(paths: &Paths) {
         let _ = fs::remove_file(paths.at(FILE));
     }
@@ -90,7 +91,7 @@ impl Alerted {
         self.failovers.extend(other.failovers);
     }
 
-    /// `now`: milliseconds since 1970.
+    /// What a new alert would have to report. `now` is in milliseconds since 1970.
     pub fn news<'a>(&self, master: MasterState, events: &'a [Event], now: u64) -> News<'a> {
         let has_changed = match master {
             MasterState::Running(_) => self.is_master_down,

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use dsau_transfer::fsx::{Dir, FileAttributes, write_whole};
 
-/// The form of the file that this version writes. It reads no later one.
+/// The version of the file format that this program writes. It refuses later versions.
 const FORMAT: u32 = 1;
 /// A larger file is refused. The largest cluster has 16 nodes and some hundred packages of a few kilobytes.
 const MAX_BYTES: u64 = 16 << 20;
@@ -18,7 +18,7 @@ const MAX_BYTES: u64 = 16 << 20;
 /// What was applied last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Applied {
-    /// The form of the file.
+    /// The version of the file format.
     pub format: u32,
     /// Grows by one with each change. Of two members the one with the higher generation has the newer configuration.
     pub generation: u64,

@@ -23,7 +23,7 @@ impl ConfigKind {
     /// All of them.
     pub const ALL: [ConfigKind; 3] = [ConfigKind::Applied, ConfigKind::Corosync, ConfigKind::AuthKey];
 
-    /// The file in force; while a command is changing it, the previous version.
+    /// The content of the file in force. While a command is changing the file, this is the previous version.
     pub(crate) fn read(self, paths: &Paths) -> Option<Vec<u8>> {
         let path = self.path(paths);
         fs::read(beside(&path, "previous")).or_else(|_| fs::read(&path)).ok()
@@ -48,8 +48,9 @@ impl ConfigKind {
     }
 }
 
-/// `cmclconfig` -> `.cmclconfig.staged`, in the same directory, so that a rename puts it in force.
-pub(crate) fn beside(path: &Path, what: &str) -> PathBuf {
+/// The path of another version of a file, such as `.cmclconfig.staged` for `cmclconfig`. It is in the same directory, so that a rename
+/// puts it in force.
+pub(crate) fn beside(path: &Path, suffix: &str) -> PathBuf {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    path.with_file_name(format!(".{name}.{what}"))
+    path.with_file_name(format!(".{name}.{suffix}"))
 }

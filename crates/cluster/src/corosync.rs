@@ -42,33 +42,36 @@ pub(super) fn read(path: &Path) -> Result<Option<Nodes>, FileError> {
 /// Sections in braces, `key: value` lines, `#` comments. A node is called by its `name`, else by `ring0_addr`.
 fn parse(path: &Path, text: &str) -> Result<Nodes, FileError> {
     let mut nodes = Nodes::default();
-    let mut open: Vec<&str> = Vec::new();
+    let mut open_sections: Vec<&str> = Vec::new();
     let mut name = None;
     let mut address = None;
     for (index, line) in text.lines().enumerate() {
-        let at = |why: String| FileError::new(path, index + 1, why);
+        let error_here = |why: String| FileError::new(path, index + 1, why);
         let line = line.trim();
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
         if let Some(section) = line.strip_suffix('{') {
-            open.push(section.trim());
-            (name, address) = (None, None);
+            open_sections.push(section.trim());
+            name = None;
+            address = None;
         } else if line == "}" {
-            let node = open == ["nodelist", "node"];
-            open.pop().ok_or_else(|| at("'}' without '{'".into()))?;
-            if node {
-                let alone = address.is_some_and(|ip: &str| ip.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()));
+            let ends_node = open_sections == ["nodelist", "node"];
+            open_sections
+                .pop()
+                .ok_or_else(|| error_here("'}' without '{'".into()))?;
+            if ends_node {
+                let is_loopback = address.is_some_and(|ip: &str| ip.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()));
                 let member: Option<&str> = name.take().or(address.take());
-                let member = member.ok_or_else(|| at("a node has neither name nor ring0_addr".into()))?;
-                Host::named(member).map_err(|e| at(e.to_string()))?;
+                let member = member.ok_or_else(|| error_here("a node has neither name nor ring0_addr".into()))?;
+                Host::named(member).map_err(|e| error_here(e.to_string()))?;
                 // A node with a loopback address is in no cluster: the sample configuration of Debian's package has one.
-                if !alone {
+                if !is_loopback {
                     nodes.members.push(member.to_string());
                 }
             }
         } else if let Some((key, value)) = line.split_once(':') {
-            match (open.as_slice(), key.trim()) {
+            match (open_sections.as_slice(), key.trim()) {
                 (["nodelist", "node"], "name") => name = Some(value.trim()),
                 (["nodelist", "node"], "ring0_addr") => address = Some(value.trim()),
                 (["totem"], "cluster_name") => nodes.name = Some(value.trim().to_string()),
@@ -77,7 +80,7 @@ fn parse(path: &Path, text: &str) -> Result<Nodes, FileError> {
         }
     }
 
-    match open.last() {
+    match open_sections.last() {
         None => Ok(nodes),
         Some(section) => {
             let why = format!("the section '{section}' is not closed");

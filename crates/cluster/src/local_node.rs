@@ -34,21 +34,21 @@ pub fn this_node() -> String {
         .ok()
         .flatten();
     let cluster = applied.and_then(|applied| read_cluster("cluster", applied.cluster.as_bytes()).ok());
-    cluster
-        .filter(|cluster| cluster.config.node(hostname).is_none())
-        .and_then(|cluster| {
-            let addresses: Vec<IpAddr> = interfaces()
-                .into_iter()
-                .flat_map(|interface| interface.addresses)
-                .map(|(address, _)| address)
-                .collect();
-            cluster
-                .config
-                .nodes
-                .into_iter()
-                .find(|node| node.heartbeats().any(|ip| addresses.contains(ip)))
-        })
-        .map_or_else(|| hostname.to_string(), |node| node.name.value)
+    if let Some(cluster) = cluster
+        && cluster.config.node(hostname).is_none()
+    {
+        let addresses: Vec<IpAddr> = interfaces()
+            .into_iter()
+            .flat_map(|interface| interface.addresses)
+            .map(|(address, _)| address)
+            .collect();
+        for node in cluster.config.nodes {
+            if node.heartbeats().any(|ip| addresses.contains(ip)) {
+                return node.name.value;
+            }
+        }
+    }
+    hostname.to_string()
 }
 
 /// All interfaces but the loopback, with their addresses.
@@ -59,10 +59,11 @@ pub(super) fn interfaces() -> Vec<InterfaceInfo> {
             continue;
         }
 
-        let at = found
+        // getifaddrs(3) has one entry for each address of an interface.
+        let known = found
             .iter()
             .position(|interface| interface.name == entry.interface_name);
-        let at = at.unwrap_or_else(|| {
+        let index = known.unwrap_or_else(|| {
             found.push(InterfaceInfo {
                 name: entry.interface_name.clone(),
                 addresses: Vec::new(),
@@ -73,7 +74,7 @@ pub(super) fn interfaces() -> Vec<InterfaceInfo> {
             found.len() - 1
         });
         if let (Some(address), Some(mask)) = (entry.address.and_then(ip), entry.netmask.and_then(ip)) {
-            found[at].addresses.push((address, prefix(mask)));
+            found[index].addresses.push((address, prefix(mask)));
         }
     }
     found

@@ -1,12 +1,15 @@
-//! Why a package cannot run on a node.
+//! Explains why a package cannot run on a node. Such a reason is called an obstacle, and is a phrase for a message.
+//!
+//! A package is a service that the cluster runs. An "owner" is a node that runs it, and an "instance" is its Pacemaker resource: a
+//! multi-node package has one for each node. While its "switching" is disabled, the cluster neither starts nor moves it by itself.
 
 use std::collections::BTreeSet;
 
-use crate::engine::{EngineState, Resource, running_on};
+use crate::engine::{EngineState, running_on};
 use crate::model::{ClusterConfig, Dependency, DependencyLocation, PACKAGE_LIMIT, PackageConfig, Thousandths};
 use crate::plan::{attributes, subnet_attributes};
 
-/// What the files say of a cluster and its packages, and what runs.
+/// The configuration of a cluster and its packages, together with the state that Pacemaker reports.
 pub(crate) struct ClusterView<'a> {
     pub cluster: &'a ClusterConfig,
     pub packages: &'a [PackageConfig],
@@ -14,7 +17,7 @@ pub(crate) struct ClusterView<'a> {
 }
 
 impl ClusterView<'_> {
-    /// What keeps a halted package from starting on a node whatever else runs there; none: it may start.
+    /// Why a halted package cannot start on `node`, or `None` if it may. Capacities are checked by [`Self::exhausted`].
     pub fn obstacle(&self, package: &PackageConfig, node: &str) -> Option<String> {
         let name = package.name.as_str();
         if !package.nodes_in(self.cluster).contains(&node) {
@@ -52,59 +55,67 @@ impl ClusterView<'_> {
         })
     }
 
-    /// The monitored subnet or resource without which a package cannot run on a node.
+    /// Describes a monitored subnet or generic resource that the package needs and that is down on `node`.
     pub fn lost_resource(&self, package: &PackageConfig, node: &str) -> Option<String> {
-        let lost = |name: &String| {
-            let value = self.state.attribute(node, name);
-            value
+        // The monitors of a subnet set their node attributes to 1 or more while the node reaches it.
+        let reports_loss = |attribute: &String| {
+            self.state
+                .attribute(node, attribute)
                 .and_then(|value| value.parse::<i64>().ok())
                 .is_some_and(|value| value < 1)
         };
-        let subnet = package
-            .subnets
-            .iter()
-            .find(|subnet| subnet_attributes(self.cluster, subnet).iter().any(lost));
-        subnet
-            .map(|subnet| format!("{node} has lost the subnet {subnet}"))
-            .or_else(|| package.unmet_resource(|name| self.state.attribute(node, name)))
+        for subnet in &package.subnets {
+            if subnet_attributes(self.cluster, subnet).iter().any(reports_loss) {
+                return Some(format!("{node} has lost the subnet {subnet}"));
+            }
+        }
+        package.unmet_resource(|name| self.state.attribute(node, name))
     }
 
-    /// Whether Pacemaker has a node to fence, or a package other than `except` to halt or start. It may err towards true.
-    /// `disabled`: the packages whose switching is disabled.
-    pub fn has_waiting_work(&self, except: &str, disabled: &BTreeSet<String>) -> bool {
-        let waits = |package: &PackageConfig, instance: &Resource| {
-            let name = package.name.as_str();
-            if !instance.managed || instance.blocked || instance.is_starting() || instance.is_stopping() {
-                return false;
+    /// Whether Pacemaker has a node to fence, or has to halt or start a package other than `starting`, whose start is in progress.
+    /// The result may be true although there is no such work. `disabled` names the packages whose switching is disabled.
+    pub fn has_waiting_work(&self, starting: &str, disabled: &BTreeSet<String>) -> bool {
+        if self.state.nodes.iter().any(|node| node.unclean) {
+            return true;
+        }
+
+        for package in self.packages.iter().filter(|package| *package.name != starting) {
+            // A package that needs the starting one cannot start before it in any case.
+            let must_wait = needs_up(package, starting);
+            for instance in self.state.instances(&package.name) {
+                if !instance.managed || instance.blocked || instance.is_starting() || instance.is_stopping() {
+                    continue;
+                }
+                let has_work = match instance.nodes.first() {
+                    // The instance is running, and may have to be halted.
+                    Some(owner) => instance.failed || instance.is_halted() || self.obstacle(package, owner).is_some(),
+                    // The instance is down, and may have to be started.
+                    None => !instance.is_halted() && !must_wait && self.has_free_node(package, disabled),
+                };
+                if has_work {
+                    return true;
+                }
             }
-            if let Some(owner) = instance.nodes.first() {
-                return instance.failed || instance.is_halted() || self.obstacle(package, owner).is_some();
-            }
-
-            let owners = running_on(self.state, name);
-            let may_start = |node: &&str| {
-                (!disabled.contains(name) || self.state.attribute(node, &attributes::permit(name)).is_some())
-                    && !owners.iter().any(|owner| owner == node)
-                    && self.obstacle(package, node).is_none()
-            };
-
-            // A dependent of the starting package has to wait in any case.
-            let dependent = package
-                .dependencies
-                .iter()
-                .any(|need| need.up && *need.package == except);
-            !instance.is_halted() && !dependent && package.nodes_in(self.cluster).iter().any(may_start)
-        };
-
-        let mut others = self.packages.iter().filter(|package| *package.name != except);
-        self.state.nodes.iter().any(|node| node.unclean)
-            || others.any(|package| {
-                self.state
-                    .instances(&package.name)
-                    .any(|instance| waits(package, instance))
-            })
+        }
+        false
     }
 
+    /// Whether there is a node that does not run the package yet, and on which Pacemaker may start it.
+    fn has_free_node(&self, package: &PackageConfig, disabled: &BTreeSet<String>) -> bool {
+        let name = package.name.as_str();
+        package.nodes_in(self.cluster).into_iter().any(|node| {
+            // With its switching disabled, a package starts only on a node to which `cmrunpkg` has given a permit.
+            let is_allowed =
+                !disabled.contains(name) || self.state.attribute(node, &attributes::permit(name)).is_some();
+            is_allowed && !self.runs_on(package, node) && self.obstacle(package, node).is_none()
+        })
+    }
+
+    fn runs_on(&self, package: &PackageConfig, node: &str) -> bool {
+        running_on(self.state, &package.name).iter().any(|owner| owner == node)
+    }
+
+    /// Whether a dependency would hold for a package that runs on `node`.
     fn is_met(&self, need: &Dependency, node: &str) -> bool {
         let owners = running_on(self.state, &need.package);
         let runs = match need.location {
@@ -115,49 +126,53 @@ impl ClusterView<'_> {
         runs == need.up
     }
 
-    /// The capacity of a node that does not suffice for this package beside those that run there.
+    /// Describes the first capacity of `node` that the package would exceed, together with the packages that run there.
     pub fn exhausted(&self, package: &PackageConfig, node: &str) -> Option<String> {
-        let capacities = &self.cluster.node(node)?.capacities;
-        let weight = |package: &PackageConfig, name: &str| {
-            let defaults = &self.cluster.weight_defaults;
-            let found = package
-                .weights
-                .iter()
-                .chain(defaults)
-                .find(|weight| *weight.name == name);
-            let default = if name == PACKAGE_LIMIT { 1000 } else { 0 };
-            found.map_or(default, |weight| weight.value.0.max(default))
-        };
-
-        let here = |other: &&PackageConfig| running_on(self.state, &other.name).iter().any(|owner| owner == node);
-        let full = capacities.iter().find(|capacity| {
+        for capacity in &self.cluster.node(node)?.capacities {
+            let name = &capacity.name;
             let used: u32 = self
                 .packages
                 .iter()
-                .filter(here)
-                .map(|other| weight(other, &capacity.name))
+                .filter(|other| self.runs_on(other, node))
+                .map(|other| self.weight(other, name))
                 .sum();
-            used.saturating_add(weight(package, &capacity.name)) > capacity.value.0
-        })?;
-        let name = &full.name;
-        let needed = Thousandths(weight(package, &full.name));
-        Some(format!("{node} has insufficient capacity {name} ({needed} needed)"))
+            let needed = self.weight(package, name);
+            if used.saturating_add(needed) > capacity.value.0 {
+                let needed = Thousandths(needed);
+                return Some(format!("{node} has insufficient capacity {name} ({needed} needed)"));
+            }
+        }
+        None
     }
 
-    /// Packages that run, need this one, and are not in `halting`.
-    pub fn dependants(&self, package: &str, halting: &[&PackageConfig]) -> Vec<&str> {
-        let needs = |other: &&PackageConfig| {
-            other
-                .dependencies
-                .iter()
-                .any(|need| need.up && *need.package == package)
-        };
-        let running = self
-            .packages
+    /// How much of a capacity the package uses, in thousandths. Each package counts at least as one against `package_limit`.
+    fn weight(&self, package: &PackageConfig, capacity: &str) -> u32 {
+        const ONE_PACKAGE: u32 = 1000;
+        let minimum = if capacity == PACKAGE_LIMIT { ONE_PACKAGE } else { 0 };
+        package
+            .weights
             .iter()
-            .filter(needs)
-            .filter(|other| !halting.iter().any(|named| named.name == other.name))
-            .filter(|other| !running_on(self.state, &other.name).is_empty());
-        running.map(|other| other.name.as_str()).collect()
+            .chain(&self.cluster.weight_defaults)
+            .find(|weight| *weight.name == capacity)
+            .map_or(minimum, |weight| weight.value.0.max(minimum))
     }
+
+    /// The running packages that need `package` to be up, except those in `halting`.
+    pub fn dependants(&self, package: &str, halting: &[&PackageConfig]) -> Vec<&str> {
+        self.packages
+            .iter()
+            .filter(|other| needs_up(other, package))
+            .filter(|other| !halting.iter().any(|named| named.name == other.name))
+            .filter(|other| !running_on(self.state, &other.name).is_empty())
+            .map(|other| other.name.as_str())
+            .collect()
+    }
+}
+
+/// Whether `package` has a dependency that requires the package `other` to be up.
+pub(crate) fn needs_up(package: &PackageConfig, other: &str) -> bool {
+    package
+        .dependencies
+        .iter()
+        .any(|need| need.up && *need.package == other)
 }

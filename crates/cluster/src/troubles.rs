@@ -1,9 +1,9 @@
-//! What an administrator must know beyond the table: why packages do not run, or would not after the next failure.
+//! The warnings that cmviewcl(8) adds to its table of states: why packages do not run, or would not after the next failure.
 
 use crate::engine::{EngineState, PackageFlags};
 use crate::plan::attributes;
 
-/// How the ids of fence devices in Pacemaker's configuration begin; the node follows, and the level.
+/// The prefix of the ids of fence devices in Pacemaker's configuration. A whole id is `sg-fence-NODE-LEVEL`.
 const DEVICE: &str = "sg-fence-";
 
 /// What is wrong, and what can be done about it.
@@ -13,9 +13,9 @@ pub struct Trouble {
     pub what: String,
     /// The command that helps.
     pub hint: String,
-    /// The node whose summary it degrades, beside that of the cluster.
+    /// The node that is shown as degraded because of this trouble, in addition to the cluster.
     pub node: Option<String>,
-    /// The same for a package.
+    /// The package that is shown as degraded because of it.
     pub package: Option<String>,
     /// The package could run nevertheless, so it holds up neither a move nor a rolling upgrade.
     pub is_advisory: bool,
@@ -52,7 +52,7 @@ impl Trouble {
     }
 }
 
-/// All that is wrong now. `packages`: the configured ones.
+/// All that is wrong in this state. `packages` has the names of the configured packages.
 pub fn troubles(state: &EngineState, packages: &[&str]) -> Vec<Trouble> {
     let mut troubles = whole_cluster(state);
     troubles.extend(fencing(state));
@@ -172,17 +172,27 @@ fn action_in_progress(state: &EngineState) -> Option<String> {
     state.resources.iter().find_map(|resource| {
         let online = |node: &&String| state.node(node).is_some_and(|node| node.online);
         let node = resource.nodes.iter().find(online)?;
-        let action = (resource.is_starting().then_some("start")).or(resource.is_stopping().then_some("halt"))?;
+        let action = if resource.is_starting() {
+            "start"
+        } else if resource.is_stopping() {
+            "halt"
+        } else {
+            return None;
+        };
         Some(format!("package {} to {action} on {node}", resource.package()))
     })
 }
 
 /// Packages that somebody has taken out of the control of the cluster with the tools of Pacemaker.
 pub fn unmanaged(state: &EngineState, flags: &PackageFlags, packages: &[&str]) -> Vec<Trouble> {
-    let explained = state.maintenance || state.nodes.iter().any(|node| node.maintenance);
+    // Maintenance mode makes packages unmanaged too, and has a warning of its own.
+    let is_maintenance = state.maintenance || state.nodes.iter().any(|node| node.maintenance);
     let unmanaged = |package: &&&str| {
-        let mut instances = state.instances(package);
-        !explained && !flags.modes.contains_key(**package) && instances.any(|one| !one.managed && !one.blocked)
+        !is_maintenance
+            && !flags.modes.contains_key(**package)
+            && state
+                .instances(package)
+                .any(|instance| !instance.managed && !instance.blocked)
     };
     let warning = |package: &&str| {
         Trouble::new(
@@ -245,12 +255,14 @@ fn fencing(state: &EngineState) -> Vec<Trouble> {
     troubles
 }
 
-/// Whether a fence device with a recorded failure has been started since, which tests it. On the node that it fences it is of no
-/// use, so that counts only if no other node has failed to start it.
+/// Whether a fence device with a recorded failure has been started since; a start tests the device. A device is of no use on the node
+/// that it fences, so a start there counts only if no start of the device has failed.
 fn has_recovered(state: &EngineState, device: &str) -> bool {
     let target = device[DEVICE.len()..].rsplit_once('-').map(|(node, _)| node);
-    let mut failures = state.failures.iter().filter(|failure| failure.resource == device);
-    let start_failed = failures.any(|failure| failure.task == "start");
+    let start_failed = state
+        .failures
+        .iter()
+        .any(|failure| failure.resource == device && failure.task == "start");
     state.resource(device).is_some_and(|resource| {
         let elsewhere = resource.nodes.iter().any(|node| Some(node.as_str()) != target);
         resource.role == "Started" && !resource.failed && !resource.is_starting() && (elsewhere || !start_failed)
