@@ -1,26 +1,27 @@
-//! A change of the configuration, and what it concerns.
+//! A change of the configuration, and the nodes that it adds, removes or cannot reach. A "silent" node does not answer over ssh.
 
 use super::Survey;
 use crate::applied::Applied;
 use crate::configuration::Configuration;
 
-/// A configuration and the one before.
+/// A new configuration and the one before it, each as the texts of its files and in parsed form.
 pub struct Reconfiguration {
     /// What was in force; none for a new cluster.
     pub before: Option<(Applied, Configuration)>,
-    /// What shall be.
+    /// What is to be put in force.
     pub after: (Applied, Configuration),
     /// The key with which members encrypt their messages.
     pub auth_key: Vec<u8>,
 }
 
-/// Whether the list of `size` nodes can be changed while `count` of them are silent. Half of the nodes have a quorum if there are two,
-/// or with a quorum server.
+/// Whether a cluster of `size` nodes can change its list of nodes while `count` of them are silent. These must be fewer than half,
+/// because half of the nodes can have a quorum: in a cluster of two, or with a quorum server.
 pub fn may_miss_a_change(count: usize, size: usize) -> bool {
     count * 2 < size
 }
 
-/// Whether a list of `size` nodes is known to be current, if `count` of its nodes have no newer one.
+/// Whether a list of `size` nodes is known to be current, if `count` of its nodes have no newer one. That is so if they are too many to
+/// have missed a change together, or if the cluster has quorum.
 pub(super) fn is_vouched_for(survey: &Survey, count: usize, size: usize) -> bool {
     !may_miss_a_change(count, size) || survey.is_quorate()
 }
@@ -68,7 +69,7 @@ impl Reconfiguration {
             .flat_map(|(_, before)| Reconfiguration::names(before))
             .collect();
         silent.retain(|name| is_changed && survey.node(name).is_none());
-        silent.retain(|name| !gone.iter().any(|one| one == name));
+        silent.retain(|name| !gone.iter().any(|other| other == name));
         silent
     }
 }

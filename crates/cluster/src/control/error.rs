@@ -31,28 +31,28 @@ pub enum ControlError {
     MayBeOutdated,
     #[error("node {0} belongs to another cluster")]
     Foreign(String),
-    /// The others would take its packages over before it gives them up.
+    /// With the old timeout, the other nodes would take over the packages of this node before it gives them up.
     #[error("Corosync on {0} keeps an earlier MEMBER_TIMEOUT until that node is halted and started again")]
     OutdatedCorosync(String),
-    /// Pacemaker does not know it yet.
+    /// The applied files lack the package, but Pacemaker still has it.
     #[error("package {0} has been deleted")]
     PackageDeleted(String),
-    /// They do not answer, and no fence device reports them off.
+    /// The named nodes do not answer, and no fence device reports them off.
     #[error("the cluster is halted only on the nodes that answer; {0} may still be running it")]
     PartlyHalted(String),
     /// The command must reach a node that is in the cluster.
     #[error("node {0} is running in the cluster, but cannot be reached over ssh")]
     Unreachable(String),
-    /// With the nodes that run it.
+    /// The cluster is running on these nodes.
     #[error("the cluster is already running on {}", .0.join(", "))]
     AlreadyRunning(Vec<String>),
-    /// It has failed, and may still use its disks.
+    /// The node has failed, and may still use its disks.
     #[error("cannot remove node {0}: it is not known to be down")]
     NotFenced(String),
     /// No node that answers runs the cluster, and nothing says that this one is off.
     #[error("cannot change the configuration: node {0} does not answer and may be running the cluster")]
     MayBeRunning(String),
-    /// They would keep the old list of nodes.
+    /// The named nodes would keep the old list of nodes.
     #[error(
         "cannot add or remove nodes while {0} cannot be reached: the old configuration there could start a second cluster"
     )]
@@ -60,7 +60,7 @@ pub enum ControlError {
     /// What is set for a node ends with its membership.
     #[error("node {0} is not running in the cluster; a package can be disabled on it only after it has joined")]
     NotJoined(String),
-    /// It cannot be changed while it runs.
+    /// A package, a node or the cluster must be halted for this change.
     #[error("cannot change {what} while it is running")]
     MustBeHalted {
         /// `package csync`
@@ -68,7 +68,7 @@ pub enum ControlError {
         /// The command that halts it.
         halt: String,
     },
-    /// It is in force, and a step after that has failed.
+    /// The change is in force, and a step after that has failed.
     #[error("the new configuration is in effect, but a subsequent step failed: {0}")]
     Unfinished(Box<ControlError>),
     /// Another part of the cluster may be changed, too.
@@ -142,7 +142,7 @@ pub enum ControlError {
         /// The node.
         node: String,
     },
-    /// It has left Corosync, or does not answer, and has never been in this cluster.
+    /// The node has left Corosync, or does not answer, and has never been in this cluster.
     #[error("node {0} has not joined since the cluster started, and may be running packages")]
     Unaccounted(String),
     /// Pacemaker probes the node only after the start.
@@ -313,7 +313,7 @@ impl ControlError {
     }
 }
 
-/// The advice where some nodes cannot come.
+/// The hint for starting the cluster with the `present` nodes alone.
 pub(super) fn start_without_others(present: &[String]) -> String {
     let named: String = present.iter().map(|node| format!(" -n {node}")).collect();
     format!("if the others are unavailable, 'cmruncl{named}' starts the cluster without them")

@@ -53,5 +53,5 @@ pub use probe::presence;
 pub use survey::{Presence, Running, Survey, detached_packages, unrecorded};
 pub use upkeep::keep_votes;
 
-/// Told what is being done, for `-v`.
+/// Receives a message about each step, for `-v`, or a warning.
 pub type Progress<'a> = &'a dyn Fn(&str);

@@ -103,6 +103,7 @@ pub fn parse(assumed: &str, current: &str) -> Result<Scenario, ScenarioError> {
             _ => {}
         }
 
+        // A key such as `package:web|node:n1|switching` becomes pairs of a kind and a name. The attribute at its end has no name.
         let parts: Vec<(&str, &str)> = key
             .split('|')
             .map(|part| part.split_once(':').unwrap_or((part, "")))

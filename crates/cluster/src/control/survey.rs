@@ -37,7 +37,7 @@ pub struct Survey {
     pub nodes: Vec<NodeInfo>,
     /// None if Pacemaker answers on none of them.
     pub running: Option<Running>,
-    /// The node on which it has answered.
+    /// The node on which Pacemaker has answered.
     pub(super) source: Option<String>,
     /// The nodes that do not answer, as far as [`Survey::ask_about`] was called for them.
     pub(super) silent: BTreeMap<String, Presence>,
@@ -57,7 +57,7 @@ impl Survey {
         self.nodes.iter().find(|info| info.hostname == name)
     }
 
-    /// The nodes on which each package runs, as they say. While there is no quorate cluster, all of these are detached, also on a
+    /// The nodes that report each package as running. While there is no quorate cluster, all of these are detached, also on a
     /// node that has started and waits for the others.
     pub fn present_packages(&self) -> Detached {
         let mut found = Detached::new();
@@ -79,13 +79,14 @@ pub enum Presence {
     Unknown(Option<String>),
 }
 
-/// A device is `sg-fence-NODE-LEVEL`; the lock device, which fences all nodes, has neither part.
+/// Whether a fence device serves this node. Its id is `sg-fence-NODE-LEVEL`.
+/// That of the lock device, which fences all nodes, has neither part.
 fn has_device(state: &EngineState, node: &str) -> bool {
-    let mut devices = state
+    state
         .resources
         .iter()
-        .filter_map(|one| one.id.strip_prefix("sg-fence-"));
-    devices.any(|device| device.rsplit_once('-').is_none_or(|(target, _)| target == node))
+        .filter_map(|resource| resource.id.strip_prefix("sg-fence-"))
+        .any(|device| device.rsplit_once('-').is_none_or(|(target, _)| target == node))
 }
 
 /// The nodes that are not in the cluster, and of which it has recorded neither a halt nor a fencing.

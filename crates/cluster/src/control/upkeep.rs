@@ -22,15 +22,21 @@ pub fn keep_votes(paths: &Paths) -> Result<(), ControlError> {
     if !state.quorate {
         return Ok(());
     }
-    let whole = engine.stops_everything()?;
-    let maintained = maintain(paths, &engine, &state, whole);
+    let is_halting = engine.stops_everything()?;
+    let maintained = maintain(paths, &engine, &state, is_halting);
     // Whatever else fails, the last report must not go on saying that all is well.
-    let reported = if whole { Ok(()) } else { report_readiness(paths, &state) };
+    let reported = if is_halting {
+        Ok(())
+    } else {
+        report_readiness(paths, &state)
+    };
     maintained.and(reported)
 }
 
 fn report_readiness(paths: &Paths, state: &EngineState) -> Result<(), ControlError> {
-    let (Some(configuration), here) = (Configuration::load(paths), this_node()) else {
+    let configuration = Configuration::load(paths);
+    let here = this_node();
+    let Some(configuration) = configuration else {
         return Ok(());
     };
 
@@ -47,26 +53,25 @@ fn report_readiness(paths: &Paths, state: &EngineState) -> Result<(), ControlErr
     Ok(())
 }
 
-/// `whole`: the whole cluster is being halted.
-fn maintain(paths: &Paths, engine: &Engine<'_>, state: &EngineState, whole: bool) -> Result<(), ControlError> {
-    let mut halted = HaltedNodes::now(state, whole);
+/// Does all periodic work except the report on readiness. `is_halting` says that the whole cluster is being halted.
+fn maintain(paths: &Paths, engine: &Engine<'_>, state: &EngineState, is_halting: bool) -> Result<(), ControlError> {
+    let mut halted = HaltedNodes::now(state, is_halting);
     if state.resources.iter().any(|resource| !resource.managed) {
         // A node with detached packages must be fenced before the cluster starts without it.
-        engine
-            .flags()?
-            .detached_nodes()
-            .into_iter()
-            .for_each(|node| halted.remove(node));
+        for node in engine.flags()?.detached_nodes() {
+            halted.remove(node);
+        }
     }
 
     let remembered = halted.write(paths).map_err(ControlError::Memory);
-    if whole {
+    if is_halting {
         return remembered;
     }
     engine.adjust_votes(state, None)?;
 
     let connected = follow_quorum_server(paths);
     let here = this_node();
+    // The attribute ends with the membership, so its absence means that this node has just joined.
     if state.attribute(&here, attributes::FEATURES).is_none() {
         let unknown = formation::account(engine, state, &Absent::Awaited, paths);
         if let Err(ControlError::Unaccounted(_)) = unknown {
@@ -90,6 +95,7 @@ fn maintain(paths: &Paths, engine: &Engine<'_>, state: &EngineState, whole: bool
         Recorder::new(paths, &configuration, &here).maintain(state, fetch_history);
     }
 
+    // A failure of one of these steps has not prevented the others, and is reported only here.
     connected
         .map_err(ControlError::QuorumDevice)
         .and(current)

@@ -21,6 +21,7 @@ use crate::node::{ClusterNodes, Member};
 use crate::plan;
 use dsau_base::sys::{Paths, wait};
 
+/// How often a patch for Pacemaker is made anew because its configuration has changed meanwhile.
 const PATCH_TRIES: usize = 10;
 
 /// How long a new node may take to join a running cluster.
@@ -51,24 +52,27 @@ pub fn apply(
         content: plan::corosync_conf_adding(&configuration.cluster, applied, new).into_bytes(),
     };
     let mut files = member_files(applied, &change.auth_key)?;
-    // A node that is removed gets the new files too and is told to forget them at the end: until then all can go back.
+    // New nodes of a running cluster get their votes only after they have joined; see `give_votes`.
     if running.is_some() && !added.is_empty() {
         files.retain(|file| file.kind != ConfigKind::Corosync);
         files.push(corosync(&added));
     }
+    // A node that is removed gets the new files too, and is told to forget them at the end. Until then, all nodes can roll back.
     say("Distributing the configuration to all nodes.");
     distribute(nodes, files)?;
 
+    // The first error of a step that follows after the change has taken effect.
     let mut unfinished = None;
     if let Some((member, state)) = running {
         let engine = Engine::new(member);
         tell_csync(nodes, state, configuration, MemberEvent::Added, &added, say);
-        // A reload resets the votes, so it is for changes only.
-        let same = |(applied, before): &(Applied, Configuration)| {
+
+        // A reload of Corosync resets the votes, so it is done only if its file changes.
+        let has_same_corosync_conf = |(applied, before): &(Applied, Configuration)| {
             let before = plan::corosync_conf(&before.cluster, applied);
             before == plan::corosync_conf(&configuration.cluster, &change.after.0)
         };
-        let reloads = !added.is_empty() || !change.before.as_ref().is_some_and(same);
+        let reloads = !added.is_empty() || !change.before.as_ref().is_some_and(has_same_corosync_conf);
         let has_new_server = quorum_server::is_changed(change);
         let reload = || if reloads { engine.reload_corosync() } else { Ok(()) };
         let change_running = || {
@@ -106,14 +110,7 @@ pub fn apply(
         }
         tell_csync(nodes, state, configuration, MemberEvent::Deleted, &removed, say);
         for node in &removed {
-            // A halted node still runs Corosync, and stays a member until the others have timed out.
-            let is_member = || engine.sees_node(node).unwrap_or(false);
-            wait::poll(LEAVE, Duration::from_millis(500), is_member, |is_member| !is_member);
-            match forget_node(&engine, node) {
-                Ok(true) => {}
-                Ok(false) => log::warn!("Pacemaker still lists node {node}"),
-                Err(error) => log::warn!("Pacemaker still lists node {node}: {error}"),
-            }
+            forget_removed_node(&engine, node);
         }
     } else {
         keep(nodes);
@@ -129,15 +126,31 @@ pub fn apply(
     }
 }
 
+/// Waits until a removed node has left, and has Pacemaker forget it. A failure is only a warning.
+fn forget_removed_node(engine: &Engine<'_>, node: &str) {
+    // A halted node still runs Corosync, and stays a member until the others have timed out.
+    let is_member = || engine.sees_node(node).unwrap_or(false);
+    wait::poll(LEAVE, Duration::from_millis(500), is_member, |is_member| !is_member);
+    match forget_node(engine, node) {
+        Ok(true) => {}
+        Ok(false) => log::warn!("Pacemaker still lists node {node}"),
+        Err(error) => log::warn!("Pacemaker still lists node {node}: {error}"),
+    }
+}
+
 /// Fails if a Corosync has not loaded a shorter timeout: its node would keep its packages after the others have taken them over.
 /// Corosync refuses a whole file in which a link has another address, and tells nobody.
 fn await_timeouts(nodes: &ClusterNodes) -> Result<(), ControlError> {
-    let is_late = |info: &NodeInfo| info.pacemaker && info.has_longer_timeout;
-    let late = || probe(nodes).iter().position(|info| info.as_ref().is_ok_and(is_late));
+    let is_outdated = |info: &NodeInfo| info.pacemaker && info.has_longer_timeout;
+    let find_outdated = || {
+        probe(nodes)
+            .iter()
+            .position(|info| info.as_ref().is_ok_and(is_outdated))
+    };
     match wait::poll(
         Duration::from_secs(10),
         Duration::from_millis(200),
-        late,
+        find_outdated,
         Option::is_none,
     ) {
         None => Ok(()),
@@ -150,12 +163,12 @@ fn give_votes(nodes: &ClusterNodes, engine: &Engine<'_>, corosync: &ConfigFile) 
     let mut tries = 0;
     loop {
         tries += 1;
-        let given = distribute(nodes, vec![corosync.clone()])
+        let result = distribute(nodes, vec![corosync.clone()])
             .map_err(ControlError::from)
             .and_then(|()| Ok(engine.reload_corosync()?));
-        if given.is_ok() || tries >= TRIES {
+        if result.is_ok() || tries >= TRIES {
             keep(nodes);
-            return given;
+            return result;
         }
     }
 }

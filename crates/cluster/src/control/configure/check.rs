@@ -8,8 +8,8 @@ use crate::node::protocol::{NodeInfo, Reply, Request, VERSION};
 use crate::node::{ClusterNodes, Member, MemberError};
 use crate::plan;
 
-/// Clocks that differ by more than this make logs of several nodes hard to read, and certificates fail.
-const CLOCKS: u64 = 5;
+/// Clocks that differ by more than this many seconds make logs of several nodes hard to read, and certificates fail.
+const MAX_CLOCK_SKEW: u64 = 5;
 
 /// One sentence for each thing that does not fit between the nodes and the file.
 pub(super) fn check_nodes(
@@ -27,16 +27,16 @@ pub(super) fn check_nodes(
         };
 
         if info.protocol != VERSION {
-            let own = env!("CARGO_PKG_VERSION");
+            let our_version = env!("CARGO_PKG_VERSION");
             wrong.push(format!(
-                "node {name} runs dsau {}, but this node runs {own}",
+                "node {name} runs dsau {}, but this node runs {our_version}",
                 info.version
             ));
         }
         if !info.missing.is_empty() {
             wrong.push(format!("node {name} lacks packages: {}", info.missing.join(" ")));
         }
-        if info.skew > CLOCKS {
+        if info.skew > MAX_CLOCK_SKEW {
             warn(&format!("the clock on node {name} is off by {} s", info.skew));
         }
         if info.applied.is_some() && info.auth_key.as_ref() != auth_key {
@@ -91,19 +91,24 @@ pub(super) fn is_csync(package: &PackageConfig) -> bool {
 pub fn check_scripts(nodes: &ClusterNodes, configuration: &Configuration, added: &[&str]) -> Vec<(Pos, MemberError)> {
     let mut wrong = Vec::new();
     for member in &nodes.members {
-        let own = |package: &&PackageConfig| package.nodes_in(&configuration.cluster).contains(&member.name.as_str());
-        let new = added.contains(&member.name.as_str());
-        let expected = |package: &&PackageConfig| own(package) && !package.is_modular() && !(new && is_csync(package));
-        let scripts = configuration
-            .packages
+        let name = member.name.as_str();
+        let mut scripts = Vec::new();
+        for package in &configuration.packages {
+            let comes_later = added.contains(&name) && is_csync(package);
+            if !package.nodes_in(&configuration.cluster).contains(&name) || package.is_modular() || comes_later {
+                continue;
+            }
+            scripts.push(&package.run_script);
+            if package.halt_script != package.run_script {
+                scripts.push(&package.halt_script);
+            }
+        }
+
+        let programs: Vec<_> = scripts
             .iter()
-            .filter(expected)
-            .flat_map(|package| {
-                let halt = (package.halt_script != package.run_script).then_some(&package.halt_script);
-                [Some(&package.run_script), halt].into_iter().flatten()
-            })
-            .map(|script| (script.to_string_lossy().into_owned(), &script.pos));
-        wrong.extend(missing_programs(member, &scripts.collect::<Vec<_>>()));
+            .map(|script| (script.to_string_lossy().into_owned(), &script.pos))
+            .collect();
+        wrong.extend(missing_programs(member, &programs));
     }
     wrong
 }
@@ -147,28 +152,26 @@ pub fn check_needs(nodes: &ClusterNodes, cluster: &ClusterConfig) -> Vec<(Pos, M
     agents.dedup_by(|(one, _), (other, _)| one == other);
 
     let mut wrong: Vec<_> = cluster.nodes.iter().filter_map(final_kdump).collect();
-    for member in nodes
-        .members
-        .iter()
-        .filter(|member| cluster.node(&member.name).is_some())
-    {
-        let lun = cluster.node(&member.name).and_then(|node| node.lock_lun.as_ref());
-        let server = cluster.quorum_server.as_ref().map(|server| &server.host);
-        let device = cluster.node(&member.name).and_then(|node| node.fencing.first());
-        let checks = [
-            (device.zip(watchdog.clone()))
-                .map(|(device, timeouts)| (&device.agent.pos, Request::CheckWatchdog { timeouts })),
-            lun.map(|lun| {
-                let device = lun.to_string_lossy().into_owned();
-                (&lun.pos, Request::CheckDevice { device })
-            }),
-            server.map(|host| {
-                let request = Request::CheckQuorumServer { host: host.to_string() };
-                (&host.pos, request)
-            }),
-        ];
-        for (pos, request) in checks.into_iter().flatten() {
-            wrong.extend(member.ask(&request).err().map(|error| (pos.clone(), error)));
+    for member in &nodes.members {
+        let Some(node) = cluster.node(&member.name) else {
+            continue;
+        };
+        let mut check = |pos: &Pos, request: Request| {
+            if let Err(error) = member.ask(&request) {
+                wrong.push((pos.clone(), error));
+            }
+        };
+
+        if let (Some(device), Some(timeouts)) = (node.fencing.first(), watchdog.clone()) {
+            check(&device.agent.pos, Request::CheckWatchdog { timeouts });
+        }
+        if let Some(lun) = &node.lock_lun {
+            let device = lun.to_string_lossy().into_owned();
+            check(&lun.pos, Request::CheckDevice { device });
+        }
+        if let Some(server) = &cluster.quorum_server {
+            let host = server.host.to_string();
+            check(&server.host.pos, Request::CheckQuorumServer { host });
         }
         wrong.extend(missing_programs(member, &agents));
     }
@@ -196,8 +199,9 @@ pub fn check_fencing(
         let old = before.and_then(|before| before.node(&node.name));
         old.is_some_and(|old| old.fencing.contains(device))
     };
-    let mut tries = Vec::new();
+    let mut queries = Vec::new();
     for (index, node) in cluster.nodes.iter().enumerate() {
+        // The next connected node sends the query. A node queries its own devices only if no other one is connected.
         let others = nodes.members.iter().cycle().skip(index + 1).take(nodes.members.len());
         let Some(member) = others
             .clone()
@@ -207,20 +211,23 @@ pub fn check_fencing(
             continue;
         };
 
-        let devices = node.fencing.iter().filter(|device| plan::has_status(device));
-        for device in devices.filter(|device| !known(node, device)) {
+        for device in node
+            .fencing
+            .iter()
+            .filter(|device| plan::has_status(device) && !known(node, device))
+        {
             let request = Request::CheckFencing {
                 agent: device.agent.to_string(),
                 parameters: device.plain_parameters(),
                 node: node.name.to_string(),
                 running: nodes.members.iter().any(|member| *member.name == *node.name),
             };
-            tries.push((&device.agent.pos, member, request));
+            queries.push((&device.agent.pos, member, request));
         }
     }
 
     std::thread::scope(|scope| {
-        let asked: Vec<_> = tries
+        let asked: Vec<_> = queries
             .iter()
             .map(|(pos, member, request)| scope.spawn(move || Some(((*pos).clone(), member.ask(request).err()?))))
             .collect();

@@ -1,4 +1,5 @@
-//! A new package from a few settings to running, or back to nothing: cmdeploypkg(8).
+//! The work of cmdeploypkg(8): makes a package file from a few settings, applies it and starts the package. If a step fails, the
+//! package is removed again.
 
 use std::fs;
 use std::io::{self, Write};
@@ -27,7 +28,8 @@ use dsau_base::sys::Paths;
 
 /// From SIGTERM to SIGKILL.
 const HALT_TIMEOUT: Duration = Duration::from_secs(30);
-/// A service that cannot run ends at once, and is restarted once a second. This is the time for the report to arrive.
+/// How long a new package is watched after its start, plus a second for each restart that a service may have. A service that cannot
+/// run ends at once and is restarted once a second; this is the time for the report of its failure to arrive.
 const PROBATION: Duration = Duration::from_secs(3);
 
 /// What the package consists of.
@@ -118,7 +120,7 @@ pub enum DeployError {
 impl From<ProposalError> for DeployError {
     fn from(error: ProposalError) -> Self {
         match error {
-            // Their places are in a file that the user has not seen.
+            // The positions of the errors are dropped, because they are in a file that the user has not seen.
             ProposalError::Files(problems) => invalid(&problems),
             ProposalError::Node { error, .. } => {
                 DeployError::Refused(Box::new(ProposalError::Node { pos: None, error }))
@@ -259,7 +261,7 @@ impl Specification {
 pub struct Deployment {
     /// Where its file will be.
     pub file: PathBuf,
-    /// The content of that.
+    /// The content of the file.
     pub text: String,
     package: PackageConfig,
     proposal: Proposal,
@@ -267,7 +269,7 @@ pub struct Deployment {
 }
 
 impl Deployment {
-    /// Makes the package file and has the nodes check it. Nothing is changed yet.
+    /// Makes the package file and has the nodes check it. Nothing is changed yet. `unfenced` accepts nodes that cannot be fenced.
     pub fn check(
         specification: &Specification,
         cluster: &ClusterConfig,
@@ -300,21 +302,22 @@ impl Deployment {
         if !proposal.lacking.is_empty() {
             return Err(DeployError::Lacking(proposal.lacking));
         }
-        warnings.borrow().iter().for_each(|warning| warn(warning));
+        for warning in warnings.borrow().iter() {
+            warn(warning);
+        }
 
         // Another node may have a newer configuration.
-        if proposal
-            .change
-            .before
-            .iter()
-            .any(|(before, _)| before.packages.contains_key(name))
+        if let Some((before, _)) = &proposal.change.before
+            && before.packages.contains_key(name)
         {
             return Err(DeployError::Exists(name.clone()));
         }
 
-        match proposal.risk() {
-            Some(risk) if !unfenced => return Err(DeployError::Unfenced(risk)),
-            risk => risk.iter().for_each(|risk| warn(&risk.to_string())),
+        if let Some(risk) = proposal.risk() {
+            if !unfenced {
+                return Err(DeployError::Unfenced(risk));
+            }
+            warn(&risk.to_string());
         }
         Ok(Deployment {
             file,
@@ -378,8 +381,10 @@ fn create(file: &Path, text: &str) -> io::Result<Vec<PathBuf>> {
         return Ok(Vec::new());
     }
 
-    let directory = file.parent().filter(|directory| !directory.exists());
-    directory.map(fs::create_dir).transpose()?;
+    let new_directory = file.parent().filter(|directory| !directory.exists());
+    if let Some(directory) = new_directory {
+        fs::create_dir(directory)?;
+    }
     let mut new = fs::File::options()
         .write(true)
         .create_new(true)
@@ -388,7 +393,7 @@ fn create(file: &Path, text: &str) -> io::Result<Vec<PathBuf>> {
     new.write_all(text.as_bytes())
         .and_then(|()| new.sync_all())
         .inspect_err(|_| drop(fs::remove_file(file)))?;
-    Ok([Some(file), directory]
+    Ok([Some(file), new_directory]
         .into_iter()
         .flatten()
         .map(PathBuf::from)
@@ -402,14 +407,14 @@ fn start(
     interrupted: &AtomicBool,
     say: Progress<'_>,
 ) -> Result<String, DeployError> {
-    let check = || {
+    let check_interrupt = || {
         if interrupted.load(Ordering::SeqCst) {
             Err(DeployError::Interrupted)
         } else {
             Ok(())
         }
     };
-    check()?;
+    check_interrupt()?;
 
     let state = running.engine.state().map_err(ControlError::from)?;
     let nodes = package.nodes_in(running.config);
@@ -420,6 +425,7 @@ fn start(
             .iter()
             .all(|need| running_on(&state, &need.package).iter().any(|owner| owner == **node))
     };
+    // If no node is suitable, the start is tried all the same, so that its error says why.
     let node = nodes
         .iter()
         .filter(is_up)
@@ -433,7 +439,7 @@ fn start(
     if let Some(restarts) = package.services.iter().filter_map(|service| service.restarts).max() {
         std::thread::sleep(PROBATION + Duration::from_secs(restarts.min(10).into()));
     }
-    check()?;
+    check_interrupt()?;
 
     let state = running.engine.state().map_err(ControlError::from)?;
     let warning = state.attribute(&node, &attributes::warning(&package.name));

@@ -34,7 +34,7 @@ fn node(info: &NodeInfo, heartbeats: &[IpNetwork]) -> Node {
         IpAddr::V6(ip) => !ip.is_unicast_link_local(),
     };
     let interface = |interface: &InterfaceInfo| {
-        // Serviceguard knows one address an interface.
+        // As in Serviceguard, only one address of each interface is listed.
         let address = interface
             .addresses
             .iter()
@@ -79,8 +79,8 @@ pub fn changed_cluster(known: &ClusterConfig, infos: &[NodeInfo]) -> ClusterConf
         .collect();
     let carries = |network: &IpNetwork| heartbeats.iter().any(|ip| network.contains(*ip));
     let added = |info: &NodeInfo| {
-        let own: Vec<IpNetwork> = networks(info).into_iter().filter(carries).collect();
-        let mut node = node(info, &own);
+        let heartbeat_networks: Vec<IpNetwork> = networks(info).into_iter().filter(carries).collect();
+        let mut node = node(info, &heartbeat_networks);
         node.fencing = fencing_like(&known.nodes, &info.hostname);
         if let Some(first) = known.nodes.first() {
             let same = |test: fn(&Node, &Node) -> bool| known.nodes.iter().all(|other| test(first, other));
@@ -151,39 +151,39 @@ fn fencing_like(nodes: &[Node], new: &str) -> Vec<FenceDevice> {
 
     let mut devices = first.fencing.clone();
     for (index, device) in devices.iter_mut().enumerate() {
-        for (at, (name, value)) in device.parameters.iter_mut().enumerate() {
-            let own = value.clone();
-            let same = |pattern: &str, node: &Node| {
-                let twin = node
-                    .fencing
+        for (position, (name, value)) in device.parameters.iter_mut().enumerate() {
+            // In a pattern, `%` stands for the name of a node, so a value cannot have one of its own.
+            if value.contains('%') {
+                return Vec::new();
+            }
+            let matches_pattern = |pattern: &str, node: &Node| {
+                node.fencing
                     .get(index)
-                    .filter(|twin| twin.agent == first.fencing[index].agent);
-                twin.and_then(|twin| twin.parameters.get(at))
+                    .filter(|twin| twin.agent == first.fencing[index].agent)
+                    .and_then(|twin| twin.parameters.get(position))
                     .filter(|(other, _)| other == name)
                     .is_some_and(|(_, other)| *other == pattern.replace('%', &node.name))
             };
 
-            let named = own.replace(first.name.as_str(), "%");
-            let constant = !own.contains('%') && others.iter().all(|node| same(&own, node));
-            let follows = !own.contains('%') && others.iter().all(|node| same(&named, node));
-            match (constant, follows) {
-                (true, _) => {}
-                (false, true) => *value = named.replace('%', new),
-                (false, false) => return Vec::new(),
+            let is_same_everywhere = others.iter().all(|node| matches_pattern(value, node));
+            if is_same_everywhere {
+                continue;
             }
+            let pattern = value.replace(first.name.as_str(), "%");
+            if !others.iter().all(|node| matches_pattern(&pattern, node)) {
+                return Vec::new();
+            }
+            *value = pattern.replace('%', new);
         }
     }
 
-    let alike = |node: &Node| {
-        let count = |node: &Node| {
-            node.fencing
-                .iter()
-                .map(|device| device.parameters.len())
-                .collect::<Vec<_>>()
-        };
-        count(node) == count(first)
-    };
-    if others.iter().all(alike) { devices } else { Vec::new() }
+    // The other nodes must not have additional devices or parameters either.
+    let parameter_counts =
+        |node: &Node| -> Vec<usize> { node.fencing.iter().map(|device| device.parameters.len()).collect() };
+    let are_alike = others
+        .iter()
+        .all(|node| parameter_counts(node) == parameter_counts(first));
+    if are_alike { devices } else { Vec::new() }
 }
 
 #[cfg(test)]

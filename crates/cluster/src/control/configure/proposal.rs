@@ -1,5 +1,5 @@
-//! A change of the configuration, from the request to the point where it is in force: files read, nodes asked, everything
-//! checked, and applied to what the nodes have then.
+//! A change of the configuration, from the request until it is in force. [`Proposal::make`] reads the files and checks them against
+//! the nodes. [`Proposal::apply`] then locks the nodes and applies the change to the configuration that they have at that time.
 
 mod error;
 mod modular;
@@ -27,12 +27,12 @@ use dsau_base::text::format_error;
 
 pub use error::{ProposalError, Unfenced};
 
-/// The size of Corosync's key.
+/// The size of Corosync's key, in bytes.
 const AUTH_KEY: usize = 256;
 /// How often a change is worked out anew because another command was faster.
 const TRIES: usize = 10;
 
-/// What the user wants changed. Nothing: what is applied is checked.
+/// What the user wants changed. An empty request only checks the applied configuration.
 #[derive(Clone, Debug, Default)]
 pub struct ChangeRequest {
     /// A cluster file.
@@ -48,12 +48,13 @@ pub struct ChangeRequest {
 /// The files of a request as they were when the command began: what is applied is what was checked.
 #[derive(Default)]
 struct Texts {
+    /// The name and the text of the cluster file.
     cluster: Option<(String, String)>,
-    /// File and text, by package.
+    /// The name and the text of each package file, by package.
     packages: BTreeMap<String, (String, String)>,
     deleted: Vec<String>,
     down: Vec<String>,
-    /// They were in force until a change failed, so the nodes need not validate them.
+    /// These texts undo a failed change. They were in force before it, so the nodes need not validate them.
     is_undo: bool,
 }
 
@@ -65,7 +66,7 @@ fn text(bytes: &[u8]) -> String {
 
 impl Texts {
     fn read(request: &ChangeRequest, warn: Progress<'_>) -> Result<Texts, ProposalError> {
-        let tell = |warnings: &[Problem]| {
+        let show_warnings = |warnings: &[Problem]| {
             for warning in warnings {
                 warn(&format_error(warning, true));
             }
@@ -82,7 +83,7 @@ impl Texts {
             let checked = files::read_cluster(&name, &bytes)
                 .and_then(Checked::without_mistakes)
                 .map_err(ProposalError::Files)?;
-            tell(&checked.warnings);
+            show_warnings(&checked.warnings);
             texts.cluster = Some((name, text(&bytes)));
         }
 
@@ -92,7 +93,7 @@ impl Texts {
             let checked = files::read_package(&file, &bytes)
                 .and_then(Checked::without_mistakes)
                 .map_err(ProposalError::Files)?;
-            tell(&checked.warnings);
+            show_warnings(&checked.warnings);
             texts
                 .packages
                 .insert(checked.config.name.to_string(), (file, text(&bytes)));
@@ -136,7 +137,7 @@ impl Texts {
         }
     }
 
-    /// Nothing is to be changed: what is applied is checked.
+    /// Whether nothing is to be changed, so that only the applied configuration is checked.
     fn is_empty(&self) -> bool {
         self.cluster.is_none() && self.packages.is_empty() && self.deleted.is_empty()
     }
@@ -195,12 +196,13 @@ impl Proposal {
 
     fn of(texts: Texts, paths: &Paths, warn: Progress<'_>) -> Result<Proposal, ProposalError> {
         let here = Applied::read(&ConfigKind::Applied.path(paths))?;
-        // Only for the names of the nodes; the newest configuration may be on another one.
+        // The configuration of this node serves only to find the other nodes. One of them may have a newer one.
         let (_, first) = texts.merge(here.as_ref())?;
         let known = here.as_ref().and_then(|applied| Configuration::read(applied).ok());
         let mut named = first.cluster.nodes.clone();
         add_nodes(&mut named, known.as_ref());
 
+        // The newest configuration may list further nodes, which must then be asked too.
         let (mut nodes, mut infos, failed, before, auth_key) = loop {
             let (nodes, infos, failed) = reach(&first.cluster, &named, paths);
             let (before, auth_key) = match newest(&infos, &first.cluster.name) {
@@ -213,32 +215,20 @@ impl Proposal {
         };
         let after = texts.merge(before.as_ref().map(|(applied, _)| applied))?;
         let absent = absent_members(failed, before.as_ref(), &after.1, warn)?;
+
+        // A node that is being removed may have joined another cluster. It is left alone.
         let has_moved = |name: &str, info: &NodeInfo| {
             after.1.cluster.node(name).is_none() && info.applied.is_some() && info.auth_key != auth_key
         };
         let mut moved = Vec::new();
-        for at in (0..infos.len()).rev() {
-            if has_moved(&nodes.members[at].name, &infos[at]) {
-                infos.remove(at);
-                moved.push(nodes.members.remove(at).name.clone());
+        for index in (0..infos.len()).rev() {
+            if has_moved(&nodes.members[index].name, &infos[index]) {
+                infos.remove(index);
+                moved.push(nodes.members.remove(index).name.clone());
             }
         }
 
-        let prefix = |name: &str, ip: std::net::IpAddr| {
-            let at = nodes.members.iter().position(|member| member.name == name)?;
-            infos[at]
-                .interfaces
-                .iter()
-                .flat_map(|interface| &interface.addresses)
-                .find(|(own, _)| *own == ip)
-                .map(|(_, prefix)| *prefix)
-        };
-
-        let packages: Vec<_> = after.1.packages.iter().collect();
-        let problems = files::check_networks(&after.1.cluster, &packages, prefix);
-        if !problems.is_empty() {
-            return Err(ProposalError::Files(problems));
-        }
+        check_networks(&nodes, &infos, &after.1)?;
 
         let wrong = check_nodes(&nodes, &infos, &after.1.cluster, auth_key.as_ref(), warn);
         if !wrong.is_empty() {
@@ -264,21 +254,7 @@ impl Proposal {
         modular::check_versions(&nodes, &change, &absent)?;
         modular::warn_of_unguarded(&change, &absent, warn);
 
-        let mut wrong = Vec::new();
-        // A quorum server that is down for a while keeps nobody from changing a package.
-        if texts.cluster.is_some() || texts.is_empty() {
-            let cluster = &change.after.1.cluster;
-            let before = change.before.as_ref().map(|(_, before)| &before.cluster);
-            wrong.extend(check_needs(&nodes, cluster));
-            if wrong.is_empty() {
-                wrong.extend(check_fencing(&nodes, cluster, before.filter(|_| !texts.is_empty())));
-            }
-        }
-
-        wrong.extend(check_scripts(&nodes, &change.after.1, &added));
-        if let Some((pos, error)) = wrong.into_iter().next() {
-            return Err(ProposalError::Node { pos: Some(pos), error });
-        }
+        check_installations(&nodes, &change, &texts, &added)?;
 
         let survey = Survey::accounted(&nodes, paths)?;
         permit(Operation::Propose(&change), &survey)?;
@@ -291,25 +267,11 @@ impl Proposal {
         let is_concerned = |package: &PackageConfig, node: &str| {
             texts.is_empty() || texts.packages.contains_key(&*package.name) || added.contains(&node)
         };
-        let mut lacking = Vec::new();
-        if !texts.is_undo {
-            lacking = match disks::check_change(&nodes, &change, is_concerned, warn)? {
-                disks::ChangeCheck::Refused(conflicts) => return Err(ProposalError::Disks(conflicts)),
-                disks::ChangeCheck::Passed { lacking } => lacking,
-            };
-            lacking.extend(modular::validate(&nodes, &change, is_concerned)?);
-            for sentence in modular::check_readiness(&nodes, (&change, survey.state()), texts.is_empty(), is_concerned)?
-            {
-                if !lacking.contains(&sentence) {
-                    lacking.push(sentence);
-                }
-            }
-
-            lacking.iter().for_each(|sentence| warn(sentence));
-            if let Some(state) = survey.state() {
-                modular::check_online(&change, state, warn)?;
-            }
-        }
+        let lacking = if texts.is_undo {
+            Vec::new()
+        } else {
+            check_packages(&nodes, &change, &survey, &texts, is_concerned, warn)?
+        };
 
         nodes.name = change.after.1.cluster.name.to_string();
         Ok(Proposal {
@@ -365,7 +327,7 @@ impl Proposal {
             let Proposal {
                 nodes, texts, paths, ..
             } = self;
-            // Its connections hold the locks.
+            // Closing the connections releases the locks of the nodes.
             drop(nodes);
             self = Proposal::of(texts, &paths, &|_| {})?;
         }
@@ -375,14 +337,19 @@ impl Proposal {
     /// Waits for the changes of running packages. One that fails gets its previous file back: it could not start elsewhere either.
     fn finish(self, say: Progress<'_>) -> Result<Vec<String>, ProposalError> {
         let failed = modular::await_online(&self.nodes, &self.change, say);
-        let Some((applied, before)) = self.change.before.filter(|_| !self.texts.is_undo) else {
+        if self.texts.is_undo {
+            return Ok(self.absent);
+        }
+        let Some((applied, before)) = self.change.before else {
             return Ok(self.absent);
         };
 
-        let previous =
-            |(name, _): &(String, _)| Some((name.clone(), (name.clone(), applied.packages.get(name)?.clone())));
+        let previous_file = |(name, _): &(String, _)| {
+            let text = applied.packages.get(name)?.clone();
+            Some((name.clone(), (name.clone(), text)))
+        };
         let texts = Texts {
-            packages: failed.iter().filter_map(previous).collect(),
+            packages: failed.iter().filter_map(previous_file).collect(),
             is_undo: true,
             ..Texts::default()
         };
@@ -390,7 +357,7 @@ impl Proposal {
             return Ok(self.absent);
         };
 
-        // Its connections hold the locks.
+        // Closing the connections releases the locks of the nodes.
         drop(self.nodes);
         Proposal::of(texts, &self.paths, &|_| {})
             .and_then(|undo| undo.apply(say))
@@ -406,7 +373,88 @@ impl Proposal {
     }
 }
 
-/// Whether the configuration has any node that was not named yet.
+/// Checks the networks in the files, with the lengths of the prefixes that the nodes report for their addresses.
+fn check_networks(
+    nodes: &ClusterNodes,
+    infos: &[NodeInfo],
+    configuration: &Configuration,
+) -> Result<(), ProposalError> {
+    let prefix = |name: &str, ip: std::net::IpAddr| {
+        let index = nodes.members.iter().position(|member| member.name == name)?;
+        infos[index]
+            .interfaces
+            .iter()
+            .flat_map(|interface| &interface.addresses)
+            .find(|(address, _)| *address == ip)
+            .map(|(_, prefix)| *prefix)
+    };
+    let packages: Vec<_> = configuration.packages.iter().collect();
+    let problems = files::check_networks(&configuration.cluster, &packages, prefix);
+    if !problems.is_empty() {
+        return Err(ProposalError::Files(problems));
+    }
+    Ok(())
+}
+
+/// Checks that the nodes have what the files name: fence devices, the quorum server, and the scripts of the packages.
+fn check_installations(
+    nodes: &ClusterNodes,
+    change: &Reconfiguration,
+    texts: &Texts,
+    added: &[&str],
+) -> Result<(), ProposalError> {
+    let after = &change.after.1;
+    let mut wrong = Vec::new();
+    // A quorum server that is down for a while keeps nobody from changing a package.
+    if texts.cluster.is_some() || texts.is_empty() {
+        wrong.extend(check_needs(nodes, &after.cluster));
+        if wrong.is_empty() {
+            // A change queries only the fence devices that differ from before. A mere check queries all of them.
+            let before = match &change.before {
+                Some((_, before)) if !texts.is_empty() => Some(&before.cluster),
+                _ => None,
+            };
+            wrong.extend(check_fencing(nodes, &after.cluster, before));
+        }
+    }
+
+    wrong.extend(check_scripts(nodes, after, added));
+    match wrong.into_iter().next() {
+        Some((pos, error)) => Err(ProposalError::Node { pos: Some(pos), error }),
+        None => Ok(()),
+    }
+}
+
+/// Checks the disks and modules of the packages on the nodes that the change concerns. Returns what the nodes lack, as sentences.
+fn check_packages(
+    nodes: &ClusterNodes,
+    change: &Reconfiguration,
+    survey: &Survey,
+    texts: &Texts,
+    is_concerned: impl Fn(&PackageConfig, &str) -> bool + Sync,
+    warn: Progress<'_>,
+) -> Result<Vec<String>, ProposalError> {
+    let mut lacking = match disks::check_change(nodes, change, &is_concerned, warn)? {
+        disks::ChangeCheck::Refused(conflicts) => return Err(ProposalError::Disks(conflicts)),
+        disks::ChangeCheck::Passed { lacking } => lacking,
+    };
+    lacking.extend(modular::validate(nodes, change, &is_concerned)?);
+    for sentence in modular::check_readiness(nodes, change, survey.state(), texts.is_empty(), is_concerned)? {
+        if !lacking.contains(&sentence) {
+            lacking.push(sentence);
+        }
+    }
+
+    for sentence in &lacking {
+        warn(sentence);
+    }
+    if let Some(state) = survey.state() {
+        modular::check_online(change, state, warn)?;
+    }
+    Ok(lacking)
+}
+
+/// Adds the nodes of a configuration that `named` lacks. Returns whether there were any.
 fn add_nodes(named: &mut Vec<crate::model::Node>, configuration: Option<&Configuration>) -> bool {
     let count = named.len();
     for node in configuration.iter().flat_map(|known| &known.cluster.nodes) {
@@ -422,7 +470,8 @@ fn read_applied(applied: Applied) -> Result<(Applied, Configuration), ProposalEr
     Ok((applied, configuration))
 }
 
-/// Members that are down do not keep the others from being changed; other nodes must answer.
+/// The members among the `failed` nodes that are out of reach and stay in the cluster. Members that are down do not keep the others
+/// from being changed, but any other failure is an error.
 fn absent_members(
     failed: Vec<MemberError>,
     before: Option<&(Applied, Configuration)>,
@@ -455,7 +504,7 @@ fn absent_members(
     Ok(absent)
 }
 
-/// Connects to all nodes and collects what they have.
+/// Connects to all nodes. Returns those that answer, their reports in the same order, and the errors of the others.
 fn reach(
     cluster: &ClusterConfig,
     named: &[crate::model::Node],
@@ -488,11 +537,11 @@ fn reach(
 /// may belong to another one. When this node is in none, the cluster is the one with this name.
 fn newest(infos: &[NodeInfo], name: &str) -> Option<(Applied, Option<Vec<u8>>)> {
     let here = this_node();
-    let own = infos
+    let local = infos
         .iter()
         .find(|info| info.hostname == here && info.applied.is_some());
-    let same = |info: &&NodeInfo| match own {
-        Some(own) => info.auth_key == own.auth_key,
+    let same = |info: &&NodeInfo| match local {
+        Some(local) => info.auth_key == local.auth_key,
         None => distribution::cluster_name(info).is_some_and(|other| other == name),
     };
     let (applied, info) = distribution::newest(infos.iter().filter(same))?;

@@ -1,4 +1,7 @@
 //! A disk belongs to one package: asks the nodes what the packages' disks are and who uses them, and refuses what could damage one.
+//!
+//! A package names its disks by device, volume group or similar. Each node resolves these names to volumes, which makes them "claims".
+//! A "use" is what a node really does with a disk, such as a mount. `rules` compares the claims with each other and with the uses.
 
 mod rules;
 mod start;
@@ -20,7 +23,7 @@ pub use rules::DiskConflict;
 pub(crate) use start::taken_elsewhere;
 pub use start::{StartCheck, check_start};
 
-/// Somebody who has disks, and the nodes that have to resolve their names.
+/// A package or the lock LUN, with the names of its disks and the nodes that have to resolve them.
 struct Claimant<'a> {
     owner: Owner,
     source: Source,
@@ -94,7 +97,7 @@ impl Answer<'_> {
     }
 }
 
-/// A node of an earlier version gives no answer.
+/// Returns `None` if the node has an earlier version that does not know the request.
 fn ask(member: &Member, request: &Request) -> Result<Option<Reply>, MemberError> {
     match member.ask(request) {
         Err(error) if error.is_unknown_request() => Ok(None),
@@ -102,14 +105,18 @@ fn ask(member: &Member, request: &Request) -> Result<Option<Reply>, MemberError>
     }
 }
 
+/// Asks each node which volumes the names of its claimants stand for.
 fn resolve<'a>(nodes: &'a ClusterNodes, claimants: &'a [Claimant<'a>]) -> Result<Vec<Answer<'a>>, MemberError> {
-    let own = |member: &Member| -> Vec<&Claimant<'_>> {
+    let claimants_on = |member: &Member| -> Vec<&Claimant<'_>> {
         let has_storage = |claimant: &&Claimant<'_>| claimant.source != named(Vec::new());
         let is_here = |claimant: &&Claimant<'_>| claimant.nodes.contains(&member.name.as_str());
         claimants.iter().filter(has_storage).filter(is_here).collect()
     };
     let replies = nodes.for_each(|member| {
-        let sources: Vec<Source> = own(member).iter().map(|claimant| claimant.source.clone()).collect();
+        let sources: Vec<Source> = claimants_on(member)
+            .iter()
+            .map(|claimant| claimant.source.clone())
+            .collect();
         if sources.is_empty() {
             Ok(None)
         } else {
@@ -121,11 +128,16 @@ fn resolve<'a>(nodes: &'a ClusterNodes, claimants: &'a [Claimant<'a>]) -> Result
     for (member, reply) in nodes.members.iter().zip(replies) {
         if let Some(Reply::Storage { storage }) = reply? {
             let node = member.name.as_str();
-            answers.extend(own(member).into_iter().zip(storage).map(|(claimant, storage)| Answer {
-                node,
-                claimant,
-                storage,
-            }));
+            answers.extend(
+                claimants_on(member)
+                    .into_iter()
+                    .zip(storage)
+                    .map(|(claimant, storage)| Answer {
+                        node,
+                        claimant,
+                        storage,
+                    }),
+            );
         }
     }
     Ok(answers)
@@ -146,11 +158,8 @@ fn survey(nodes: &ClusterNodes, answers: &[Answer<'_>], warn: Progress<'_>) -> R
     if survey.claims.iter().all(|claim| claim.owner == Owner::Lock) {
         return Ok(survey);
     }
-    for (member, reply) in nodes
-        .members
-        .iter()
-        .zip(nodes.for_each(|member| ask(member, &Request::DiskUses)))
-    {
+    let replies = nodes.for_each(|member| ask(member, &Request::DiskUses));
+    for (member, reply) in nodes.members.iter().zip(replies) {
         let node = &member.name;
         match reply? {
             Some(Reply::DiskUses { uses, packages }) => {
@@ -186,7 +195,7 @@ fn exclusive_devices(answers: &[Answer<'_>], package: &str, is_applied: bool) ->
 pub(super) enum ChangeCheck {
     /// The conflicts that it would bring about.
     Refused(Vec<DiskConflict>),
-    /// With what nodes lack for the storage of the packages that it concerns on them.
+    /// There is no new conflict. `lacking` has a sentence for each part of a package's storage that one of its nodes lacks.
     Passed { lacking: Vec<String> },
 }
 
@@ -226,9 +235,9 @@ pub(super) fn check_change(
     if !new.is_empty() {
         return Ok(ChangeCheck::Refused(new));
     }
-    known
-        .iter()
-        .for_each(|conflict| warn(&format!("{conflict}; {}", conflict.hint)));
+    for conflict in known {
+        warn(&format!("{conflict}; {}", conflict.hint));
+    }
 
     let mut lacking = Vec::new();
     for Answer {
@@ -259,7 +268,7 @@ pub(super) fn check_change(
     Ok(ChangeCheck::Passed { lacking })
 }
 
-/// The nodes among these that answer.
+/// Connects to the nodes for which `is_wanted` is true, and keeps those that answer.
 fn reachable(cluster: &ClusterConfig, is_wanted: impl Fn(&str) -> bool, paths: &Paths) -> ClusterNodes {
     let targets = cluster
         .nodes

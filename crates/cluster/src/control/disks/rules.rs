@@ -1,4 +1,7 @@
 //! Which claims on disks conflict with each other, or with what the nodes do. No I/O.
+//!
+//! A claim says that the configuration gives a volume to a package or to the lock LUN. A use is what a node really does with a volume,
+//! such as a mount.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -34,7 +37,7 @@ impl fmt::Display for Owner {
     }
 }
 
-/// What a name of an owner stands for on a node.
+/// The volume that one of an owner's disk names stands for on a node.
 #[derive(Clone, Debug)]
 pub(super) struct Claim {
     pub owner: Owner,
@@ -56,18 +59,18 @@ pub struct DiskConflict {
     message: String,
     /// What an administrator can do about it.
     pub hint: String,
-    /// The change brings it about.
+    /// The proposed change causes the conflict; the configuration in force does not have it.
     pub(super) is_new: bool,
 }
 
 /// What the nodes have said.
 #[derive(Default)]
 pub(super) struct Survey {
-    /// Of the proposed configuration.
+    /// The claims of the proposed configuration.
     pub claims: Vec<Claim>,
-    /// Of the configuration in force.
+    /// The claims of the configuration in force.
     pub applied: Vec<Claim>,
-    /// Each with its node.
+    /// The uses of all disks, each with its node.
     pub uses: Vec<(String, Use)>,
     /// Nodes and the packages that are up on them.
     pub running: Vec<(String, String)>,
@@ -86,14 +89,17 @@ impl Survey {
         })
     }
 
-    /// Each conflict once, and as a new one if it is new on any node.
+    /// All conflicts. One that several nodes have is listed once, and counts as new if it is new on any of them.
     pub fn conflicts(&self) -> Vec<DiskConflict> {
+        // Each conflict has a key, by which duplicates are removed.
         let mut found = Vec::new();
         for (index, one) in self.claims.iter().enumerate() {
             for other in &self.claims[..index] {
                 let mut names = [one.to_string(), other.to_string()];
                 names.sort();
-                found.extend(self.between(one, other).map(|conflict| (names.join(" "), conflict)));
+                if let Some(conflict) = self.between(one, other) {
+                    found.push((names.join(" "), conflict));
+                }
             }
             for (node, used) in self.foreign_uses(one).filter(|(_, used)| !self.is_claimed(used)) {
                 let is_known = |old: &Claim| old.volume.overlaps(&used.volume);
@@ -108,7 +114,7 @@ impl Survey {
         found.into_iter().map(|(_, conflict)| conflict).collect()
     }
 
-    /// Whether the package that has mounted a disk names it, too: then its claim is reported.
+    /// Whether the package that has mounted a disk also claims it. The conflict between the claims is then reported in place of the use.
     fn is_claimed(&self, used: &Use) -> bool {
         let is_holder = |claim: &&Claim| used.package.is_some() && claim.owner.package() == used.package.as_deref();
         self.claims
@@ -117,6 +123,7 @@ impl Survey {
             .any(|claim| claim.volume.overlaps(&used.volume))
     }
 
+    /// Whether the claim comes from the control script of a halted package.
     /// A control script is no part of the configuration, and may still be edited before the start, which checks the disks again.
     fn is_halted_legacy(&self, claim: &Claim) -> bool {
         let is_halted = |name: &String| self.running.iter().all(|(_, running)| running != name);
@@ -134,10 +141,11 @@ impl Survey {
             .find_map(|claim| self.between(claim, rival))
     }
 
+    /// Two claims conflict if different owners have the same storage, or if one owner's name means different disks on two nodes.
     fn between(&self, one: &Claim, other: &Claim) -> Option<DiskConflict> {
+        // Whether this relation between the two volumes holds in the configuration in force already.
         let existed = |holds: fn(&Volume, &Volume) -> bool| {
-            let mut pairs = self.predecessors(one);
-            pairs.any(|old| {
+            self.predecessors(one).any(|old| {
                 self.predecessors(other)
                     .any(|theirs| holds(&old.volume, &theirs.volume))
             })
@@ -202,6 +210,7 @@ impl Survey {
             .filter(|(one, other)| one.node < other.node && one.volume.overlaps(&other.volume));
         let is_on_old_node = |claim: &Claim| self.predecessors(claim).any(|old| old.node == claim.node);
         let is_new = |(one, other): &(&Claim, &Claim)| !(is_applied && is_on_old_node(one) && is_on_old_node(other));
+        // A new conflict is preferred, because it makes the change fail.
         let (one, other) = shared.max_by_key(is_new)?;
         Some(mounted_twice(one, other, is_new(&(one, other))))
     }

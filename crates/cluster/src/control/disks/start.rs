@@ -107,7 +107,7 @@ impl Start {
         })
     }
 
-    /// Those that may be switched on; all, if Pacemaker does not say.
+    /// The nodes that may be powered on. If Pacemaker does not answer, these are all nodes.
     fn nodes_to_ask(&self) -> Vec<String> {
         let engine = Engine::new(&LocalRunner);
         let known = engine.state().ok().zip(engine.flags().ok());
@@ -129,11 +129,13 @@ impl Start {
             .collect()
     }
 
-    /// `None`: the node does not answer.
+    /// Asks another node whether it conflicts with this start. `None` if it does not answer, and `Some(None)` if there is no conflict.
     fn ask(&self, other: &str) -> Option<Option<DiskConflict>> {
         let cluster = &self.configuration.cluster;
         let nodes = reachable(cluster, |name| name == other, &self.paths);
-        nodes.members.first()?;
+        if nodes.members.is_empty() {
+            return None;
+        }
         let own = Answer {
             node: &self.node,
             claimant: &Claimant::on(cluster, &self.package, &self.node),
@@ -153,18 +155,22 @@ impl Start {
         Some(self.judge(&survey, answers.iter().flat_map(Answer::claims)))
     }
 
-    /// `claims`: those of the packages that are starting, up or halting.
+    /// The first conflict of this start with a mount, or with the `claims` of the packages that are starting, up or halting.
     fn judge(&self, survey: &Survey, mut claims: impl Iterator<Item = Claim>) -> Option<DiskConflict> {
-        // The instances of a multi-node package may share a disk that is read-only or has a cluster file system.
-        let moves = self.package.kind == PackageType::Failover;
-        survey.start_conflict().filter(|_| moves).or_else(|| {
-            claims.find_map(|claim| {
-                if claim.owner.package() != Some(&self.package.name) {
-                    return survey.rivalry(&claim);
-                }
-                let is_exclusive = !moves && self.storage.exclusive.contains(&claim.name);
-                survey.instance_conflict(&claim).filter(|_| is_exclusive)
-            })
+        let is_failover = self.package.kind == PackageType::Failover;
+        if is_failover && let Some(conflict) = survey.start_conflict() {
+            return Some(conflict);
+        }
+
+        claims.find_map(|claim| {
+            if claim.owner.package() != Some(&self.package.name) {
+                survey.rivalry(&claim)
+            } else if !is_failover && self.storage.exclusive.contains(&claim.name) {
+                // The instances of a multi-node package may share only a disk that is read-only or has a cluster file system.
+                survey.instance_conflict(&claim)
+            } else {
+                None
+            }
         })
     }
 }

@@ -1,5 +1,8 @@
 //! Keeps the applied files of the running nodes and the CIB at one generation. A node can join without a command, as after a
 //! network fault or a boot, and its files may be older or newer than those of the cluster.
+//!
+//! The generation is a number that grows with each applied change. The CIB is Pacemaker's configuration, and the DC is the node that
+//! Pacemaker has elected to make its decisions.
 
 use std::fs;
 use std::time::Duration;
@@ -30,8 +33,11 @@ pub(crate) fn own_generation(paths: &Paths) -> Option<u64> {
 /// The running nodes, with the generations that they have published.
 fn published(state: &EngineState) -> impl Iterator<Item = (&str, Option<u64>)> {
     let generation = |node: &str| state.attribute(node, attributes::GENERATION)?.parse().ok();
-    let online = state.nodes.iter().filter(|node| node.online);
-    online.map(move |node| (node.name.as_str(), generation(&node.name)))
+    state
+        .nodes
+        .iter()
+        .filter(|node| node.online)
+        .map(move |node| (node.name.as_str(), generation(&node.name)))
 }
 
 /// Fetches newer files and publishes the generation of this node. The DC also brings the CIB up to date.
@@ -46,7 +52,7 @@ pub(crate) fn keep_current(paths: &Paths, state: &EngineState) -> Result<(), Con
         engine.node_attribute(attributes::GENERATION, &here, text.as_deref())?;
     }
 
-    // First, because a longer list of nodes may end the quorum.
+    // Corosync reloads before the CIB is updated, because a longer list of nodes may end the quorum.
     let loaded = load_corosync_conf(paths, &engine, &here);
     let is_behind = running.is_some() && running < own && published(state).all(|(_, generation)| generation == own);
     if is_behind && state.dc.as_ref() == Some(&here) {
@@ -55,26 +61,26 @@ pub(crate) fn keep_current(paths: &Paths, state: &EngineState) -> Result<(), Con
     fetched.and(loaded)
 }
 
-/// For a cluster that has just formed. A node with an old list makes it wait for the fencing of a removed one, and until then
-/// nothing runs [`keep_current`].
+/// Has a cluster that has just formed forget removed nodes. A node with an old list makes it wait for the fencing of a removed one,
+/// and until then nothing runs [`keep_current`].
 pub(crate) fn forget_removed(paths: &Paths, state: &EngineState) -> Result<(), ControlError> {
     let engine = Engine::new(&LocalRunner);
-    let Some(running) = state
-        .nodes
-        .iter()
-        .any(|node| node.unclean)
-        .then(|| engine.generation())
-        .flatten()
-    else {
+    if !state.nodes.iter().any(|node| node.unclean) {
+        return Ok(());
+    }
+    let Some(running) = engine.generation() else {
         return Ok(());
     };
     if Some(running) > own_generation(paths) {
         keep_current(paths, state)?;
     }
 
-    let Some(configuration) = Configuration::load(paths).filter(|_| Some(running) == own_generation(paths)) else {
+    let Some(configuration) = Configuration::load(paths) else {
         return Ok(());
     };
+    if Some(running) != own_generation(paths) {
+        return Ok(());
+    }
 
     for node in state
         .nodes
@@ -86,6 +92,7 @@ pub(crate) fn forget_removed(paths: &Paths, state: &EngineState) -> Result<(), C
     Ok(())
 }
 
+/// Has Corosync reload its file if it runs with other settings.
 /// With old timeouts a node could keep its packages after the others have taken them over. Each file is tried once, because a reload
 /// resets the votes.
 fn load_corosync_conf(paths: &Paths, engine: &Engine<'_>, here: &str) -> Result<(), ControlError> {
@@ -108,7 +115,7 @@ fn load_corosync_conf(paths: &Paths, engine: &Engine<'_>, here: &str) -> Result<
     Ok(reloaded?)
 }
 
-/// Connects to those of these nodes that answer. With their locks, a change that was under way has been kept or rolled back.
+/// Connects to those of these nodes that answer, and locks them. By then, a change that was under way has been kept or rolled back.
 fn locked(paths: &Paths, names: &[&str]) -> Result<ClusterNodes, ControlError> {
     let configuration = Configuration::load(paths);
     let addresses = |name: &str| Some(configuration.as_ref()?.cluster.node(name)?.ips());
@@ -141,13 +148,13 @@ fn update_cib(paths: &Paths, engine: &Engine<'_>, here: &str) -> Result<(), Cont
     Ok(engine.patch(&patch.map_err(ControlError::Cib)?)?)
 }
 
-/// `running`: the generation of the CIB.
+/// Fetches the files of the running nodes if they are newer. `running` is the generation of the CIB.
 fn fetch_newer(paths: &Paths, state: &EngineState, running: Option<u64>) -> Result<(), ControlError> {
     let own = own_generation(paths);
     let here = this_node();
     let others = published(state).filter(|(node, generation)| *node != here && (*generation > own || running > own));
     let sources: Vec<&str> = others.map(|(node, _)| node).collect();
-    if own.is_none() || sources.is_empty() && running <= own {
+    if own.is_none() || (sources.is_empty() && running <= own) {
         return Ok(());
     }
 
@@ -176,7 +183,8 @@ pub(crate) fn fetch_from_halted(paths: &Paths, name: &str, info: &NodeInfo) -> R
     Ok(())
 }
 
-/// For the start or reload of a package. Without an answer from Pacemaker, nothing is known against the files.
+/// Before a package starts or reloads, makes sure that this node has the current files, and that they still have the package.
+/// If Pacemaker does not answer, the files are taken to be current.
 pub(crate) fn ensure_current(paths: &Paths, package: &str, recent: &RecentState) -> Result<(), ControlError> {
     let engine = Engine::new(&LocalRunner);
     let Ok(state) = recent.get() else { return Ok(()) };
@@ -199,12 +207,15 @@ pub(crate) fn ensure_current(paths: &Paths, package: &str, recent: &RecentState)
     Ok(())
 }
 
-/// Has Pacemaker forget a node that was removed; false: it does not. When Corosync reports late that the node has left, Pacemaker
-/// lists it again, so the list must stay without it for two seconds.
+/// Has Pacemaker forget a node that was removed, and returns whether that has worked. When Corosync reports late that the node has
+/// left, Pacemaker lists it again, so the list must stay without it for two seconds.
 pub(crate) fn forget_node(engine: &Engine<'_>, node: &str) -> Result<bool, EngineError> {
+    const MAX_POLLS: u32 = 20;
+    const POLLS_WITHOUT_NODE: u32 = 4;
+
     engine.remove_node(node)?;
     let mut absent = 0;
-    for _ in 0..20 {
+    for _ in 0..MAX_POLLS {
         std::thread::sleep(Duration::from_millis(500));
         if engine.remembers_node(node)? {
             engine.remove_node(node)?;
@@ -212,7 +223,7 @@ pub(crate) fn forget_node(engine: &Engine<'_>, node: &str) -> Result<bool, Engin
         } else {
             absent += 1;
         }
-        if absent == 4 {
+        if absent == POLLS_WITHOUT_NODE {
             return Ok(true);
         }
     }

@@ -54,7 +54,7 @@ pub fn distribute(nodes: &ClusterNodes, files: Vec<ConfigFile>) -> Result<(), Me
     done
 }
 
-/// The files that were distributed stay. A node that does not hear it goes back, and catches up when it starts.
+/// Makes the distributed files permanent. A node that misses this request rolls back, and catches up when it starts.
 pub fn keep(nodes: &ClusterNodes) {
     // Agents of 0.2.0 do not know the request: they keep what was committed anyway.
     let _ = nodes.ask_all(&Request::Keep);
@@ -72,7 +72,8 @@ pub(super) fn cluster_name(info: &NodeInfo) -> Option<String> {
     Some(configuration.cluster.name.value)
 }
 
-/// Fails unless these members are certain that a blank node belongs to them. With their files, it would vote for their list of nodes.
+/// Fails unless enough members answer to be sure that their configuration is current. `blank` is a node without a configuration that
+/// is about to get theirs, and would then vote for their list of nodes.
 pub fn vouch_for(members: &Survey, blank: &str) -> Result<(), ControlError> {
     let Some((newest, _)) = newest(&members.nodes) else {
         return Ok(());

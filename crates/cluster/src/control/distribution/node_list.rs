@@ -40,7 +40,7 @@ pub fn renew_node_list(nodes: &ClusterNodes, listed: &[Node]) -> Result<(), Memb
 }
 
 /// Gives the newest configuration to these nodes, which may not have answered when the start began: one of them may have booted
-/// before its network. Returns whether they had different ones.
+/// before its network. Returns whether their configurations differed.
 pub(crate) fn align(name: &str, present: &[&Node], paths: &Paths) -> Result<bool, ControlError> {
     let addresses = present.iter().map(|node| (node.name.as_str(), node.ips()));
     let (members, _) = connect(addresses, &this_node(), &root_ssh(), paths);

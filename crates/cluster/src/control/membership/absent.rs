@@ -33,36 +33,47 @@ pub fn can_be_fenced(node: &Node) -> bool {
     node.lock_lun.is_some() || node.fencing.iter().any(plan::has_status)
 }
 
-/// Whether the nodes that are present may form the cluster. The result: the missing nodes that are down; the others are fenced.
-/// `voting`: missing nodes that are members of Corosync, and therefore cannot be in another cluster.
+/// Decides whether the nodes that are present may form the cluster. Returns `None` if they must go on waiting. Otherwise it returns the
+/// missing nodes that are known to be down; the other missing nodes will be fenced.
+///
+/// `voting` has the ids of missing nodes that are members of Corosync, and therefore cannot be in another cluster. `waited` says that half
+/// of the time limit has passed. `is_down` asks which of some nodes are down.
 pub(super) fn decide(
     configuration: &Configuration,
-    (state, votes, voting): (&EngineState, &Votes, &[u32]),
+    state: &EngineState,
+    votes: &Votes,
+    voting: &[u32],
     absent: &Absent,
     waited: bool,
     is_down: impl FnOnce(&[&Node]) -> BTreeSet<String>,
 ) -> Option<BTreeSet<String>> {
     let halted = HaltedNodes::known(state);
-    let mut missing = state.nodes.iter().filter(|node| !node.online);
     let is_awaited = *absent == Absent::Awaited;
-    let all_halted = |halted: &BTreeSet<String>| missing.all(|node| halted.contains(&node.name));
-    if is_awaited && (votes.total < votes.quorum || !(waited || halted.as_ref().is_some_and(all_halted))) {
+    let are_missing_halted = halted.as_ref().is_some_and(|halted| {
+        state
+            .nodes
+            .iter()
+            .all(|node| node.online || halted.contains(&node.name))
+    });
+    let may_stop_waiting = votes.total >= votes.quorum && (waited || are_missing_halted);
+    if is_awaited && !may_stop_waiting {
         return None;
     }
 
     // Without fencing, Pacemaker calls no node unclean.
     let is_in_doubt = |node: &EngineNode| node.unclean || unrecorded(state).any(|other| other.id == node.id);
-    let silent = state
+    let silent: Vec<&Node> = state
         .nodes
         .iter()
-        .filter(|node| !node.online && is_in_doubt(node) && !voting.contains(&node.id));
-    let silent: Vec<&Node> = silent
+        .filter(|node| !node.online && is_in_doubt(node) && !voting.contains(&node.id))
         .filter_map(|node| configuration.cluster.node(&node.name))
         .collect();
 
     // One of two nodes has quorum alone. If it fenced the other, each would do so after its boot for as long as they are split.
     let may_fence = !is_awaited || (waited && votes.total * 2 > votes.expected);
-    // After a power failure, fencing powers on a node that was running before.
+
+    // A node that is found to be down is spared the fencing. An automatic start does not ask about one that was running before and
+    // can be fenced: after a power failure, the fencing powers it on again.
     let is_spared = |node: &&Node| {
         !is_awaited
             || !may_fence
@@ -70,6 +81,7 @@ pub(super) fn decide(
             || halted.as_ref().is_some_and(|halted| halted.contains(&*node.name))
     };
     let mut down = is_down(&silent.iter().copied().filter(is_spared).collect::<Vec<_>>());
+
     let is_confirmed = |node: &Node| absent.is_confirmed(&node.name);
     // For a node with a watchdog, Pacemaker still waits until it would have reset itself.
     down.extend(
@@ -78,6 +90,7 @@ pub(super) fn decide(
             .filter(|node| is_confirmed(node) && node.fencing.is_empty())
             .map(|node| node.name.to_string()),
     );
+
     let is_settled =
         |node: &&Node| down.contains(&*node.name) || is_confirmed(node) || (may_fence && can_be_fenced(node));
     silent.iter().all(is_settled).then_some(down)
@@ -111,7 +124,7 @@ mod tests {
         };
         let state = crate::engine::parse(&xml).unwrap();
         let is_down = |nodes: &[&Node]| nodes.iter().filter(|_| off).map(|node| node.name.to_string()).collect();
-        let down = decide(&configuration, (&state, &votes, &[]), absent, waited, is_down);
+        let down = decide(&configuration, &state, &votes, &[], absent, waited, is_down);
         down.map(|down| Vec::from_iter(down).join(" "))
     }
 

@@ -19,8 +19,10 @@ use dsau_base::sys::Paths;
 /// How long the cluster may take to finish what it is doing.
 const SETTLE: Duration = Duration::from_secs(60);
 
-/// Call it after the CIB update that detaches the packages, which returns only once the membership is settled. Nodes that have
-/// missed the update rely on the watchdog of this node, which a halt would disarm. In a cluster of two, they have a quorum too.
+/// Fails unless this node has quorum and no other node is lost. A lost node may not know that the packages are detached. It relies on
+/// the watchdog of this node, which a halt would disarm; in a cluster of two, it has a quorum too.
+///
+/// This must follow the CIB update that detaches the packages, which returns only once the membership is settled.
 fn require_quorum(
     engine: &Engine<'_>,
     state: &EngineState,
@@ -112,7 +114,7 @@ pub fn detach_cluster(
     Ok(nodes.for_each(stop).into_iter().collect::<Result<(), _>>()?)
 }
 
-/// Returns the detached packages of a node that has joined to the cluster.
+/// Puts the detached packages of a node under the control of the cluster again, after the node has joined.
 pub fn reattach(engine: &Engine<'_>, node: &str) -> Result<(), ControlError> {
     for (package, mode) in engine.flags()?.modes {
         let Mode::Detached(mut nodes) = mode else { continue };
@@ -145,7 +147,7 @@ pub(super) fn await_probes(member: &Member) -> Result<(), ControlError> {
     Ok(())
 }
 
-/// A node can join after its `cmrunnode` has given up. [`finish_join`] then reattaches its packages.
+/// Marks a node that has joined with detached packages, so that [`finish_join`] reattaches them. Its `cmrunnode` may have given up.
 pub(crate) fn note_join(engine: &Engine<'_>, node: &str) -> Result<(), EngineError> {
     if engine.flags()?.detached_nodes().into_iter().any(|other| other == node) {
         engine.node_attribute(attributes::REJOINED, node, Some("1"))?;
@@ -153,7 +155,8 @@ pub(crate) fn note_join(engine: &Engine<'_>, node: &str) -> Result<(), EngineErr
     Ok(())
 }
 
-/// Does nothing while the cluster is busy, because it may be waiting for the caller.
+/// Reattaches the packages of a node that [`note_join`] has marked.
+/// This does nothing while the cluster is busy, because the cluster may be waiting for the caller.
 pub(crate) fn finish_join(engine: &Engine<'_>, state: &EngineState, node: &str) -> Result<(), ControlError> {
     let is_staying = state.node(node).is_some_and(|node| !node.standby && !node.shutdown);
     if is_staying && state.attribute(node, attributes::REJOINED).is_some() && engine.settle(Duration::ZERO)? {
@@ -163,7 +166,7 @@ pub(crate) fn finish_join(engine: &Engine<'_>, state: &EngineState, node: &str) 
     Ok(())
 }
 
-/// Tells a cluster that is forming of the packages on nodes that have not joined it. It begins with the applied configuration, and
+/// Tells a cluster that is forming of the packages on nodes that have not joined it. That cluster begins with the applied files, and
 /// would start them a second time.
 pub(super) fn restore(engine: &Engine<'_>, state: &EngineState, detached: &Detached) -> Result<(), EngineError> {
     for (package, nodes) in detached {

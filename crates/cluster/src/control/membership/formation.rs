@@ -2,6 +2,9 @@
 //!
 //! Pacemaker fences a node that it has never seen. But it takes a node for cleanly halted once that has been a member of Corosync, even
 //! for a moment, although the node may run detached packages or a cluster of its own.
+//!
+//! A node is "unrecorded" if it is not in the cluster, and the cluster has recorded neither a halt nor a fencing of it. A "voter" is a
+//! member of Corosync that has not joined Pacemaker. "Detached" packages have kept running on a node that was halted.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -38,11 +41,13 @@ pub(crate) fn account<'a>(
         let is_known = if !is_voter && absent.is_confirmed(&node.name) {
             true
         } else if is_voter || !(is_formed || node.unclean) {
-            ask(engine, state, &node.name, is_voter, paths)?
+            account_for_node(engine, state, &node.name, is_voter, paths)?
         } else {
             false
         };
-        unknown.extend((!is_known && !is_formed).then_some(node));
+        if !is_known && !is_formed {
+            unknown.push(node);
+        }
     }
 
     if !is_formed && let Some(new) = unlisted(state, paths) {
@@ -64,8 +69,8 @@ fn unlisted(state: &EngineState, paths: &Paths) -> Option<String> {
         .find(|name| state.node(name).is_none())
 }
 
-/// Whether the cluster now knows all that a node runs.
-fn ask(
+/// Asks a node what it runs, and records it as halted if it is. Returns whether the cluster then knows all that runs there.
+fn account_for_node(
     engine: &Engine<'_>,
     state: &EngineState,
     name: &str,
@@ -85,7 +90,7 @@ fn ask(
             for package in &info.packages {
                 mark_detached(engine, package, name)?;
             }
-            // Until then, Pacemaker waits for its probes there.
+            // Without this mark, Pacemaker would wait for its probes on the halted node.
             engine.set_left(name, true)?;
             Ok(true)
         }
@@ -131,6 +136,7 @@ pub(crate) fn ensure_accounted(paths: &Paths, package: &str, recent: &RecentStat
             None => break state,
         }
     };
+
     // A package that runs on several nodes has no resource of its name.
     if state.resource(package).is_none() {
         return Ok(());

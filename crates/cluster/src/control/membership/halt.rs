@@ -94,16 +94,15 @@ pub(super) fn leave(member: &Member, state: &EngineState) -> Result<Option<LostR
         engine.votes().map(|votes| !votes.quorate || !votes.is_raised(id))
     };
 
-    match wait::poll(MEMBERSHIP, Duration::from_millis(300), adjust, |done| {
-        !matches!(done, Ok(false))
-    }) {
+    let is_final = |result: &Result<bool, _>| !matches!(result, Ok(false));
+    match wait::poll(MEMBERSHIP, Duration::from_millis(300), adjust, is_final) {
         Ok(true) => {}
         Ok(false) => log::warn!("node {node} still has extra votes: the others lose the quorum if it is switched off"),
         // The halted node still counts, and the cluster may lose quorum with the next node that fails.
         Err(error) => log::warn!("cannot adjust the quorum votes: {error}"),
     }
-    let server = engine.server_connection().is_some_and(|server| server.is_voting);
-    Ok(lost_redundancy(state, node, server))
+    let has_server_vote = engine.server_connection().is_some_and(|server| server.is_voting);
+    Ok(lost_redundancy(state, node, has_server_vote))
 }
 
 /// What the next failure would do, where that is more than moving packages.
@@ -120,12 +119,18 @@ pub enum LostRedundancy {
     BareQuorum(String, String),
 }
 
-fn lost_redundancy(state: &EngineState, halted: &str, server: bool) -> Option<LostRedundancy> {
-    let running = state.nodes.iter().filter(|node| node.online && node.name != halted);
-    let running: Vec<&str> = running.map(|node| node.name.as_str()).collect();
+fn lost_redundancy(state: &EngineState, halted: &str, has_server_vote: bool) -> Option<LostRedundancy> {
+    let running: Vec<&str> = state
+        .nodes
+        .iter()
+        .filter(|node| node.online && node.name != halted)
+        .map(|node| node.name.as_str())
+        .collect();
     match running[..] {
         [last] => Some(LostRedundancy::LastNode(last.into())),
-        [one, other] if !server && state.nodes.len() > 2 => Some(LostRedundancy::BareQuorum(one.into(), other.into())),
+        [one, other] if !has_server_vote && state.nodes.len() > 2 => {
+            Some(LostRedundancy::BareQuorum(one.into(), other.into()))
+        }
         _ => None,
     }
 }
@@ -149,7 +154,8 @@ pub fn confirm_halted(survey: &Survey, cluster: &ClusterConfig, paths: &Paths) -
         state.quorate && *is_formed && state.nodes.iter().all(|node| !node.unclean)
     });
     let is_silent = |node: &&Node| !is_whole && survey.node(&node.name).is_none();
-    let mut silent = presence(&Vec::from_iter(cluster.nodes.iter().filter(is_silent)), paths);
+    let unanswered: Vec<&Node> = cluster.nodes.iter().filter(is_silent).collect();
+    let mut silent = presence(&unanswered, paths);
     silent.retain(|_, presence| *presence != Presence::Down);
     if !silent.is_empty() {
         return Err(ControlError::PartlyHalted(

@@ -33,7 +33,7 @@ const ASK_AGAIN: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(300);
 
 /// Lets the present nodes form the cluster without the others, if they may.
-fn begin(
+fn go_on_without_absent(
     nodes: &ClusterNodes,
     first: &Member,
     state: &EngineState,
@@ -61,18 +61,18 @@ fn begin(
     };
 
     let waited = patience.begun.elapsed() >= patience.limit / 2;
-    let now = (state, &engine.votes()?, &engine.reachable_nodes()[..]);
-    let Some(down) = decide(&configuration, now, absent, waited, is_down) else {
+    let votes = engine.votes()?;
+    let voting = engine.reachable_nodes();
+    let Some(down) = decide(&configuration, state, &votes, &voting, absent, waited, is_down) else {
         return Ok(());
     };
 
     if !patience.is_aligned.get() {
         let voting = engine.reachable_nodes();
-        let present = state
+        let present: Vec<_> = state
             .nodes
             .iter()
-            .filter(|node| node.online || voting.contains(&node.id));
-        let present: Vec<_> = present
+            .filter(|node| node.online || voting.contains(&node.id))
             .filter_map(|node| configuration.cluster.node(&node.name))
             .collect();
         if node_list::align(&nodes.name, &present, &paths)? {
@@ -81,14 +81,14 @@ fn begin(
         }
     }
 
-    let fenced = state
+    // The missing nodes that are not down will be fenced, which must not hit a member of another cluster.
+    let foreign = state
         .nodes
         .iter()
-        .filter(|node| !node.online && !down.contains(&node.name));
-    if let Some(node) = fenced
+        .filter(|node| !node.online && !down.contains(&node.name))
         .filter_map(|node| configuration.cluster.node(&node.name))
-        .find(|node| runs_another_cluster(node, &paths))
-    {
+        .find(|node| runs_another_cluster(node, &paths));
+    if let Some(node) = foreign {
         return Err(ControlError::Foreign(node.name.to_string()));
     }
 
@@ -178,9 +178,22 @@ fn start_request(detached: &Detached) -> Request {
     Request::Start { detached }
 }
 
-fn names(state: &EngineState, online: bool) -> Vec<String> {
-    let nodes = state.nodes.iter().filter(|node| node.online == online);
-    nodes.map(|node| node.name.clone()).collect()
+fn present_nodes(state: &EngineState) -> Vec<String> {
+    state
+        .nodes
+        .iter()
+        .filter(|node| node.online)
+        .map(|node| node.name.clone())
+        .collect()
+}
+
+fn missing_nodes(state: &EngineState) -> Vec<String> {
+    state
+        .nodes
+        .iter()
+        .filter(|node| !node.online)
+        .map(|node| node.name.clone())
+        .collect()
 }
 
 /// Waits until a quorate cluster has these nodes, and decides when it need not wait for others.
@@ -193,16 +206,20 @@ fn form(
     say: Progress<'_>,
 ) -> Result<(), ControlError> {
     let start = start_request(&detached);
-    let mut told = String::new();
+    let mut last_reason = String::new();
     let mut started = Instant::now();
     loop {
         let running = nodes.running();
-        let present = running.as_ref().map_or_else(Vec::new, |(_, state)| names(state, true));
+        let present = running
+            .as_ref()
+            .map_or_else(Vec::new, |(_, state)| present_nodes(state));
         let late: Vec<&str> = wanted
             .iter()
             .copied()
             .filter(|node| !present.iter().any(|name| name == node))
             .collect();
+
+        // Takes the next step, and finds the reason why the cluster has not formed yet.
         let why = match &running {
             None => "Pacemaker is not responding".to_string(),
             Some((_, state)) if state.dc.is_none() => "no DC has been elected".to_string(),
@@ -228,18 +245,19 @@ fn form(
                 }
             }
             Some((member, state)) => {
-                match (begin(nodes, member, state, absent, patience), names(state, false)) {
+                let missing = missing_nodes(state);
+                match go_on_without_absent(nodes, member, state, absent, patience) {
                     // A daemon that is busy with a new membership answers the next time.
-                    (
-                        Err(ControlError::Engine(error @ (EngineError::Failed { .. } | EngineError::Silent { .. }))),
-                        _,
-                    ) => error.to_string(),
-                    (Err(error), _) => return Err(error),
-                    (Ok(()), missing) if missing.is_empty() => "there is no quorum".to_string(),
-                    (Ok(()), missing) => format!("waiting for {}", missing.join(", ")),
+                    Err(ControlError::Engine(error @ (EngineError::Failed { .. } | EngineError::Silent { .. }))) => {
+                        error.to_string()
+                    }
+                    Err(error) => return Err(error),
+                    Ok(()) if missing.is_empty() => "there is no quorum".to_string(),
+                    Ok(()) => format!("waiting for {}", missing.join(", ")),
                 }
             }
         };
+
         if patience.begun.elapsed() >= patience.limit {
             let seconds = patience.limit.as_secs();
             return Err(ControlError::NotFormed { seconds, why, present });
@@ -248,9 +266,9 @@ fn form(
             restart_ended(nodes, &late, &start)?;
             started = Instant::now();
         }
-        if why != told {
+        if why != last_reason {
             say(&format!("The cluster has not formed yet: {why}."));
-            told = why;
+            last_reason = why;
         }
         std::thread::sleep(POLL);
     }
@@ -298,8 +316,8 @@ pub(crate) fn wait_for(nodes: &ClusterNodes, wanted: &[&str], timeout: Duration)
     )
 }
 
-/// Starts a node, which joins the cluster, or waits for the others when none runs: for `timeout` since `begun`. In that case the nodes
-/// that are to start `next` do so now, because it may need them.
+/// Starts a node and waits until it has joined the cluster. If no cluster is running, the node waits for the others until `timeout`
+/// has passed since `begun`. The nodes in `next` are then started at once too, because it may need them for a quorum.
 pub fn run_node(
     nodes: &ClusterNodes,
     survey: &Survey,
@@ -310,24 +328,25 @@ pub fn run_node(
     say: Progress<'_>,
 ) -> Result<(), ControlError> {
     permit(Operation::StartNode(&member.name), survey)?;
-    let runs = survey.is_quorate();
-    let detached = if runs {
+    let is_running = survey.is_quorate();
+    let detached = if is_running {
         Detached::new()
     } else {
         survey.present_packages()
     };
     say(&format!("Starting node {}.", member.name));
 
-    let is_starting = |other: &Member| other.name == member.name || (!runs && next.contains(&other.name.as_str()));
+    let is_starting =
+        |other: &Member| other.name == member.name || (!is_running && next.contains(&other.name.as_str()));
     let starting: Vec<&Member> = nodes.members.iter().filter(|other| is_starting(other)).collect();
-    if !runs {
+    if !is_running {
         starting.iter().copied().try_for_each(drop_old_quorum)?;
     }
     for member in starting {
         member.ask(&start_request(&detached))?;
     }
 
-    let patience = if runs {
+    let patience = if is_running {
         Patience::from_now(JOIN)
     } else {
         Patience {
@@ -352,10 +371,9 @@ pub fn run_node(
     // Otherwise cmviewcl would show the node as failed when it is halted the next time.
     let _ = engine.forget_fencing(&member.name);
     if state.nodes.iter().all(|node| node.online) {
-        nodes
-            .members
-            .iter()
-            .for_each(|member| Engine::new(member).end_forced_quorum());
+        for member in &nodes.members {
+            Engine::new(member).end_forced_quorum();
+        }
     }
 
     if let Err(error) = engine.adjust_votes(&state, None) {
@@ -384,10 +402,10 @@ pub fn preview_start(simulation: &Simulation, nodes: &[&str]) -> Result<(), Cont
     Ok(simulation.change_nodes(&events, true)?)
 }
 
-/// Nodes that are up and wait for others, and the command that starts the cluster without these.
+/// If nodes are up but wait for others, returns a message that says so, and a hint on starting the cluster without the others.
 pub fn waiting(state: &EngineState) -> Option<(String, String)> {
-    let present = names(state, true);
-    let missing = names(state, false);
+    let present = present_nodes(state);
+    let missing = missing_nodes(state);
     if state.quorate || state.dc.is_none() || missing.is_empty() {
         return None;
     }

@@ -49,15 +49,16 @@ impl CallerDependency {
 fn lineage() -> Vec<u32> {
     let parent = |pid: &u32| {
         let status = fs::read(format!("/proc/{pid}/status")).ok()?;
-        let line = status.lines().find_map(|line| line.strip_prefix(b"PPid:"))?;
-        line.trim().to_str().ok()?.parse().ok().filter(|parent| *parent > 1)
+        let field = status.lines().find_map(|line| line.strip_prefix(b"PPid:"))?;
+        let parent: u32 = field.trim().to_str().ok()?.parse().ok()?;
+        (parent > 1).then_some(parent)
     };
     std::iter::successors(Some(std::process::id()), parent).collect()
 }
 
 /// What this command and its ancestors use.
 pub struct Caller {
-    /// By the number of the device that has the file.
+    /// Working directories and open files, each with the number of its device.
     files: Vec<(u64, CallerDependency)>,
     /// The local addresses of their ssh sessions.
     addresses: Vec<IpAddr>,
@@ -88,7 +89,7 @@ impl Caller {
                 let process = process.clone();
                 files.push((device, CallerDependency::File { process, path }));
             }
-            // Each process, because sudo(8) removes the variable.
+            // The environment of each ancestor is read, because sudo(8) removes `SSH_CONNECTION`.
             addresses.extend(ssh_address(&fs::read(directory.join("environ")).unwrap_or_default()));
         }
         Caller { files, addresses }
@@ -105,6 +106,7 @@ impl Caller {
             .filter_map(own_device)
             .filter(|own| Some(*own) != root)
             .collect();
+
         let file = self.files.iter().find(|(device, dependency)| match dependency {
             CallerDependency::Directory { path, .. } | CallerDependency::File { path, .. } => {
                 devices.contains(device) || mount_points.iter().any(|point| path.starts_with(point))

@@ -12,7 +12,7 @@ const IDLE: Duration = Duration::from_secs(30);
 /// How often a message names what is being waited for.
 const REPORT: Duration = Duration::from_secs(10);
 
-/// Waits until the packages that `left` names have halted or cannot, and says which it waits for.
+/// Waits until packages have halted, or cannot. `left` returns those that still run in a state; their names are reported regularly.
 pub(crate) fn await_halt(
     engine: &Engine<'_>,
     left: impl Fn(&EngineState) -> Vec<String>,
@@ -20,8 +20,8 @@ pub(crate) fn await_halt(
     say: Progress<'_>,
 ) -> Result<EngineState, EngineError> {
     let begun = Instant::now();
-    let mut told = begun;
-    let mut busy = begun;
+    let mut last_report = begun;
+    let mut last_activity = begun;
     loop {
         let settled = engine.settle(REPORT)?;
         let state = engine.state()?;
@@ -32,17 +32,17 @@ pub(crate) fn await_halt(
             .any(|node| node.unclean && state.has_fencing_failed(&node.name));
         let is_halting = state.resources.iter().any(|resource| resource.is_stopping());
         if !settled && (is_halting || !is_fencing_stuck) {
-            busy = Instant::now();
+            last_activity = Instant::now();
         }
 
         // During an election, or a change of the membership, Pacemaker looks idle before it has planned the halt.
         let has_failed = left.iter().any(|package| halt_failed_on(&state, package).is_some());
-        if left.is_empty() || (settled && has_failed) || busy.elapsed() >= IDLE || begun.elapsed() >= limit {
+        if left.is_empty() || (settled && has_failed) || last_activity.elapsed() >= IDLE || begun.elapsed() >= limit {
             return Ok(state);
         }
-        if told.elapsed() >= REPORT {
+        if last_report.elapsed() >= REPORT {
             say(&format!("Waiting for {} to halt.", left.join(", ")));
-            told = Instant::now();
+            last_report = Instant::now();
         }
         std::thread::sleep(Duration::from_millis(200));
     }

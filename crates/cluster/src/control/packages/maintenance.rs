@@ -9,7 +9,8 @@ use crate::model::PackageConfig;
 use crate::plan::Mode;
 
 impl Packages<'_> {
-    /// The mode of a package; fails if it is detached, because nothing can be done with it then.
+    /// The node of a package in maintenance mode, and whether the package is only partly started. Fails if the package is detached,
+    /// because nothing can be done with it then.
     pub fn maintenance_mode(&self, package: &PackageConfig) -> Result<Option<(String, bool)>, ControlError> {
         let running = Running {
             flags: self.engine.flags()?,

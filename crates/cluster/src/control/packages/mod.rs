@@ -1,4 +1,7 @@
 //! Running, halting and switching packages in a running cluster.
+//!
+//! While the "switching" of a package is disabled, the cluster neither starts nor moves it by itself. It then starts only on a node that
+//! has a "permit", which is a node attribute. A failover package runs on one node; other kinds have an instance on each of their nodes.
 
 pub(super) mod caller;
 pub(super) mod halting;
@@ -12,7 +15,7 @@ use super::permit::{PackageAction, RunningOperation, permit_running};
 use super::survey::Running;
 use crate::engine::{Engine, EngineState, Simulation, halt_failed_on, running_on};
 use crate::model::{ClusterConfig, PackageConfig, PackageType};
-use crate::obstacle::ClusterView;
+use crate::obstacle::{ClusterView, needs_up};
 use crate::plan::{FenceTimes, attributes};
 use dsau_base::sys::{Paths, wait};
 use halting::{await_halt, not_halted};
@@ -33,7 +36,7 @@ fn is_starting(state: &EngineState, package: &str, node: &str) -> bool {
     state.starting_in_background(package).any(|other| other == node)
         || state
             .instances(package)
-            .any(|one| one.is_starting() && one.nodes.iter().any(|on| on == node))
+            .any(|instance| instance.is_starting() && instance.nodes.iter().any(|owner| owner == node))
 }
 
 /// The state of the cluster, once this node is no longer joining it. A halted node, which only votes, is in standby.
@@ -67,7 +70,7 @@ impl Packages<'_> {
         }
     }
 
-    /// Decides an action on the state that `running` has.
+    /// Fails if the action is not allowed in the state `running`.
     pub(super) fn permit(
         &self,
         running: &Running,
@@ -101,6 +104,7 @@ impl Packages<'_> {
     pub fn run(&self, package: &PackageConfig, node: &str) -> Result<(), ControlError> {
         let running = Running::with_state(&self.engine, state_when_joined(&self.engine, node)?)?;
         self.permit(&running, package, PackageAction::Run(node))?;
+        // A package in maintenance mode is unmanaged, so Pacemaker must be given control of it for the start.
         let unmanaged = running.maintenance_mode(&package.name)?.map(|_| package.name.as_str());
         self.engine
             .while_managed(unmanaged.as_slice(), || self.run_managed(package, node, &running))
@@ -110,22 +114,20 @@ impl Packages<'_> {
         let engine = &self.engine;
         let state = &running.state;
         let name = package.name.as_str();
-        let several = package.kind != PackageType::Failover;
+        let is_failover = package.kind == PackageType::Failover;
         // If a single instance was halted, the package is disabled on that node.
-        if several {
+        if !is_failover {
             engine.set_node_switching(name, node, true)?;
         }
 
         // Only this node has a permit, so that no other one is chosen.
         engine.set_switching(name, false)?;
         // A command that was interrupted has left its permit.
-        for other in state
-            .nodes
-            .iter()
-            .filter(|other| other.online && other.name != node && !several)
-        {
-            if state.attribute(&other.name, &attributes::permit(name)).is_some() {
-                engine.permit_start(name, &other.name, false)?;
+        if is_failover {
+            for other in state.nodes.iter().filter(|other| other.online && other.name != node) {
+                if state.attribute(&other.name, &attributes::permit(name)).is_some() {
+                    engine.permit_start(name, &other.name, false)?;
+                }
             }
         }
 
@@ -170,7 +172,7 @@ impl Packages<'_> {
         })
     }
 
-    /// Waits until the cluster is idle and no start of the package continues in the background. False: the time is up.
+    /// Waits until the cluster is idle and no start of the package continues in the background. The Boolean is false after a timeout.
     fn await_start(&self, package: &PackageConfig, node: &str) -> Result<(EngineState, bool), ControlError> {
         let limit = patience(package.run_timeout);
         let begun = Instant::now();
@@ -254,17 +256,15 @@ impl Packages<'_> {
 
         let mut ordered = Vec::new();
         while !packages.is_empty() {
-            let needed = |package: &&PackageConfig| {
-                let needs = |other: &&PackageConfig| {
-                    other.name != package.name
-                        && other
-                            .dependencies
-                            .iter()
-                            .any(|need| need.up && need.package == package.name)
-                };
-                packages.iter().copied().any(|other| needs(&other))
+            let is_needed = |package: &PackageConfig| {
+                packages
+                    .iter()
+                    .any(|other| other.name != package.name && needs_up(other, &package.name))
             };
-            let next = packages.iter().position(|package| !needed(package)).unwrap_or_default();
+            let next = packages
+                .iter()
+                .position(|package| !is_needed(package))
+                .unwrap_or_default();
             ordered.push(packages.remove(next));
         }
         Ok(ordered)
@@ -277,8 +277,8 @@ impl Packages<'_> {
         let name = package.name.as_str();
         let running = Running::of(engine)?;
         self.permit(&running, package, PackageAction::Halt(nodes))?;
-        let some = package.kind != PackageType::Failover && !nodes.is_empty();
-        if some {
+        let only_instances = package.kind != PackageType::Failover && !nodes.is_empty();
+        if only_instances {
             nodes.iter().try_for_each(|node| engine.release(name, node))?;
         } else {
             engine.set_switching(name, false)?;
@@ -289,12 +289,18 @@ impl Packages<'_> {
         let owner = |state: &EngineState| {
             running_on(state, name)
                 .into_iter()
-                .find(|owner| !some || nodes.contains(owner))
+                .find(|owner| !only_instances || nodes.contains(owner))
         };
-        let left = |state: &EngineState| Vec::from_iter(owner(state).map(|_| name.to_string()));
+        let left = |state: &EngineState| match owner(state) {
+            Some(_) => vec![name.to_string()],
+            None => Vec::new(),
+        };
         let limit = patience(package.halt_timeout);
         let state = engine.while_managed(unmanaged.as_slice(), || await_halt(engine, left, limit, &|_| {}))?;
-        owner(&state).map_or(Ok(()), |node| Err(not_halted(&state, name.to_string(), node)))
+        match owner(&state) {
+            Some(node) => Err(not_halted(&state, name.to_string(), node)),
+            None => Ok(()),
+        }
     }
 
     /// Enables or disables the switching of a package, in the whole cluster or on some nodes. Enabling also retries what failed: the
@@ -306,7 +312,7 @@ impl Packages<'_> {
         self.permit(&running, package, PackageAction::Switch { nodes, enabled })?;
         let state = running.state;
         let named = |node: &String| nodes.is_empty() || nodes.contains(node);
-        let stuck = enabled && halt_failed_on(&state, name).is_some_and(|node| named(&node));
+        let retries_halt = enabled && halt_failed_on(&state, name).is_some_and(|node| named(&node));
         for node in nodes {
             engine.set_node_switching(name, node, enabled)?;
         }
@@ -314,7 +320,7 @@ impl Packages<'_> {
         if nodes.is_empty() {
             if enabled {
                 // This does not enable the nodes on which a service has failed.
-                if stuck || state.has_failed(name) {
+                if retries_halt || state.has_failed(name) {
                     engine.forget_failures(name, None)?;
                 }
                 engine.set_halted(name, false)?;
@@ -322,7 +328,7 @@ impl Packages<'_> {
             engine.set_switching(name, enabled)?;
         }
 
-        if !stuck {
+        if !retries_halt {
             return Ok(());
         }
 

@@ -22,15 +22,15 @@ const POLL: Duration = Duration::from_millis(300);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// On these nodes.
+    /// The package is running on these nodes.
     Running(Vec<String>),
-    /// On this node.
+    /// It is starting on the named node.
     Starting(String),
     /// It is down because it was halted, or its switching is disabled.
     Halted,
-    /// No node may run it; with the reason of each.
+    /// No node may run it. The text has the reason for each node.
     Blocked(String),
-    /// The same after it has failed on one of them, or it runs and is about to fail.
+    /// It has failed on a node and no other may run it, or it could not be halted, or it runs and is about to fail.
     Failed(String),
     /// It may start, and Pacemaker has not begun.
     Pending,
@@ -51,8 +51,8 @@ pub fn outcome(packages: &Packages<'_>, running: &Running, package: &PackageConf
 
     let starting = state
         .instances(name)
-        .filter(|one| one.is_starting())
-        .flat_map(|one| &one.nodes);
+        .filter(|instance| instance.is_starting())
+        .flat_map(|instance| &instance.nodes);
     if let Some(node) = starting.chain(state.starting_in_background(name)).next() {
         return Outcome::Starting(node.clone());
     }
@@ -60,15 +60,16 @@ pub fn outcome(packages: &Packages<'_>, running: &Running, package: &PackageConf
     let owners = running_on(state, name);
     if state
         .instances(name)
-        .any(|one| one.is_stopping() || one.failed && !one.nodes.is_empty())
+        .any(|instance| instance.is_stopping() || (instance.failed && !instance.nodes.is_empty()))
     {
         return Outcome::Pending;
     } else if !owners.is_empty() {
         return Outcome::Running(owners);
-    } else if running.flags.disabled.contains(name) || state.instances(name).any(|one| one.is_halted()) {
+    } else if running.flags.disabled.contains(name) || state.instances(name).any(|instance| instance.is_halted()) {
         return Outcome::Halted;
     }
 
+    // Why the package cannot run on a node; `None` if it can.
     let reason = |node: &str| match state.failure_reason(name, node) {
         Some(why) => Some(format!("it failed on {node}: {why}")),
         None if state.node(node).is_none_or(|node| !node.online) => Some(format!("{node} is not running")),
@@ -89,7 +90,8 @@ pub fn outcome(packages: &Packages<'_>, running: &Running, package: &PackageConf
 }
 
 impl Packages<'_> {
-    /// Waits up to `limit` until each package runs or stays down. One that is not on its nodes of `before` is observed for a moment.
+    /// Waits up to `limit` until each package runs or stays down. A package that has started on a node since the state `before` is
+    /// watched for a moment, in case one of its services ends at once.
     pub fn await_outcomes(
         &self,
         packages: &[&PackageConfig],
@@ -97,7 +99,8 @@ impl Packages<'_> {
         limit: Duration,
     ) -> Result<Vec<Outcome>, ControlError> {
         let begun = Instant::now();
-        let mut last = (Vec::new(), Instant::now());
+        let mut last_outcomes = Vec::new();
+        let mut last_change = Instant::now();
         loop {
             let is_idle = self.engine.settle(Duration::ZERO)?;
             let running = Running::of(&self.engine)?;
@@ -105,21 +108,25 @@ impl Packages<'_> {
                 .iter()
                 .map(|package| outcome(self, &running, package))
                 .collect();
-            if outcomes != last.0 {
-                last = (outcomes.clone(), Instant::now());
+            if outcomes != last_outcomes {
+                last_outcomes = outcomes.clone();
+                last_change = Instant::now();
             }
 
-            let steady = last.1.elapsed();
+            let steady = last_change.elapsed();
             let mut is_final = is_idle || steady >= PROBATION;
             for (package, outcome) in packages.iter().zip(&mut outcomes) {
                 match outcome.clone() {
                     Outcome::Starting(_) | Outcome::Pending => is_final = false,
                     Outcome::Running(nodes) if !package.services.is_empty() => {
                         let earlier = running_on(&before.state, &package.name);
-                        let mut new = nodes.iter().filter(|node| !earlier.contains(node)).peekable();
-                        if new.peek().is_some() && steady < PROBATION {
+                        let new_nodes: Vec<_> = nodes.iter().filter(|node| !earlier.contains(node)).collect();
+                        if !new_nodes.is_empty() && steady < PROBATION {
                             is_final = false;
-                        } else if let Some(why) = new.find_map(|node| self.unstable_service(&package.name, node)) {
+                        } else if let Some(why) = new_nodes
+                            .iter()
+                            .find_map(|node| self.unstable_service(&package.name, node))
+                        {
                             is_final &= steady >= FAILING;
                             *outcome = Outcome::Failed(format!("{why} on {}", nodes.join(", ")));
                         }

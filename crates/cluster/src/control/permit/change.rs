@@ -1,4 +1,4 @@
-//! When the configuration may be changed.
+//! When the configuration may be changed. [`propose`] decides before the nodes are locked, and [`apply`] again with their locks.
 
 use std::net::IpAddr;
 
@@ -12,13 +12,14 @@ use crate::model::{ClusterConfig, PackageConfig};
 use crate::plan::Mode;
 
 pub(super) fn propose(survey: &Survey, change: &Reconfiguration) -> Result<(), ControlError> {
-    let (Some((_, before)), after) = (&change.before, &change.after.1) else {
+    let Some((_, before)) = &change.before else {
         return Ok(());
     };
+    let after = &change.after.1;
 
     let is_changed = |package: &str| before.package(package) != after.package(package);
-    let is_whole = !change.removed().is_empty() || before.cluster.name != after.cluster.name;
-    refuse_detached(survey, |package, _| is_whole || is_changed(package))?;
+    let affects_all_packages = !change.removed().is_empty() || before.cluster.name != after.cluster.name;
+    refuse_detached(survey, |package, _| affects_all_packages || is_changed(package))?;
     let Some(Running { state, flags, .. }) = &survey.running else {
         return Ok(());
     };
@@ -39,7 +40,7 @@ pub(super) fn propose(survey: &Survey, change: &Reconfiguration) -> Result<(), C
         return Err(must_halt_package(&name));
     }
 
-    // The node would reload the package from its old file.
+    // A node that runs a changed package must be connected, or it would reload the package from its old file.
     let owners: Vec<_> = after
         .packages
         .iter()
@@ -61,7 +62,7 @@ pub(super) fn apply(
     };
 
     let listed = Reconfiguration::names(before);
-    // This comes first: its hint says more of what --down confirms.
+    // This check comes first, because the hint of its error explains best what the option --down confirms.
     let outdated = change.outdated(survey, &[down, moved].concat());
     if !outdated.is_empty() && !may_miss_a_change(outdated.len(), listed.len()) {
         return Err(ControlError::MayFormCluster(outdated.join(", ")));
@@ -70,7 +71,8 @@ pub(super) fn apply(
         return Err(ControlError::MayBeRunning(node.clone()));
     }
 
-    // Otherwise the higher generation could replace a list of nodes that the connected ones have missed.
+    // Enough nodes must have the configuration or be declared down. Otherwise the new generation could replace a list of nodes that the
+    // connected ones have missed.
     let is_witness = |name: &&&str| match survey.node(name) {
         Some(info) => info.applied.is_some() && info.auth_key.as_ref() == Some(&change.auth_key),
         None => down.iter().any(|one| one == **name),
@@ -95,13 +97,13 @@ fn while_running(state: &EngineState, change: &Reconfiguration, before: &Configu
     }
 
     let after = &change.after.1;
-    let fixed = if before.cluster.name == after.cluster.name {
+    let unchangeable = if before.cluster.name == after.cluster.name {
         let address = changed_heartbeat(&before.cluster, &after.cluster);
         address.map(|address| format!("the heartbeat address {address} of the cluster"))
     } else {
         Some(format!("the name of the cluster {}", before.cluster.name))
     };
-    if let Some(what) = fixed {
+    if let Some(what) = unchangeable {
         let halt = "cmhaltcl".into();
         return Err(ControlError::MustBeHalted { what, halt });
     }
@@ -124,6 +126,7 @@ fn while_running(state: &EngineState, change: &Reconfiguration, before: &Configu
             return Err(must_halt_package(&old.name));
         }
         for new in after.packages.iter().filter(|new| new.name != old.name).filter(runs) {
+            // What only one package may have cannot pass from one running package to another in a single change.
             let had = exclusive(old);
             let gets = exclusive(new);
             if let Some((what, _)) = had

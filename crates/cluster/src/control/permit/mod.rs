@@ -60,16 +60,16 @@ pub enum RunningOperation<'a> {
 /// What a command is about to do with one package.
 #[derive(Clone, Copy)]
 pub enum PackageAction<'a> {
-    /// On this node.
+    /// Start it on the named node.
     Run(&'a str),
-    /// On these nodes; without any, wherever it runs.
+    /// Halt it on these nodes; without any, wherever it runs.
     Halt(&'a [String]),
-    /// On these nodes; without any, in the whole cluster.
+    /// Enable or disable its switching on these nodes; without any, in the whole cluster.
     Switch {
         nodes: &'a [String],
         enabled: bool,
     },
-    /// On this node.
+    /// Put it into maintenance mode on the named node.
     BeginMaintenance(&'a str),
     EndMaintenance,
 }
@@ -102,8 +102,12 @@ pub fn permit_running(operation: RunningOperation<'_>, running: &Running) -> Res
 
 /// Fails if a node that `is_needed` runs in the cluster and is not connected.
 fn require_connected(survey: &Survey, is_needed: impl Fn(&str) -> bool) -> Result<(), ControlError> {
-    let mut nodes = survey.state().into_iter().flat_map(|state| &state.nodes);
-    match nodes.find(|node| node.online && is_needed(&node.name) && survey.node(&node.name).is_none()) {
+    let unreachable = survey
+        .state()
+        .into_iter()
+        .flat_map(|state| &state.nodes)
+        .find(|node| node.online && is_needed(&node.name) && survey.node(&node.name).is_none());
+    match unreachable {
         Some(node) => Err(ControlError::Unreachable(node.name.clone())),
         None => Ok(()),
     }

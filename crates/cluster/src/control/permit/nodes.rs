@@ -28,8 +28,10 @@ pub(super) fn start_node(survey: &Survey, node: &str) -> Result<(), ControlError
 
 /// Fails if a node runs a package that the cluster does not have. Another package may have been given its disks.
 pub(in crate::control) fn refuse_unknown(state: &EngineState, info: &NodeInfo) -> Result<(), ControlError> {
-    let mut packages = detached_packages(info).iter();
-    match packages.find(|package| state.instances(package).count() == 0) {
+    let unknown = detached_packages(info)
+        .iter()
+        .find(|package| state.instances(package).count() == 0);
+    match unknown {
         Some(package) => Err(ControlError::UnknownPackage {
             package: package.clone(),
             node: info.hostname.clone(),
@@ -77,8 +79,10 @@ pub(super) fn halt_cluster(survey: &Survey, name: &str, force: bool) -> Result<(
 
 /// Checks that these packages are up and that no node has a version that would take a detached package for a halted one.
 fn require_detachable(Running { state, flags, .. }: &Running, packages: &[String]) -> Result<(), ControlError> {
-    let mut online = state.nodes.iter().filter(|node| node.online);
-    let old = online.find(|node| state.attribute(&node.name, attributes::FEATURES).is_none());
+    let old = state
+        .nodes
+        .iter()
+        .find(|node| node.online && state.attribute(&node.name, attributes::FEATURES).is_none());
     for package in packages {
         let mut active = state.instances(package).filter(|instance| !instance.nodes.is_empty());
         let why = if let Some(node) = old {

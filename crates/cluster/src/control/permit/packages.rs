@@ -59,19 +59,24 @@ pub(super) fn permit(
             }
         },
         PackageAction::Halt(nodes) => {
+            // Until the cluster has formed, a package that seems to be down may be running on a node that has not joined.
             let is_in_doubt = owners.is_empty() && !(state.quorate && running.is_formed);
             let missing = nodes.iter().find(|node| !owners.contains(node)).cloned();
-            match unrecorded(state).find(|_| is_in_doubt) {
-                Some(node) => Some(ControlError::Unaccounted(node.name.clone())),
-                None => (owners.is_empty() || missing.is_some()).then_some(ControlError::PackageHalted {
+            if is_in_doubt && let Some(node) = unrecorded(state).next() {
+                Some(ControlError::Unaccounted(node.name.clone()))
+            } else if owners.is_empty() || missing.is_some() {
+                Some(ControlError::PackageHalted {
                     package: name,
                     node: missing,
-                }),
+                })
+            } else {
+                None
             }
         }
-        PackageAction::Switch { nodes, enabled: true } => maintenance
-            .filter(|_| nodes.is_empty())
-            .map(|(node, _)| in_maintenance(node)),
+        PackageAction::Switch { nodes, enabled: true } => match maintenance {
+            Some((node, _)) if nodes.is_empty() => Some(in_maintenance(node)),
+            _ => None,
+        },
         PackageAction::Switch { nodes, enabled: false } => {
             let has_left = |node: &&String| state.node(node).is_none_or(|node| !node.online);
             nodes.iter().find(has_left).cloned().map(ControlError::NotJoined)
@@ -79,8 +84,8 @@ pub(super) fn permit(
         PackageAction::BeginMaintenance(_) if !is_failover => Some(ControlError::NotFailover(name)),
         PackageAction::BeginMaintenance(node) => match owners.last() {
             Some(owner) if owner != node => Some(runs_on(owner)),
-            _ => (!package.nodes_in(cluster).contains(&node))
-                .then(|| not_eligible(node, "the node is not listed in the package file".into())),
+            _ if package.nodes_in(cluster).contains(&node) => None,
+            _ => Some(not_eligible(node, "the node is not listed in the package file".into())),
         },
         PackageAction::EndMaintenance => {
             let is_partial = maintenance.is_some_and(|(_, is_partial)| is_partial);

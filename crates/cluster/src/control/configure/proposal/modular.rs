@@ -1,4 +1,5 @@
-//! What a change of the configuration has to check and wait for if it concerns modular packages.
+//! What a change of the configuration has to check and wait for if it concerns modular packages. Such a package has its services,
+//! addresses and disks in its package file, instead of in a control script, and many of them can be changed while it runs.
 
 use std::collections::BTreeMap;
 
@@ -27,27 +28,35 @@ pub(super) fn check_versions(
     change: &Reconfiguration,
     absent: &[String],
 ) -> Result<(), ProposalError> {
-    let modular = |it: &Configuration| files::newer_syntax(&it.cluster, &it.packages).map(|(what, _)| what);
-    let health_check = |it: &Configuration| {
-        let package = it.packages.iter().find(|package| package.has_health_check())?;
+    let modular = |configuration: &Configuration| {
+        files::newer_syntax(&configuration.cluster, &configuration.packages).map(|(what, _)| what)
+    };
+    let health_check = |configuration: &Configuration| {
+        let package = configuration
+            .packages
+            .iter()
+            .find(|package| package.has_health_check())?;
         Some(format!("the health check of package {}", package.name))
     };
     check_feature(nodes, change, absent, &NodeRequest::Version, modular)?;
     check_feature(nodes, change, absent, &NodeRequest::HealthChecks, health_check)?;
 
-    let validator = |it: &Configuration| {
-        let package = it.packages.iter().find(|package| package.validator().is_some())?;
+    let validator = |configuration: &Configuration| {
+        let package = configuration
+            .packages
+            .iter()
+            .find(|package| package.validator().is_some())?;
         Some(format!("the validate_cmd of package {}", package.name))
     };
     check_feature(nodes, change, absent, &NodeRequest::Features, validator)?;
 
-    let tls = |_: &Configuration| {
-        Some("TLS with the quorum server".to_string()).filter(|_| change.after.0.certificate.is_some())
-    };
+    let has_certificate = change.after.0.certificate.is_some();
+    let tls = |_: &Configuration| has_certificate.then(|| "TLS with the quorum server".to_string());
     check_feature(nodes, change, absent, &NodeRequest::Features, tls)
 }
 
-/// `usage`: what in a configuration needs the feature. `request`: one that only versions with the feature understand.
+/// Fails if the new configuration uses a feature that a node may lack. `usage` names the part of a configuration that needs the
+/// feature, and `request` is understood only by versions that have it.
 fn check_feature(
     nodes: &ClusterNodes,
     change: &Reconfiguration,
@@ -106,6 +115,7 @@ pub(super) fn validate(
     };
 
     let mut lacking = Vec::new();
+    // The outer error is that of a failed thread, and the inner one the refusal of a node.
     for checked in nodes.for_each(check) {
         lacking.extend(checked??);
     }
@@ -113,10 +123,11 @@ pub(super) fn validate(
 }
 
 /// Has each node check whether it could run the packages, and compares the answers. Returns what the nodes lack, but may get before a
-/// start. `is_applied`: nothing changes, so the nodes check and publish all that they do periodically.
+/// start. `is_applied` says that nothing changes; the nodes then run their whole periodic check, and publish its result.
 pub(super) fn check_readiness(
     nodes: &ClusterNodes,
-    (change, state): (&Reconfiguration, Option<&EngineState>),
+    change: &Reconfiguration,
+    state: Option<&EngineState>,
     is_applied: bool,
     is_concerned: impl Fn(&PackageConfig, &str) -> bool + Sync,
 ) -> Result<Vec<String>, MemberError> {
@@ -124,13 +135,13 @@ pub(super) fn check_readiness(
     let file = |package: &PackageConfig| applied.packages.get(&*package.name).cloned().unwrap_or_default();
     let check = |member: &Member| {
         let node = member.name.clone();
-        let own = after
+        // A package that concerns any node is checked on all of its nodes, because their answers are compared.
+        let to_check = after
             .packages
             .iter()
-            .filter(|package| package.nodes_in(&after.cluster).contains(&&*node));
-        // A node is compared with the others, also if it alone is concerned.
-        let own = own.filter(|package| nodes.members.iter().any(|one| is_concerned(package, &one.name)));
-        let packages = (!is_applied).then(|| own.clone().map(file).collect());
+            .filter(|package| package.nodes_in(&after.cluster).contains(&&*node))
+            .filter(|package| nodes.members.iter().any(|other| is_concerned(package, &other.name)));
+        let packages = (!is_applied).then(|| to_check.clone().map(file).collect());
         let fence_time = plan::fence_query_time(&after.cluster);
 
         match member.ask(&Request::Readiness { packages, fence_time }) {
@@ -139,7 +150,7 @@ pub(super) fn check_readiness(
             // Earlier versions know of one problem at most.
             _ => {
                 let mut check = Check::default();
-                for package in own.filter(|package| package.is_modular()) {
+                for package in to_check.filter(|package| package.is_modular()) {
                     let file = file(package);
                     let node = node.clone();
                     if let Err(MemberError::Refused { why, .. }) = ask(member, NodeRequest::Inspect { file, node }) {
@@ -153,8 +164,8 @@ pub(super) fn check_readiness(
     };
     let checks: BTreeMap<String, Check> = nodes.for_each(check).into_iter().collect::<Result<_, _>>()?;
     let checks: BTreeMap<_, _> = checks.iter().map(|(node, check)| (node.as_str(), check)).collect();
-    let mut lacking = Vec::new();
 
+    let mut lacking = Vec::new();
     for package in &after.packages {
         let owners = state.map(|state| running_on(state, &package.name)).unwrap_or_default();
         lacking.extend(
@@ -206,11 +217,11 @@ fn check_watchable(
     change: &Reconfiguration,
     warnings: &mut Vec<String>,
 ) -> Result<(), MemberError> {
-    let applied = change
+    // The units in force, unless this change takes away the health check that has watched them.
+    let applied: Vec<String> = change
         .before
         .iter()
-        .filter_map(|(_, before)| before.package(&package.name));
-    let applied: Vec<String> = applied
+        .filter_map(|(_, before)| before.package(&package.name))
         .filter(|applied| package.has_health_check() || !applied.has_health_check())
         .flat_map(units)
         .collect();
@@ -240,7 +251,7 @@ fn changed<'a>(change: &'a Reconfiguration, state: &EngineState) -> Vec<(&'a Pac
         .collect()
 }
 
-/// What cannot be changed while a package runs.
+/// Names a difference between `old` and `new` that cannot be applied while the package runs.
 fn needs_halt(old: &PackageConfig, new: &PackageConfig) -> Option<String> {
     let before = old.modules.as_ref()?;
     let after = new.modules.as_ref()?;
@@ -323,7 +334,10 @@ pub(super) fn await_online(
         .iter()
         .flat_map(|(_, before)| &before.packages)
         .any(PackageConfig::is_modular);
-    let Some((_, state)) = any_modular.then(|| nodes.running()).flatten() else {
+    if !any_modular {
+        return Vec::new();
+    }
+    let Some((_, state)) = nodes.running() else {
         return Vec::new();
     };
 

@@ -41,7 +41,7 @@ fn is_new(change: &Reconfiguration) -> bool {
     before.is_none_or(|before| server_of(before) != server_of(after) || before.cluster.name != after.cluster.name)
 }
 
-/// Runs `issue.sh` on the server. Returns its output, and why it has failed.
+/// Runs `issue.sh` on the server. Returns its output and, if it has failed, the reason.
 fn ask_server(server: &str, cluster: &str, authority: &str) -> (String, Option<String>) {
     let cluster = shell_quote(cluster);
     let authority = shell_quote(authority);
@@ -59,14 +59,8 @@ fn ask_server(server: &str, cluster: &str, authority: &str) -> (String, Option<S
     match run() {
         Ok(output) if output.status == 0 => (output.stdout, None),
         Ok(output) => {
-            let why = dsau_base::log::clean(
-                output
-                    .stderr
-                    .lines()
-                    .map(str::trim)
-                    .rfind(|line| !line.is_empty())
-                    .unwrap_or("no error message"),
-            );
+            let last_line = output.stderr.lines().map(str::trim).rfind(|line| !line.is_empty());
+            let why = dsau_base::log::clean(last_line.unwrap_or("no error message"));
             (output.stdout, Some(why.trim_end_matches('.').to_string()))
         }
         Err(why) => (String::new(), Some(why)),
@@ -89,6 +83,7 @@ pub(super) fn prepare(nodes: &ClusterNodes, survey: &Survey, change: &mut Reconf
         return Err(ControlError::NameTaken { server, cluster });
     }
 
+    // TLS is switched on only if all nodes answer and have a version that supports it.
     let is_capable = |member: &Member| {
         let action = NodeRequest::Features;
         member.ask(&Request::Package { action }).is_ok()
@@ -101,7 +96,8 @@ pub(super) fn prepare(nodes: &ClusterNodes, survey: &Survey, change: &mut Reconf
 
     let has_vote = |member: &Member| Engine::new(member).server_connection().is_some_and(|now| now.is_voting);
     let value = |key: &str| Some(output.lines().find_map(|line| line.strip_prefix(key))?.to_string());
-    match (failure, incapable, value("authority ").zip(value("bundle "))) {
+    let issued = value("authority ").zip(value("bundle "));
+    match (failure, incapable, issued) {
         (Some(why), ..) if is_new => log::warn!(
             "the quorum server {server} is used without TLS, because no certificate could be obtained over ssh: {why}; \
              run 'csshsetup {server}', and apply the cluster file again"
@@ -127,7 +123,7 @@ pub(super) fn prepare(nodes: &ClusterNodes, survey: &Survey, change: &mut Reconf
     Ok(())
 }
 
-/// Whether the nodes have to connect anew.
+/// Whether the server or the certificate changes, so that the nodes have to connect anew.
 pub(super) fn is_changed(change: &Reconfiguration) -> bool {
     let (applied, after) = &change.after;
     let is_other = |(old, before): &(Applied, Configuration)| {
@@ -136,7 +132,8 @@ pub(super) fn is_changed(change: &Reconfiguration) -> bool {
     change.before.as_ref().is_some_and(is_other)
 }
 
-/// Has the nodes connect as their files say. Older versions do so by themselves within seconds, and so do the others after a failure.
+/// Has the nodes connect to the server that their files name. Errors are ignored: a node that fails, or is too old for the request,
+/// connects by itself within seconds.
 pub(super) fn reconnect(nodes: &ClusterNodes) {
     let _ = nodes.ask_all(&Request::FollowQuorumServer);
 }
