@@ -10,7 +10,7 @@ use super::{Engine, EngineTool};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Connections {
-    /// The ID of another node and the number of a link to it that is down, although another one is up.
+    /// The links that are down although their node is reachable over another link, as pairs of node ID and link number.
     pub lost_links: BTreeSet<(u32, usize)>,
     /// None if corosync-qdevice(8) does not answer.
     pub server: Option<ServerConnection>,
@@ -22,7 +22,7 @@ pub struct ServerConnection {
     pub host: String,
     /// The server has accepted this node, and its vote is cast.
     pub is_voting: bool,
-    /// It is connected, and decides anew because the membership has changed.
+    /// The server is connected, and is deciding anew because the membership has changed.
     pub is_deciding: bool,
     pub requires_tls: bool,
     /// The time of the server's last answer as the daemon prints it, and the time between two answers.
@@ -42,11 +42,12 @@ impl Connections {
 }
 
 impl ServerConnection {
-    /// From the output of `corosync-qdevice-tool -sv`. While the daemon is starting, that has no host.
+    /// From the output of `corosync-qdevice-tool -sv`. `None` while the daemon is starting, because the output has no host then.
     fn parse(text: &str) -> Option<ServerConnection> {
         let value = |key: &str| Some(text.lines().find_map(|line| line.strip_prefix(key))?.trim());
-        let timer = value("Poll timer running:").filter(|_| value("State:") == Some("Connected"));
-        // The first such line is about Corosync.
+        let is_connected = value("State:") == Some("Connected");
+        let timer = value("Poll timer running:");
+        // The output has two such lines. The first is about Corosync, and the last about the server.
         let interval = text
             .lines()
             .rev()
@@ -60,8 +61,8 @@ impl ServerConnection {
                 .zip(interval.map(Duration::from_millis)),
             is_silent: false,
             host: value("QNetd host:")?.rsplit_once(':')?.0.to_string(),
-            is_voting: timer == Some("Yes (cast vote)"),
-            is_deciding: timer == Some("No"),
+            is_voting: is_connected && timer == Some("Yes (cast vote)"),
+            is_deciding: is_connected && timer == Some("No"),
             requires_tls: value("TLS:") == Some("Required"),
         })
     }
@@ -70,12 +71,17 @@ impl ServerConnection {
 /// From the output of `corosync-cfgtool -n`.
 fn lost_links(text: &str) -> BTreeSet<(u32, usize)> {
     let mut lost = BTreeSet::new();
+    // The ID of the node whose links follow, if that node is reachable.
     let mut reachable = None;
     for line in text.lines() {
-        match Vec::from_iter(line.split_whitespace())[..] {
-            ["nodeid:", id, state, ..] => reachable = id.parse().ok().filter(|_| state == "reachable"),
+        let words: Vec<&str> = line.split_whitespace().collect();
+        match words[..] {
+            ["nodeid:", id, "reachable", ..] => reachable = id.parse().ok(),
+            ["nodeid:", _, _, ..] => reachable = None,
             ["LINK:", link, ref flags @ ..] if !flags.contains(&"connected") => {
-                lost.extend(reachable.zip(link.parse().ok()));
+                if let (Some(id), Ok(link)) = (reachable, link.parse()) {
+                    lost.insert((id, link));
+                }
             }
             _ => {}
         }
@@ -88,11 +94,11 @@ impl Engine<'_> {
         ServerConnection::parse(&self.tool(EngineTool::CorosyncQdeviceTool, &["-sv"], "").ok()?)
     }
 
-    /// Corosync 3.0 does not tell of its links.
+    /// Asks Corosync and, if the cluster has a quorum server, corosync-qdevice(8). Corosync 3.0 does not report its links.
     pub fn connections(&self, has_server: bool) -> Connections {
         Connections {
             lost_links: lost_links(&self.tool(EngineTool::CorosyncCfgtool, &["-n"], "").unwrap_or_default()),
-            server: has_server.then(|| self.server_connection()).flatten(),
+            server: if has_server { self.server_connection() } else { None },
         }
     }
 }

@@ -2,6 +2,9 @@
 //!
 //! [`Engine`] translates operations on packages and nodes into resources, constraints and attributes. Depending on its [`Runner`], it
 //! works on this node, on another member ([`crate::node`]) or on recorded output.
+//!
+//! The CIB (cluster information base) is Pacemaker's configuration and status. A package is a resource in it. While the "switching" of a
+//! package is disabled, Pacemaker neither starts nor moves it by itself.
 
 mod connections;
 mod modes;
@@ -88,7 +91,8 @@ impl<'a> Engine<'a> {
     /// [`Self::cib`], to make a patch from.
     ///
     /// Each node accepts a patch only if its own `num_updates` matches, and cibadmin reports the answer of this node alone. That
-    /// counter can differ after a node has joined. Any change of the configuration sets it to 0 on all nodes; the patch removes this one.
+    /// counter can differ after a node has joined. Any change of the configuration sets it to 0 on all nodes, so this function first sets a
+    /// dummy option, which the patch removes again.
     pub fn cib_to_patch(&self) -> Result<String, EngineError> {
         let now = std::time::UNIX_EPOCH
             .elapsed()
@@ -107,6 +111,7 @@ impl<'a> Engine<'a> {
             .map(drop)
     }
 
+    /// Whether the `admin_epoch` of the CIB has been raised above 0.
     fn has_admin_epoch(&self) -> Result<bool, EngineError> {
         let root = self.tool(EngineTool::Cibadmin, &["--query", "--no-children"], "")?;
         Ok(!root.contains("admin_epoch=\"0\""))
@@ -122,7 +127,7 @@ impl<'a> Engine<'a> {
     /// with the highest `admin_epoch`, which is 0 in [`crate::plan::cib`]; by `epoch` alone, a node with newer files would erase what
     /// commands have set, detachment included. Of two CIBs that were both marked, the later one prevails.
     pub fn mark_formed(&self) -> Result<(), EngineError> {
-        // 2020-01-01: Pacemaker reads a signed 32-bit number.
+        // The epoch is the number of seconds since 2020-01-01, because Pacemaker reads it as a signed 32-bit number.
         const ORIGIN: u64 = 1_577_836_800;
         if self.has_admin_epoch()? {
             return Ok(());
@@ -176,7 +181,7 @@ impl<'a> Engine<'a> {
         self.node_attribute(&attributes::owner(package), node, None)
     }
 
-    /// Permits a package whose switching is disabled to start on a node; withdrawn when it has started.
+    /// Permits a package whose switching is disabled to start on a node, or withdraws that permit after the start.
     pub fn permit_start(&self, package: &str, node: &str, permitted: bool) -> Result<(), EngineError> {
         self.node_attribute(&attributes::permit(package), node, permitted.then_some("1"))
     }
@@ -245,9 +250,14 @@ impl<'a> Engine<'a> {
 
     /// Notes that a node runs nothing that Pacemaker has to probe for, or takes that back. It outlasts the membership.
     pub fn set_left(&self, node: &str, left: bool) -> Result<(), EngineError> {
-        let args = ["--node", node, "--name", attributes::LEFT, "--lifetime", "forever"];
-        let change: &[&str] = if left { &["--update", "1"] } else { &["--delete"] };
-        self.delete(EngineTool::CrmAttribute, &[&args[..], change].concat())
+        let mut args = vec!["--node", node, "--name", attributes::LEFT, "--lifetime", "forever"];
+        if left {
+            args.extend(["--update", "1"]);
+        } else {
+            args.push("--delete");
+        }
+        // `delete` serves for the update too: all it adds is to tolerate a missing attribute.
+        self.delete(EngineTool::CrmAttribute, &args)
     }
 
     /// Halts all resources, or lets them run again.
@@ -272,7 +282,7 @@ impl<'a> Engine<'a> {
         self.tool(EngineTool::CrmAttribute, &args, "").ok()?.trim().parse().ok()
     }
 
-    /// Waits until nothing is under way any more. False: it still is after this time.
+    /// Waits until Pacemaker is idle. Returns false if it is still busy after `timeout`.
     pub fn settle(&self, timeout: Duration) -> Result<bool, EngineError> {
         let seconds = format!("--timeout={}s", timeout.as_secs().max(1));
         let output = self.runner.run(EngineTool::CrmResource, &["--wait", &seconds], "")?;
@@ -316,27 +326,29 @@ impl<'a> Engine<'a> {
     /// Whether Pacemaker remembers a node, in the cluster or not.
     pub fn remembers_node(&self, node: &str) -> Result<bool, EngineError> {
         let list = self.tool(EngineTool::CrmNode, &["--list"], "")?;
-        // Number, name and state.
+        // Each line has the ID, the name and the state of a node.
         Ok(list.lines().any(|line| line.split_whitespace().nth(1) == Some(node)))
     }
 }
 
+/// The error for a tool that has failed, with the first line of its messages.
 fn failed(tool: EngineTool, status: i32, output: &ToolOutput) -> EngineError {
-    let said = [&output.stderr, &output.stdout]
+    let message = [&output.stderr, &output.stdout]
         .into_iter()
         .find_map(|text| text.lines().map(str::trim).find(|line| !line.is_empty()))
         .unwrap_or("no error message");
     EngineError::Failed {
         program: tool.program(),
         status,
-        said: said.chars().take(300).collect(),
+        said: message.chars().take(300).collect(),
     }
 }
 
+/// The packages that have a constraint `sg-PACKAGE-noauto` in this XML, which disables their switching.
 fn no_auto_packages(constraints: &str) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
-    for (at, _) in constraints.match_indices("id=\"sg-") {
-        let id = &constraints[at + 7..];
+    for (start, prefix) in constraints.match_indices("id=\"sg-") {
+        let id = &constraints[start + prefix.len()..];
         let id = id.split('"').next().unwrap_or_default();
         if let Some(package) = id.strip_suffix("-noauto") {
             found.insert(package.to_string());

@@ -11,7 +11,7 @@ use crate::plan::{MODE, Mode};
 pub struct PackageFlags {
     /// Packages whose switching is disabled in the whole cluster.
     pub disabled: BTreeSet<String>,
-    /// Packages that are unmanaged.
+    /// The packages that Pacemaker leaves alone because they are in maintenance mode or detached.
     pub modes: BTreeMap<String, Mode>,
 }
 
@@ -95,7 +95,9 @@ impl Engine<'_> {
             .map_err(E::from)
             .and_then(|()| work());
         let restored = packages.iter().try_for_each(|package| self.set_managed(package, false));
-        result.and_then(|value| Ok(restored.map(|()| value)?))
+        let value = result?;
+        restored?;
+        Ok(value)
     }
 
     /// Makes Pacemaker leave all resources as they are, even when it shuts down.

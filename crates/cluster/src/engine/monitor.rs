@@ -31,7 +31,7 @@ pub struct EngineState {
     pub attributes: BTreeMap<(String, String), String>,
     /// Failures of a resource on a node since the last clean-up.
     pub fail_counts: BTreeMap<(String, String), u32>,
-    /// Exit codes of failed operations: node, resource, task, exit code.
+    /// The operations that have failed.
     pub failures: Vec<Failure>,
     /// What became of fencing, the latest first.
     pub fencing: Vec<Fencing>,
@@ -75,7 +75,7 @@ pub struct Resource {
     pub blocked: bool,
     /// It is active, and its last operation failed.
     pub failed: bool,
-    /// Pacemaker does not touch it.
+    /// Pacemaker may start and stop it.
     pub managed: bool,
     /// Its target role, when that differs from Started.
     pub target_role: Option<String>,
@@ -117,9 +117,8 @@ const PACKAGE_AGENT: &str = "ocf:dsau:package";
 /// The package of a resource: `web` for `web`, and for `sg-web-agent:0`, an instance of a multi-node package.
 pub fn package_of(resource: &str) -> &str {
     let id = resource.split(':').next().unwrap_or_default();
-    id.strip_prefix("sg-")
-        .and_then(|id| id.strip_suffix("-agent"))
-        .unwrap_or(id)
+    let cloned_package = id.strip_prefix("sg-").and_then(|id| id.strip_suffix("-agent"));
+    cloned_package.unwrap_or(id)
 }
 
 impl Resource {
@@ -166,7 +165,7 @@ impl EngineState {
     /// Whether a package is being halted on a node.
     pub fn is_stopping(&self, package: &str, node: &str) -> bool {
         self.instances(package)
-            .any(|one| one.is_stopping() && one.nodes.iter().any(|on| on == node))
+            .any(|instance| instance.is_stopping() && instance.nodes.iter().any(|owner| owner == node))
     }
 
     /// The nodes on which Pacemaker counts a package as started while its run script is still running.
@@ -190,9 +189,12 @@ impl EngineState {
         })
     }
 
+    /// The latest attempt to fence a node, if it has succeeded.
     fn successful_fencing(&self, node: &str) -> Option<&Fencing> {
-        let last = self.fencing.iter().find(|fencing| fencing.node == node);
-        last.filter(|last| last.status == "success")
+        self.fencing
+            .iter()
+            .find(|fencing| fencing.node == node)
+            .filter(|last| last.status == "success")
     }
 
     /// Whether a device has carried out the latest attempt to fence this node.
@@ -221,8 +223,8 @@ impl EngineState {
             .map(String::as_str)
     }
 
-    /// Whether Pacemaker waits for a quorum among other nodes than these. Once it has one, it would start packages without asking
-    /// the nodes that it does not know, and fence those that were removed.
+    /// Whether Pacemaker waits for a quorum, and has another list of nodes than `listed`. Once it has quorum, it would start packages
+    /// without asking the nodes that it does not know, and fence those that were removed.
     pub fn waits_with_other_nodes(&self, listed: &[Node]) -> bool {
         let listed: BTreeSet<_> = listed.iter().map(|node| node.name.as_str()).collect();
         let known: BTreeSet<_> = self.nodes.iter().map(|node| node.name.as_str()).collect();
@@ -241,28 +243,31 @@ impl EngineState {
 
     /// The resources of a package: its own, or one for each node of a package that runs on several.
     pub fn instances(&self, package: &str) -> impl Iterator<Item = &Resource> {
-        let copies = format!("sg-{package}-agent");
+        let instance_id = format!("sg-{package}-agent");
         self.resources.iter().filter(move |resource| {
             let id = resource.id.split(':').next().unwrap_or_default();
-            id == package || id == copies
+            id == package || id == instance_id
         })
     }
 
     /// Whether Pacemaker remembers a failure of a package on any node.
     pub fn has_failed(&self, package: &str) -> bool {
-        let copies = format!("sg-{package}-agent");
+        let instance_id = format!("sg-{package}-agent");
         self.fail_counts
             .keys()
             .map(|(_, resource)| resource)
             .chain(self.failures.iter().map(|failure| &failure.resource))
-            .any(|resource| resource == package || *resource == copies)
+            .any(|resource| resource == package || *resource == instance_id)
     }
 
     /// What failed last of a package on a node.
     pub fn failure(&self, package: &str, node: &str) -> Option<&Failure> {
-        let copies = format!("sg-{package}-agent");
-        let of = |failure: &&Failure| failure.resource == package || failure.resource == copies;
-        self.failures.iter().filter(of).rfind(|failure| failure.node == node)
+        let instance_id = format!("sg-{package}-agent");
+        let is_of_package = |failure: &&Failure| failure.resource == package || failure.resource == instance_id;
+        self.failures
+            .iter()
+            .filter(is_of_package)
+            .rfind(|failure| failure.node == node)
     }
 
     /// How often a resource failed on a node.
@@ -288,10 +293,10 @@ impl Attributes {
     fn text(&self, name: &str) -> String {
         self.0.get(name).cloned().unwrap_or_default()
     }
-    fn some(&self, name: &str) -> Option<String> {
+    fn optional(&self, name: &str) -> Option<String> {
         self.0.get(name).cloned()
     }
-    fn is(&self, name: &str) -> bool {
+    fn is_true(&self, name: &str) -> bool {
         self.0.get(name).is_some_and(|value| value == "true")
     }
 }
@@ -304,8 +309,9 @@ pub fn parse(xml: &str) -> Result<EngineState, XmlError> {
     let mut reader = Reader::from_str(xml);
     let mut state = EngineState::default();
     let mut open: Vec<String> = Vec::new();
+    // The node whose attributes or history are being read.
     let mut node = String::new();
-    let mut answered = false;
+    let mut has_result = false;
     loop {
         let event = reader
             .read_event()
@@ -325,26 +331,26 @@ pub fn parse(xml: &str) -> Result<EngineState, XmlError> {
         let parent = open.last().map(String::as_str).unwrap_or_default();
 
         match (parent, name.as_str()) {
-            ("", "pacemaker-result") => answered = true,
-            ("summary", "current_dc") if attributes.is("present") => {
-                state.dc = attributes.some("name");
-                state.quorate = attributes.is("with_quorum");
+            ("", "pacemaker-result") => has_result = true,
+            ("summary", "current_dc") if attributes.is_true("present") => {
+                state.dc = attributes.optional("name");
+                state.quorate = attributes.is_true("with_quorum");
                 state.version = attributes.text("version");
             }
             ("summary", "cluster_options") => {
-                state.maintenance = attributes.is("maintenance-mode");
-                state.stops_everything = attributes.is("stop-all-resources");
+                state.maintenance = attributes.is_true("maintenance-mode");
+                state.stops_everything = attributes.is_true("stop-all-resources");
             }
             ("nodes", "node") => state.nodes.push(EngineNode {
                 id: attributes.text("id").parse().unwrap_or_default(),
                 name: attributes.text("name"),
-                online: attributes.is("online") && !attributes.is("pending"),
-                standby: attributes.is("standby"),
-                pending: attributes.is("pending"),
-                unclean: attributes.is("unclean"),
-                expected_up: attributes.is("expected_up"),
-                shutdown: attributes.is("shutdown"),
-                maintenance: attributes.is("maintenance"),
+                online: attributes.is_true("online") && !attributes.is_true("pending"),
+                standby: attributes.is_true("standby"),
+                pending: attributes.is_true("pending"),
+                unclean: attributes.is_true("unclean"),
+                expected_up: attributes.is_true("expected_up"),
+                shutdown: attributes.is_true("shutdown"),
+                maintenance: attributes.is_true("maintenance"),
             }),
             (_, "resource") => state.resources.push(Resource {
                 id: attributes.text("id"),
@@ -352,11 +358,11 @@ pub fn parse(xml: &str) -> Result<EngineState, XmlError> {
                 agent: attributes.text("resource_agent").replacen("::", ":", 1),
                 role: attributes.text("role"),
                 nodes: Vec::new(),
-                blocked: attributes.is("blocked"),
-                failed: attributes.is("failed"),
-                managed: attributes.is("managed"),
-                target_role: attributes.some("target_role"),
-                pending: attributes.some("pending"),
+                blocked: attributes.is_true("blocked"),
+                failed: attributes.is_true("failed"),
+                managed: attributes.is_true("managed"),
+                target_role: attributes.optional("target_role"),
+                pending: attributes.optional("pending"),
             }),
             ("resource", "node") => {
                 if let Some(resource) = state.resources.last_mut() {
@@ -369,7 +375,7 @@ pub fn parse(xml: &str) -> Result<EngineState, XmlError> {
                 state.attributes.insert(key, attributes.text("value"));
             }
             ("node", "resource_history") => {
-                if let Some(count) = attributes.some("fail-count") {
+                if let Some(count) = attributes.optional("fail-count") {
                     // Pacemaker writes INFINITY or 1000000 for "no more tries here".
                     let count = count.parse().unwrap_or(1_000_000);
                     state.fail_counts.insert((node.clone(), attributes.text("id")), count);
@@ -402,7 +408,7 @@ pub fn parse(xml: &str) -> Result<EngineState, XmlError> {
         }
     }
 
-    if answered {
+    if has_result {
         Ok(state)
     } else {
         Err(XmlError::new("missing element <pacemaker-result>"))
@@ -411,12 +417,14 @@ pub fn parse(xml: &str) -> Result<EngineState, XmlError> {
 
 /// Where a package runs.
 pub fn running_on(state: &EngineState, package: &str) -> Vec<String> {
-    let instances = state.instances(package);
-    instances.flat_map(|resource| resource.nodes.iter().cloned()).collect()
+    state
+        .instances(package)
+        .flat_map(|resource| resource.nodes.iter().cloned())
+        .collect()
 }
 
 /// The node on which a package could not be halted.
 pub(crate) fn halt_failed_on(state: &EngineState, package: &str) -> Option<String> {
-    let mut instances = state.instances(package);
-    instances.find(|resource| resource.blocked)?.nodes.first().cloned()
+    let blocked = state.instances(package).find(|resource| resource.blocked)?;
+    blocked.nodes.first().cloned()
 }

@@ -22,9 +22,10 @@ impl Engine<'_> {
         // From Pacemaker 2.1.8 on, the text form escapes quotes but not backslashes. The versions without XML escape nothing.
         match self.tool(tool, &[&query[..], &["--output-as=xml"]].concat(), "") {
             Err(EngineError::Failed { status: USAGE, .. }) => Ok(from_text(&self.tool(tool, &query, "")?)),
-            xml => Ok(from_xml(
-                &Element::parse(&xml?).map_err(|why| EngineError::answer(tool, why))?,
-            )),
+            xml => {
+                let result = Element::parse(&xml?).map_err(|why| EngineError::answer(tool, why))?;
+                Ok(from_xml(&result))
+            }
         }
     }
 }
@@ -49,7 +50,7 @@ fn from_text(output: &str) -> BTreeMap<String, String> {
     output.lines().filter_map(pair).collect()
 }
 
-/// Some versions of Pacemaker damage other characters than ASCII.
+/// Writes the characters outside of ASCII in a JSON text as `\uXXXX`. Some versions of Pacemaker damage them.
 pub(crate) fn escape_non_ascii(json: &str) -> String {
     let mut escaped = String::new();
     for unit in json.encode_utf16() {
@@ -61,7 +62,7 @@ pub(crate) fn escape_non_ascii(json: &str) -> String {
     escaped
 }
 
-/// attrd_updater(8) lists an attribute that was deleted, with an empty value or `(null)`.
+/// Whether an attribute is really set. attrd_updater(8) also lists an attribute that was deleted, with an empty value or `(null)`.
 pub(crate) fn has_value(value: &str) -> bool {
     !["", "(null)"].contains(&value)
 }

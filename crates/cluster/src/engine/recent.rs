@@ -1,14 +1,15 @@
-//! One state of the cluster for the steps of a start that follow each other at once. Each call of crm_mon(8) evaluates all packages, and
-//! many start together after the loss of a node.
+//! A short-lived cache of the cluster's state, shared by the consecutive steps of a package's start. Each call of crm_mon(8) evaluates
+//! all packages, and many of them start together after the loss of a node.
 
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
 use super::{Engine, EngineError, EngineState, LocalRunner};
 
-/// A step that has waited, as for a dependency or for another node, is followed by a new state.
+/// This is short, so that the state is read again after a step that has waited, as for a dependency or for another node.
 const MAX_AGE: Duration = Duration::from_millis(500);
 
+/// The state that was read last, and when.
 #[derive(Default)]
 pub struct RecentState(RefCell<Option<(Instant, EngineState)>>);
 

@@ -23,10 +23,13 @@ impl Engine<'_> {
     }
 }
 
-/// If an agent offers to reload, the record of its start lists the parameters that need a restart nevertheless.
+/// Whether the agent offered to reload when it started the package on this node.
+/// If it did, the record of its start lists the parameters that need a restart nevertheless.
 fn was_started_reloadable(status: &Element, node: &str, package: &str) -> bool {
-    let states = status.children.iter().filter(|state| state.get("uname") == Some(node));
-    states
+    status
+        .children
+        .iter()
+        .filter(|state| state.get("uname") == Some(node))
         .filter_map(|state| state.child("lrm")?.child("lrm_resources"))
         .flat_map(|resources| &resources.children)
         .filter(|resource| package_of(resource.id()) == package)

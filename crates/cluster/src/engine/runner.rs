@@ -58,7 +58,7 @@ impl EngineTool {
         }
     }
 
-    /// The Debian package that has it; its name is the same elsewhere but for the `-cli-utils`.
+    /// The Debian package that has it; other distributions use the same names, without the suffix `-cli-utils`.
     pub fn package(self) -> &'static str {
         match self {
             EngineTool::CorosyncQuorumtool | EngineTool::CorosyncCfgtool | EngineTool::CorosyncCmapctl => "corosync",
@@ -159,7 +159,7 @@ pub(super) fn run_tool(
     cib_file: Option<&Path>,
 ) -> Result<ToolOutput, EngineError> {
     let program = tool.program();
-    let start = |error: io::Error| match error.kind() {
+    let start_error = |error: io::Error| match error.kind() {
         io::ErrorKind::NotFound => EngineError::Missing {
             program,
             package: tool.package(),
@@ -176,14 +176,14 @@ pub(super) fn run_tool(
 
     let limit = tool_time_limit(args);
     run_command(&mut command, stdin, limit)
-        .map_err(start)?
+        .map_err(start_error)?
         .ok_or(EngineError::Silent {
             program,
             seconds: limit.as_secs(),
         })
 }
 
-/// Runs a program with this text as its standard input; none: it took too long and was killed.
+/// Runs a program with this text as its standard input. Returns `None` if it took too long and was killed.
 pub fn run_program(program: &Path, args: &[&str], stdin: &str, limit: Duration) -> io::Result<Option<ToolOutput>> {
     run_command(Command::new(program).args(args), stdin, limit)
 }

@@ -64,7 +64,7 @@ pub enum NodeEvent {
     Fail,
 }
 
-/// The copy. Its file is removed on drop.
+/// A copy of the cluster's CIB, and the steps that packages have taken in it. Its file is removed on drop.
 pub struct Simulation {
     file: PathBuf,
     steps: RefCell<Vec<Step>>,
@@ -127,7 +127,9 @@ impl Simulation {
         // A node joins without attributes and without a history of operations.
         self.edit(|cib| {
             for (node, _) in events.iter().filter(|(_, event)| *event == NodeEvent::Up) {
-                node_states(cib, Some(node)).for_each(|state| state.children.clear());
+                for state in node_states(cib, Some(node)) {
+                    state.children.clear();
+                }
             }
         })?;
         self.settle(&args)
@@ -138,9 +140,10 @@ impl Simulation {
         let state = Engine::new(self).state()?;
         let instance = state
             .instances(package)
-            .find(|one| one.nodes.iter().any(|on| on == node));
+            .find(|instance| instance.nodes.iter().any(|owner| owner == node));
         let Some(instance) = instance else { return Ok(()) };
         self.push(package, node, StepKind::Failing);
+        // The monitor, which runs every 10,000 ms, exits with status 1.
         self.settle(&["--op-inject", &format!("{}_monitor_10000@{node}=1", instance.id)])
     }
 
@@ -155,7 +158,9 @@ impl Simulation {
         let file = self.file.to_string_lossy();
         let packages = Engine::new(self).state()?.package_names();
         for _ in 0..MAX_TRANSITIONS {
-            let args = [&["--in-place", "--xml-file", &file][..], std::mem::take(&mut events)].concat();
+            let mut args = vec!["--in-place", "--xml-file", &file];
+            args.extend(events);
+            events = &[];
             let mut steps = parse_steps(&Engine::new(self).tool(EngineTool::CrmSimulate, &args, "")?);
             steps.retain(|step| packages.contains(&step.package));
             if steps.is_empty() {
@@ -230,8 +235,9 @@ fn parse_steps(output: &str) -> Vec<Step> {
 
 /// The status of a node, or of all nodes.
 fn node_states<'a>(cib: &'a mut Element, node: Option<&'a str>) -> impl Iterator<Item = &'a mut Element> {
-    let status = cib.children.iter_mut().filter(|section| section.name == "status");
-    status
+    cib.children
+        .iter_mut()
+        .filter(|section| section.name == "status")
         .flat_map(|status| &mut status.children)
         .filter(move |state| node.is_none() || state.get("uname") == node)
 }
@@ -255,7 +261,9 @@ fn set_attribute(cib: &mut Element, node: &str, name: &str, value: Option<&str>)
         let set = child_or_new(attributes, "instance_attributes", &format!("status-{id}"));
         set.children.retain(|pair| pair.get("name") != Some(name));
         let pair = Element::with_id("nvpair", format!("status-{id}-{name}")).set("name", name);
-        set.children.extend(value.map(|value| pair.set("value", value)));
+        if let Some(value) = value {
+            set.children.push(pair.set("value", value));
+        }
     }
 }
 
@@ -263,7 +271,9 @@ fn set_attribute(cib: &mut Element, node: &str, name: &str, value: Option<&str>)
 fn clear_failures(cib: &mut Element, package: &str, node: Option<&str>) {
     fn remove(element: &mut Element, is_failure: &impl Fn(&Element) -> bool) {
         element.children.retain(|child| !is_failure(child));
-        element.children.iter_mut().for_each(|child| remove(child, is_failure));
+        for child in &mut element.children {
+            remove(child, is_failure);
+        }
     }
     let is_failure = |element: &Element| {
         let name = element.get("name").unwrap_or_default();
@@ -273,5 +283,7 @@ fn clear_failures(cib: &mut Element, package: &str, node: Option<&str>) {
             .or(element.id().strip_suffix("_last_failure_0"));
         resource.is_some_and(|resource| package_of(resource) == package)
     };
-    node_states(cib, node).for_each(|state| remove(state, &is_failure));
+    for state in node_states(cib, node) {
+        remove(state, &is_failure);
+    }
 }

@@ -19,11 +19,11 @@ pub struct Votes {
     pub expected: u32,
     /// The votes that are here.
     pub total: u32,
-    /// How many it takes.
+    /// The votes that a quorum needs.
     pub quorum: u32,
     /// A quorum server is configured.
     pub has_server: bool,
-    /// What it adds to the total. A node that loses the server keeps its last vote until the membership changes.
+    /// The votes that the quorum server adds to the total. A node that loses the server keeps its last vote until the membership changes.
     pub of_server: u32,
     /// One of two nodes is enough; fencing decides (`two_node`).
     pub two_node: bool,
@@ -79,17 +79,21 @@ impl Votes {
         }
     }
 
-    /// Whether a member has the extra votes of the last running node.
-    pub fn is_raised(&self, id: u32) -> bool {
-        let least = self
-            .members
+    /// The votes of a member that has no extra ones: the fewest that any voting member has.
+    fn base_votes(&self) -> Option<u32> {
+        self.members
             .iter()
             .map(|(_, votes)| *votes)
             .filter(|votes| *votes > 0)
-            .min();
+            .min()
+    }
+
+    /// Whether a member has the extra votes of the last running node.
+    pub fn is_raised(&self, id: u32) -> bool {
+        let base = self.base_votes();
         self.members
             .iter()
-            .any(|(member, votes)| *member == id && Some(*votes) > least)
+            .any(|(member, votes)| *member == id && Some(*votes) > base)
     }
 
     /// Whether the rest has quorum when these members fail at once.
@@ -120,31 +124,25 @@ impl Votes {
 
         // Corosync expects the vote of the quorum server whether or not it is cast.
         let possible = self.total.max(of_members + u32::from(self.has_server));
-        let unit = self
-            .members
-            .iter()
-            .map(|(_, votes)| *votes)
-            .filter(|votes| *votes > 0)
-            .min()?;
+        let base = self.base_votes()?;
 
         let present = |id: u32| self.members.iter().any(|(member, _)| *member == id);
         // A member is not online at first after its boot, or after a short loss of connection. A halted one is in standby.
         let runs = |id: u32| {
-            let node = state.nodes.iter().find(|node| node.id == id);
-            node.is_some_and(|node| {
+            state.nodes.iter().find(|node| node.id == id).is_some_and(|node| {
                 let is_joining = node.pending && !node.standby;
                 (node.online || node.unclean || node.expected_up || is_joining) && leaving != Some(node.name.as_str())
             })
         };
 
-        // It may still run somewhere: until it is fenced it counts, also before Pacemaker has noticed the loss.
+        // A lost node may still run somewhere. It counts until it is fenced, also before Pacemaker has noticed the loss.
         let lost = state
             .nodes
             .iter()
             .filter(|node| !present(node.id) && leaving != Some(node.name.as_str()))
             .filter(|node| node.unclean || node.online)
             .count() as u32;
-        let expected = possible + lost * unit;
+        let expected = possible + lost * base;
         if self.expected > expected {
             return Some(VoteChange::Expected(expected));
         }
@@ -160,10 +158,10 @@ impl Votes {
                         votes: others + 1,
                     });
                 }
-            } else if *votes > unit && self.members.len() > 1 {
-                // Corosync refuses a change that would leave less than a quorum, so it takes several.
+            } else if *votes > base && self.members.len() > 1 {
+                // Corosync refuses a change that would leave less than a quorum, so extra votes are taken back in several steps.
                 let spare = self.total.saturating_sub(self.expected.max(self.total) / 2 + 1);
-                let less = (votes - unit).min(spare);
+                let less = (votes - base).min(spare);
                 if less > 0 {
                     return Some(VoteChange::Node {
                         id: *id,
@@ -207,16 +205,19 @@ impl Engine<'_> {
         }
     }
 
-    /// Takes nodes out of the count that are halted or fenced. A node that returns counts again by itself. `leaving`: a node that has
-    /// just been halted, and runs in `state`.
+    /// Takes nodes out of the count that are halted or fenced. A node that returns counts again by itself. `leaving` is a node that has
+    /// just been halted, although `state` still shows it as running.
     pub fn adjust_votes(&self, state: &EngineState, leaving: Option<&str>) -> Result<(), EngineError> {
         let mut last = None;
         for _ in 0..MAX_CHANGES {
-            let change = self.votes()?.next_change(state, leaving);
-            // A change that has had no effect is left to the next call.
-            let Some(change) = change.filter(|change| last.replace(*change) != Some(*change)) else {
+            let Some(change) = self.votes()?.next_change(state, leaving) else {
                 break;
             };
+            // A change that has had no effect is left to the next call.
+            if last == Some(change) {
+                break;
+            }
+            last = Some(change);
 
             match change {
                 VoteChange::Expected(votes) => self.expect_votes(votes)?,
@@ -271,12 +272,12 @@ impl Engine<'_> {
     pub fn reload_corosync(&self) -> Result<(), EngineError> {
         let before = self.votes().ok().filter(|votes| votes.quorate);
         let configured = self.state().map_or(0, |state| state.nodes.len());
-        let few = before.is_some_and(|votes| !votes.two_node && votes.members.len() * 2 <= configured);
-        if few {
+        let lacks_majority = before.is_some_and(|votes| !votes.two_node && votes.members.len() * 2 <= configured);
+        if lacks_majority {
             self.set_quorum_policy("freeze")?;
         }
         let reloaded = self.tool(EngineTool::CorosyncCfgtool, &["-R"], "").map(drop);
-        if few {
+        if lacks_majority {
             self.force_quorum()?;
             self.set_quorum_policy("stop")?;
         }

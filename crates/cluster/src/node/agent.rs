@@ -43,7 +43,7 @@ pub struct NodeAgent {
     lock: Option<File>,
     alert_lock: Option<File>,
     change: StagedConfig,
-    /// The node was in no cluster before this session.
+    /// The node was in no cluster before this session, which has taken its daemons over from the distribution.
     taken_over: bool,
     /// The last halt that this session knows of. A start must not undo a later one.
     last_halt: Option<String>,
@@ -87,7 +87,7 @@ impl NodeAgent {
         }
     }
 
-    /// Does one thing.
+    /// Carries out one request. A request that has a reply of its own returns it early; all others end with `Done` or `Failed`.
     pub fn answer(&mut self, request: &Request) -> Reply {
         let done = match request {
             Request::Probe => return Reply::Node(Box::new(self.probe())),
@@ -148,8 +148,11 @@ impl NodeAgent {
             Request::CheckReach { hosts, addresses } => check_reach(hosts, addresses),
             Request::Package { action } => package::answer(&self.paths, action).map_err(|error| error.to_string()),
             Request::Readiness { packages, .. } => {
-                let files = |texts: &Vec<String>| readiness::check_files(&self.paths, texts);
-                match packages.as_ref().map_or_else(|| readiness::check(&self.paths), files) {
+                let checked = match packages {
+                    Some(texts) => readiness::check_files(&self.paths, texts),
+                    None => readiness::check(&self.paths),
+                };
+                match checked {
                     Ok(check) => return Reply::Readiness(Box::new(check)),
                     Err(error) => Err(format!("cannot check its readiness: {error}")),
                 }
@@ -211,6 +214,7 @@ impl NodeAgent {
         StagedConfig::recover(&self.paths)
     }
 
+    /// Locks the record of alerts until the session ends, and returns it.
     /// A node that cannot create the lock still answers: the worst result is a second alert.
     fn lock_alerted(&mut self) -> Reply {
         if self.alert_lock.is_none()
@@ -297,6 +301,7 @@ impl NodeAgent {
         daemons::start(&self.paths, &configuration.cluster.nodes, &cib)
     }
 
+    /// Sets or removes the mark that keeps this node from joining the cluster at boot.
     fn stay_out(&self, stays_out: bool) -> Result<(), String> {
         let mark = self.paths.at(STAY_OUT);
         let done = if stays_out {
@@ -368,11 +373,9 @@ impl NodeAgent {
             return Ok(());
         }
 
-        let said = String::from_utf8_lossy(&output.stderr);
-        Err(said
-            .lines()
-            .map(str::trim)
-            .find(|line| !line.is_empty())
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let first_line = stderr.lines().map(str::trim).find(|line| !line.is_empty());
+        Err(first_line
             .unwrap_or("csync_dispatcher failed")
             .chars()
             .take(300)
@@ -405,8 +408,9 @@ impl NodeAgent {
 
 impl Drop for NodeAgent {
     fn drop(&mut self) {
-        if self.change.finish() && self.taken_over {
-            // The next command that makes this node a member takes them over again.
+        let is_rolled_back = self.change.finish();
+        if is_rolled_back && self.taken_over {
+            // The next command that makes this node a member takes the daemons over again.
             let _ = boot_units::restore(&self.paths);
         }
     }
@@ -437,7 +441,7 @@ fn check_reach(hosts: &[String], addresses: &BTreeMap<String, Vec<IpAddr>>) -> R
     }
 }
 
-/// A script that cannot be run fails its package only when it is needed, perhaps at night.
+/// Checks that scripts are executable files. Otherwise such a script fails its package only when it is needed, perhaps at night.
 fn check_scripts(paths: &[String]) -> Result<(), String> {
     for path in paths {
         let found =

@@ -18,12 +18,12 @@ use dsau_base::sys::{Paths, replace};
 
 const UNITS: [&str; 3] = ["corosync.service", "corosync-qdevice.service", "pacemaker.service"];
 
-/// The units that were enabled, one a line. The scripts of the packages read it too.
-fn record(paths: &Paths) -> PathBuf {
+/// The file that lists the units that were enabled before, one on each line. The removal script of dsau's Debian package reads it too.
+fn enabled_units_file(paths: &Paths) -> PathBuf {
     paths.at("/var/adm/cmcluster/enabled-units")
 }
 
-/// The corosync.conf of the distribution or of another cluster.
+/// The copy of the previous corosync.conf, which came from the distribution or from another cluster.
 fn saved_conf(paths: &Paths) -> PathBuf {
     paths.at("/var/adm/cmcluster/corosync.conf")
 }
@@ -55,15 +55,20 @@ pub(super) fn take_over(paths: &Paths) -> Result<(), String> {
         return Ok(());
     }
 
-    let mut known = lines(&fs::read_to_string(record(paths)).unwrap_or_default());
+    let mut known = lines(&fs::read_to_string(enabled_units_file(paths)).unwrap_or_default());
     known.extend(enabled.iter().map(ToString::to_string));
     known.sort();
     known.dedup();
-    let written = replace(&record(paths), format!("{}\n", known.join("\n")).as_bytes(), 0o644);
-    written.map_err(|error| format!("cannot write {}: {error}", record(paths).display()))?;
+    let written = replace(
+        &enabled_units_file(paths),
+        format!("{}\n", known.join("\n")).as_bytes(),
+        0o644,
+    );
+    written.map_err(|error| format!("cannot write {}: {error}", enabled_units_file(paths).display()))?;
     run("systemctl", &[&["--quiet", "disable"][..], &enabled].concat())
 }
 
+/// The file whose existence lets systemd start the unit of a daemon.
 fn permit(paths: &Paths, unit: &str) -> PathBuf {
     paths.at("/run/dsau/daemons").join(unit)
 }
@@ -91,11 +96,11 @@ pub(super) fn permit_daemons(paths: &Paths) -> Result<(), String> {
 
 /// Withdraws the permit of a daemon that is being stopped.
 pub(super) fn revoke_daemon(unit: &str) {
-    // If it stays, it ends with the next boot.
+    // If the permit cannot be removed, it ends with the next boot.
     let _ = guard::revoke(&permit(&Paths::from_env(), unit));
 }
 
-/// Reserves the units of the applied packages. A failure is repeated and reported while the node runs.
+/// Reserves the units of the applied packages. After a failure, the periodic work of a running node tries again and reports it.
 pub(super) fn guard_packages(paths: &Paths) {
     if let Err(error) = guard_units(paths, Configuration::load(paths).as_ref(), &this_node(), true) {
         log::warn!("cannot keep units from starting outside of their packages: {error}");
@@ -120,7 +125,7 @@ pub(super) fn restore(paths: &Paths) -> Result<(), String> {
         _ => {}
     }
 
-    let units = lines(&fs::read_to_string(record(paths)).unwrap_or_default());
+    let units = lines(&fs::read_to_string(enabled_units_file(paths)).unwrap_or_default());
     if units.is_empty() {
         return Ok(());
     }
@@ -128,5 +133,6 @@ pub(super) fn restore(paths: &Paths) -> Result<(), String> {
         let units: Vec<&str> = units.iter().map(String::as_str).collect();
         run("systemctl", &[&["--quiet", "enable"][..], &units].concat())?;
     }
-    fs::remove_file(record(paths)).map_err(|error| format!("cannot remove {}: {error}", record(paths).display()))
+    fs::remove_file(enabled_units_file(paths))
+        .map_err(|error| format!("cannot remove {}: {error}", enabled_units_file(paths).display()))
 }

@@ -12,7 +12,7 @@ use crate::applied::Certificate;
 use dsau_base::sys::Paths;
 
 const DATABASE: &str = "/etc/corosync/qdevice/net/nssdb";
-/// In a database that dsau has built: the digest of what it contains.
+/// The file that marks a database as built by dsau. It holds the digest of the certificate in that database.
 const STAMP: &str = "dsau";
 
 fn digest(certificate: &Certificate) -> String {
@@ -39,6 +39,7 @@ pub(super) fn install(paths: &Paths, certificate: Option<&Certificate>) -> Resul
         let new = certificate
             .map(|certificate| build(&database, certificate))
             .transpose()?;
+        // A database that dsau did not build is kept under another name.
         if installed.is_none() && database.exists() {
             fs::rename(&database, database.with_extension("before-dsau"))?;
         }
@@ -53,15 +54,18 @@ pub(super) fn install(paths: &Paths, certificate: Option<&Certificate>) -> Resul
 fn build(database: &Path, certificate: &Certificate) -> io::Result<PathBuf> {
     let new = database.with_extension("new");
     remove(&new)?;
-    new.parent().map(fs::create_dir_all).transpose()?;
+    if let Some(parent) = new.parent() {
+        fs::create_dir_all(parent)?;
+    }
     fs::DirBuilder::new().mode(0o700).create(&new)?;
-    let file = |name: &str, content: &str| {
+
+    let decode_into = |name: &str, content: &str| {
         let path = new.join(name);
         fs::write(&path, STANDARD.decode(content).map_err(io::Error::other)?)?;
         io::Result::Ok(path.to_string_lossy().into_owned())
     };
-    let authority = file("ca.crt", &certificate.authority)?;
-    let bundle = file("cluster.p12", &certificate.bundle)?;
+    let authority = decode_into("ca.crt", &certificate.authority)?;
+    let bundle = decode_into("cluster.p12", &certificate.bundle)?;
     let directory = new.to_string_lossy();
     let steps: [(&str, &[&str]); 3] = [
         ("certutil", &["-N", "--empty-password"]),

@@ -1,4 +1,7 @@
 //! Replacing the configuration files of one node in two steps, with a way back.
+//!
+//! "Stage" writes each new file beside the old one. "Commit" renames it into place, and keeps the old one as the previous version.
+//! "Keep" then removes that version, and "roll back" restores it.
 
 use std::fs::{self, File};
 use std::io;
@@ -52,7 +55,7 @@ impl StagedConfig {
         Ok(())
     }
 
-    /// Puts the staged files in force, all or none. `provisional`: until [`StagedConfig::keep`].
+    /// Puts the staged files in force, all or none. If `provisional`, they are rolled back unless [`StagedConfig::keep`] follows.
     pub(super) fn commit(&mut self, provisional: bool) -> Result<(), String> {
         let staged = std::mem::take(&mut self.staged);
         self.keep();
@@ -71,9 +74,8 @@ impl StagedConfig {
             };
             if let Err(error) = replace() {
                 self.staged = staged[done..].to_vec();
-                let undone = self.roll_back();
-                let undone = undone.err().map(|why| format!("; {why}")).unwrap_or_default();
-                return Err(format!("cannot replace {}: {error}{undone}", path.display()));
+                let rollback_failure = self.roll_back().err().map(|why| format!("; {why}")).unwrap_or_default();
+                return Err(format!("cannot replace {}: {error}{rollback_failure}", path.display()));
             }
             self.committed.push(path.clone());
         }
@@ -89,7 +91,7 @@ impl StagedConfig {
             let restored = if previous.exists() {
                 fs::rename(&previous, path)
             } else {
-                // There was none before.
+                // The file did not exist before the commit.
                 remove(path)
             };
             if let Err(error) = restored.and_then(|()| sync_directory(path)) {
@@ -110,7 +112,7 @@ impl StagedConfig {
         }
     }
 
-    /// What was committed stays.
+    /// Makes the commit final by removing the previous versions.
     pub(super) fn keep(&mut self) {
         for path in self.committed.drain(..) {
             let _ = remove(&beside(&path, "previous"));
@@ -120,12 +122,14 @@ impl StagedConfig {
     /// Rolls back what the command has not kept before it ended. The other nodes do the same, or this one catches up with them later.
     /// Returns whether there was anything to roll back.
     pub(super) fn finish(&mut self) -> bool {
-        let back = self.provisional && !self.committed.is_empty();
-        if !back || self.roll_back().is_ok() {
-            self.forget_staged();
-            self.keep();
+        let must_roll_back = self.provisional && !self.committed.is_empty();
+        // After a failed rollback, the previous versions stay for `recover`.
+        if must_roll_back && self.roll_back().is_err() {
+            return true;
         }
-        back
+        self.forget_staged();
+        self.keep();
+        must_roll_back
     }
 
     /// Removes the configuration, and all copies of it.

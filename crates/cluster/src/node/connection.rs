@@ -24,6 +24,11 @@ const REPLY: &[u8] = b"{\"reply\":";
 /// How long ssh may take to exit after the end of its input, while the agent rolls back.
 const FAREWELL: Duration = Duration::from_secs(10);
 
+/// The exit status of ssh for an error of its own.
+const SSH_FAILED: i32 = 255;
+/// The exit status of the remote shell if the agent is not installed.
+const COMMAND_NOT_FOUND: i32 = 127;
+
 /// Why there is no reply.
 #[derive(Debug)]
 pub(super) enum ConnectionError {
@@ -31,7 +36,7 @@ pub(super) enum ConnectionError {
     Ssh(SshFailure),
     /// No answer within this time.
     Silent(Duration),
-    /// What arrived instead.
+    /// The connection has ended for another reason, which the text gives.
     Broken(String),
 }
 
@@ -41,11 +46,11 @@ pub(super) struct Connection {
     requests: Option<Sender<Vec<u8>>>,
     lines: Receiver<Vec<u8>>,
     /// Collects what ssh and the agent write to standard error.
-    said: Option<JoinHandle<Vec<u8>>>,
+    stderr_reader: Option<JoinHandle<Vec<u8>>>,
 }
 
 impl Connection {
-    /// Starts ssh. `address`: where the host is, when its name does not lead there; its key is still that of the name.
+    /// Starts ssh. `address` is used if the name of the host does not lead to it; the host key is still looked up by the name.
     pub fn open(ssh: &Ssh, host: &Host, address: Option<IpAddr>) -> std::io::Result<Connection> {
         let mut ssh = ssh.clone();
         if let Some(address) = address {
@@ -54,10 +59,9 @@ impl Connection {
         }
 
         let launch = ssh.launch(host, &[OsString::from(AGENT)]);
-        let mut words = launch.argv.iter();
-        let program = words.next().cloned().unwrap_or_default();
+        let program = launch.argv.first().cloned().unwrap_or_default();
         let mut child = Command::new(program)
-            .args(words)
+            .args(launch.argv.iter().skip(1))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -65,39 +69,44 @@ impl Connection {
         let input = child.stdin.take();
         let output = child.stdout.take();
         let errors = child.stderr.take();
+
         let (requests, outgoing) = channel::<Vec<u8>>();
         std::thread::spawn(move || {
             let Some(mut input) = input else { return };
-            while let Ok(line) = outgoing.recv()
-                && input.write_all(&line).is_ok()
-            {}
+            while let Ok(line) = outgoing.recv() {
+                if input.write_all(&line).is_err() {
+                    return;
+                }
+            }
         });
 
         let (incoming, lines) = channel();
         std::thread::spawn(move || {
-            let mut output = output.map(BufReader::new);
-            while let Some(output) = &mut output {
+            let Some(mut output) = output.map(BufReader::new) else {
+                return;
+            };
+            loop {
                 let mut line = Vec::new();
-                let read = output.take(MAX_LINE).read_until(b'\n', &mut line);
+                let read = (&mut output).take(MAX_LINE).read_until(b'\n', &mut line);
                 if !read.is_ok_and(|bytes| bytes > 0) || incoming.send(line).is_err() {
                     return;
                 }
             }
         });
 
-        let said = std::thread::spawn(move || {
-            let mut said = Vec::new();
+        let stderr_reader = std::thread::spawn(move || {
+            let mut stderr_text = Vec::new();
             if let Some(errors) = errors {
                 // The output is not trusted, so only its beginning is kept.
-                let _ = errors.take(1 << 20).read_to_end(&mut said);
+                let _ = errors.take(1 << 20).read_to_end(&mut stderr_text);
             }
-            said
+            stderr_text
         });
         Ok(Connection {
             child,
             requests: Some(requests),
             lines,
-            said: Some(said),
+            stderr_reader: Some(stderr_reader),
         })
     }
 
@@ -110,9 +119,9 @@ impl Connection {
         let limit = request.time_limit();
         let deadline = Instant::now() + limit;
 
-        // An ssh that has ended shows below.
+        // If ssh has ended, the loop below finds the channel disconnected.
         let _ = requests.send(line);
-        let mut heard = None;
+        let mut stray_line = None;
         loop {
             match self
                 .lines
@@ -120,43 +129,43 @@ impl Connection {
             {
                 Ok(line) => match reply(&line) {
                     Some(reply) => return Ok(reply),
-                    None => heard = Some(line),
+                    None => stray_line = Some(line),
                 },
                 Err(RecvTimeoutError::Timeout) => {
                     self.requests = None;
                     let _ = self.child.kill();
                     return Err(ConnectionError::Silent(limit));
                 }
-                Err(RecvTimeoutError::Disconnected) => return Err(self.explain(heard)),
+                Err(RecvTimeoutError::Disconnected) => return Err(self.explain(stray_line)),
             }
         }
     }
 
-    /// The cause behind a connection that broke.
-    fn explain(&mut self, heard: Option<Vec<u8>>) -> ConnectionError {
+    /// Finds out why the connection has ended. `stray_line` is the last line of output that was not a reply.
+    fn explain(&mut self, stray_line: Option<Vec<u8>>) -> ConnectionError {
         self.requests = None;
         let status = child::wait_or_kill(&mut self.child, child::QUERY_TIMEOUT)
             .ok()
             .and_then(|status| status.code());
-        let said = self
-            .said
+        let stderr_text = self
+            .stderr_reader
             .take()
             .and_then(|thread| thread.join().ok())
             .unwrap_or_default();
 
         match status {
-            Some(255) => ConnectionError::Ssh(explain(&said).unwrap_or(SshFailure::silent(Cause::Lost))),
-            Some(127) => ConnectionError::Broken(format!("{AGENT} is not installed there")),
+            Some(SSH_FAILED) => ConnectionError::Ssh(explain(&stderr_text).unwrap_or(SshFailure::silent(Cause::Lost))),
+            Some(COMMAND_NOT_FOUND) => ConnectionError::Broken(format!("{AGENT} is not installed there")),
             _ => {
-                let last = |text: &[u8]| {
+                let last_line = |text: &[u8]| {
                     let text = String::from_utf8_lossy(text).into_owned();
                     let last = text.lines().map(str::trim).rfind(|line| !line.is_empty())?;
                     Some(last.chars().take(300).collect::<String>())
                 };
-                let heard = heard
-                    .and_then(|heard| last(&heard))
-                    .map(|heard| format!("it says '{heard}'"));
-                let why = last(&said).or(heard);
+                let quoted = stray_line
+                    .and_then(|line| last_line(&line))
+                    .map(|line| format!("it says '{line}'"));
+                let why = last_line(&stderr_text).or(quoted);
                 ConnectionError::Broken(why.unwrap_or_else(|| "the agent exited without a reply".to_string()))
             }
         }

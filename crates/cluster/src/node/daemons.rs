@@ -62,22 +62,23 @@ pub fn missing(paths: &Paths) -> Vec<&'static str> {
     packages
 }
 
-/// What is needed instead, if the installed Corosync is too old. `corosync -v` would look like the daemon to [`runs`].
+/// Names the required version of Corosync, if the installed one is too old. The program file is searched instead of running
+/// `corosync -v`, because [`runs`] would take that process for the daemon.
 pub(super) fn outdated_corosync(paths: &Paths) -> Option<String> {
     let program = fs::read(paths.at("/usr/sbin/corosync")).ok()?;
     let is_old = program.starts_with(b"\x7fELF") && !program.contains_str("libknet");
     is_old.then(|| "corosync 3 or later (version 2 has no knet transport, which the heartbeat uses)".to_string())
 }
 
-/// Waits until a daemon that was started answers. False: it has ended, or takes too long.
+/// Waits until a daemon that was started answers. Returns false if it has ended, or takes too long.
 fn wait_for_answer(daemon: &str, deadline: Instant, answers: impl Fn() -> bool) -> bool {
-    let mut gone = Instant::now() + APPEAR;
+    let mut gone_at = Instant::now() + APPEAR;
     while !answers() {
         let now = Instant::now();
         if runs(daemon) {
-            gone = now + GONE;
+            gone_at = now + GONE;
         }
-        if now >= gone.min(deadline) {
+        if now >= gone_at.min(deadline) {
             return false;
         }
         std::thread::sleep(Duration::from_millis(50));
@@ -142,8 +143,13 @@ pub(super) fn start(paths: &Paths, nodes: &[Node], cib: &str) -> Result<(), Stri
     let lock = super::lock_file::open(paths, "start.lock")?;
     lock::exclusive(&lock).map_err(|error| format!("cannot acquire the node's startup lock: {error}"))?;
     boot_units::take_over(paths)?;
-    let state = runs("pacemakerd").then(|| Engine::new(&LocalRunner).state().ok());
-    if state.flatten().is_some_and(|state| state.waits_with_other_nodes(nodes)) {
+
+    // Daemons that run with an old list of nodes or with old settings are restarted.
+    let waits_with_old_nodes = runs("pacemakerd")
+        && Engine::new(&LocalRunner)
+            .state()
+            .is_ok_and(|state| state.waits_with_other_nodes(nodes));
+    if waits_with_old_nodes {
         // The node's unit stays active: stopping it would halt the new daemons.
         end_pacemaker()?;
         stop_corosync()?;
@@ -155,7 +161,16 @@ pub(super) fn start(paths: &Paths, nodes: &[Node], cib: &str) -> Result<(), Stri
     boot_units::guard_packages(paths);
 
     let deadline = Instant::now() + START;
-    // It may abort before or after it has gone to the background.
+    bring_up_corosync(paths, deadline)?;
+    if runs("pacemakerd") {
+        return Ok(());
+    }
+    bring_up_pacemaker(paths, cib, deadline)
+}
+
+/// Starts Corosync and its connection to the quorum server. If Corosync aborts, it is started once more.
+fn bring_up_corosync(paths: &Paths, deadline: Instant) -> Result<(), String> {
+    // Corosync may abort before or after it has gone to the background.
     let started = start_corosync().or_else(|why| if runs("corosync") { Ok(()) } else { Err(why) });
     if let Err(why) = started.and_then(|()| join_corosync(paths, deadline)) {
         if runs("corosync") {
@@ -169,9 +184,11 @@ pub(super) fn start(paths: &Paths, nodes: &[Node], cib: &str) -> Result<(), Stri
         join_corosync(paths, deadline)?;
     }
 
-    if runs("pacemakerd") {
-        return Ok(());
-    }
+    Ok(())
+}
+
+/// Starts Pacemaker with this CIB, and tells it which nodes this one remembers as halted.
+fn bring_up_pacemaker(paths: &Paths, cib: &str, deadline: Instant) -> Result<(), String> {
     install_initial_cib(Path::new("/var/lib/pacemaker/cib"), cib)
         .map_err(|error| format!("cannot write the initial CIB: {error}"))?;
     if systemd() {
@@ -180,25 +197,25 @@ pub(super) fn start(paths: &Paths, nodes: &[Node], cib: &str) -> Result<(), Stri
         start_pacemaker().map_err(|error| format!("cannot start pacemakerd: {error}"))?
     }
 
-    // Older than 2.1, crmadmin has no such option.
+    // Before Pacemaker 2.1, crmadmin has no option --pacemakerd.
     let answers = || run("crmadmin", &["--pacemakerd"]).is_ok() || run("cibadmin", &["--query", "--local"]).is_ok();
     if !wait_for_answer("pacemakerd", deadline, answers) {
         return Err("Pacemaker is not responding; see /var/log/pacemaker/pacemaker.log".to_string());
     }
 
     let halted = HaltedNodes::read(paths).to_string();
-    let tell = || {
+    let publish_halted = || {
         run(
             "attrd_updater",
             &["--name", attributes::HALTED_NODES, "--update", &halted],
         )
         .is_ok()
     };
-    if !wait_for_answer("pacemakerd", deadline, tell) {
+    if !wait_for_answer("pacemakerd", deadline, publish_halted) {
         return Err("cannot set a node attribute in Pacemaker; see /var/log/pacemaker/pacemaker.log".to_string());
     }
     if systemd() && unit_state(NODE_UNIT) == "inactive" {
-        // Where it is not installed, the units of the daemons halt the node.
+        // If the node's unit is not installed, the units of the daemons halt the node.
         let _ = run("systemctl", &["--no-block", "start", NODE_UNIT]);
     }
     Ok(())

@@ -43,7 +43,7 @@ pub(super) enum FenceError {
 
 /// The parameters for an agent: one a line on its standard input, so that nobody sees passwords.
 fn input(metadata: &str, parameters: &[(String, String)], node: &str) -> String {
-    let given = |name: &str| {
+    let parameter = |name: &str| {
         parameters
             .iter()
             .find(|(other, _)| other == name)
@@ -60,9 +60,9 @@ fn input(metadata: &str, parameters: &[(String, String)], node: &str) -> String 
     // A device that serves several machines gets the name of one as a parameter.
     let has_plug = names_plug(parameters.iter().map(|(name, _)| name.as_str()));
     let known = |name: &&str| !has_plug && metadata.contains(&format!("name=\"{name}\""));
-    let argument = given("pcmk_host_argument").or(["port", "plug"].into_iter().find(known));
-    if let Some(argument) = argument.filter(|argument| *argument != "none" && given(argument).is_none()) {
-        let map = given("pcmk_host_map").unwrap_or_default();
+    let argument = parameter("pcmk_host_argument").or(["port", "plug"].into_iter().find(known));
+    if let Some(argument) = argument.filter(|argument| *argument != "none" && parameter(argument).is_none()) {
+        let map = parameter("pcmk_host_map").unwrap_or_default();
         let plug = map
             .split([';', ' ', '\t'])
             .filter_map(|entry| entry.split_once([':', '=']))
@@ -87,18 +87,12 @@ pub(super) fn check(
     node: &str,
     running: bool,
 ) -> Result<(), FenceError> {
-    judge(
-        query(
-            program,
-            parameters,
-            node,
-            FenceTimes::of_parameters(parameters).query.max(LIMIT),
-        )?,
-        node,
-        running,
-    )
+    let limit = FenceTimes::of_parameters(parameters).query.max(LIMIT);
+    let power = query(program, parameters, node, limit)?;
+    judge(power, node, running)
 }
 
+/// A device that reports a running node as off is not connected to that node.
 fn judge(power: Power, node: &str, running: bool) -> Result<(), FenceError> {
     match power {
         Power::Off if running => Err(FenceError::OffWhileRunning(node.to_string())),
@@ -118,6 +112,7 @@ pub(super) fn check_devices(paths: &Paths, cluster: &ClusterConfig, node: &Node)
             let limit = FenceTimes::of(device).query;
             let ask = |limit| query(&program, &parameters, &node.name, limit);
             let power = ask(limit).or_else(|error| {
+                // Only a quick failure leaves enough time for a second try.
                 if begun.elapsed() > limit / 4 {
                     return Err(error);
                 }
@@ -188,6 +183,7 @@ pub(crate) fn power_state(paths: &Paths, node: &Node) -> Power {
     state.unwrap_or(Power::Unknown)
 }
 
+/// Runs a fence agent twice: for its metadata, and then with the action `status`.
 fn query(program: &Path, parameters: &[(String, String)], node: &str, limit: Duration) -> Result<Power, FenceError> {
     let agent = program.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let run = |args: &[&str], stdin: &str| {

@@ -43,7 +43,7 @@ impl HaltedNodes {
         self.nodes.remove(node);
     }
 
-    /// The node leaves its cluster.
+    /// Removes the list when this node leaves its cluster.
     pub(super) fn forget(paths: &Paths) {
         // If the file cannot be removed, it affects only nodes with the same names.
         let _ = fs::remove_file(HaltedNodes::path(paths));
@@ -78,15 +78,17 @@ impl HaltedNodes {
 
     /// The nodes that are not online and were halted, according to the latest list. None: a running node has not published its list yet.
     pub fn known(state: &EngineState) -> Option<BTreeSet<String>> {
-        let online = state.nodes.iter().filter(|node| node.online);
-        let told: Option<Vec<HaltedNodes>> = online
+        let published: Option<Vec<HaltedNodes>> = state
+            .nodes
+            .iter()
+            .filter(|node| node.online)
             .map(|node| {
                 state
                     .attribute(&node.name, attributes::HALTED_NODES)
                     .map(HaltedNodes::parse)
             })
             .collect();
-        let latest = told?.into_iter().max_by_key(|known| known.as_of)?;
+        let latest = published?.into_iter().max_by_key(|known| known.as_of)?;
         let absent = state
             .nodes
             .iter()

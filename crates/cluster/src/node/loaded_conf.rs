@@ -8,17 +8,18 @@ use std::process::Command;
 use crate::config_files::ConfigKind;
 use dsau_base::sys::{Paths, child};
 
-/// Votes are left out, because they change at run time.
+/// Whether a setting is compared with its loaded value. Votes are left out, because they change at run time.
 fn is_compared(key: &str) -> bool {
     matches!(
         key,
         "cluster_name" | "token" | "host" | "tls" | "timeout" | "sync_timeout"
-    ) || key.starts_with("ring") && key.ends_with("_addr")
+    ) || (key.starts_with("ring") && key.ends_with("_addr"))
 }
 
-/// `conf` is corosync.conf(5), and `cmap` the output of corosync-cmapctl(8).
+/// Whether the compared settings differ. `conf` is corosync.conf(5), and `cmap` the output of corosync-cmapctl(8).
 fn differs(conf: &str, cmap: &str) -> bool {
     let written = conf.lines().filter_map(|line| line.trim().split_once(": "));
+    // A line reads `totem.token (u32) = 3000`.
     let loaded = cmap.lines().filter_map(|line| {
         let path = line.split_once(" (")?.0;
         let value = line.split_once(") = ")?.1;
@@ -30,7 +31,7 @@ fn differs(conf: &str, cmap: &str) -> bool {
     written.filter(is_kept).collect::<BTreeSet<_>>() != loaded.filter(is_kept).collect()
 }
 
-/// False if Corosync does not answer.
+/// Whether Corosync runs with other settings than its file has. False if it does not answer.
 pub(crate) fn is_outdated(paths: &Paths) -> bool {
     let conf = fs::read_to_string(ConfigKind::Corosync.path(paths));
     let cmap = child::output(&mut Command::new("corosync-cmapctl"), child::QUERY_TIMEOUT);
@@ -49,13 +50,9 @@ pub(crate) fn has_longer_timeout(paths: &Paths) -> bool {
     let mut command = Command::new("corosync-cmapctl");
     let output = child::output(command.args(["-g", "totem.token"]), child::QUERY_TIMEOUT).ok();
     let loaded = output.and_then(|output| {
-        String::from_utf8(output.stdout)
-            .ok()?
-            .rsplit_once("= ")?
-            .1
-            .trim()
-            .parse()
-            .ok()
+        let line = String::from_utf8(output.stdout).ok()?;
+        let (_, value) = line.rsplit_once("= ")?;
+        value.trim().parse().ok()
     });
     written.is_some() && loaded > written
 }

@@ -95,7 +95,7 @@ fn check_header(device: &str) -> Result<(), SbdError> {
     let dump = run_program(Path::new("sbd"), &["-d", &device, "dump"], "", LIMIT)
         .map_err(|_| SbdError::NotInstalled)?
         .filter(|output| output.status == 0);
-    // `Timeout (msgwait)  : 10`
+    // The dump has lines such as `Timeout (msgwait)  : 10`.
     let timeout = |name: &str| {
         let line = dump
             .as_ref()?
@@ -118,8 +118,8 @@ fn check_header(device: &str) -> Result<(), SbdError> {
 }
 
 fn check_lock_settings(settings: &Settings, device: &str) -> Result<(), SbdError> {
-    let own = fs::canonicalize(device).ok();
-    let same = |other: &String| other == device || (own.is_some() && fs::canonicalize(other).ok() == own);
+    let real_path = fs::canonicalize(device).ok();
+    let same = |other: &String| other == device || (real_path.is_some() && fs::canonicalize(other).ok() == real_path);
     let file = settings.file;
     if !settings.devices.iter().any(same) {
         let device = device.to_string();
@@ -134,8 +134,11 @@ fn check_lock_settings(settings: &Settings, device: &str) -> Result<(), SbdError
 
 fn check_diskless_settings(settings: &Settings, timeouts: &RangeInclusive<u64>) -> Result<(), SbdError> {
     let file = settings.file;
-    let disarmed = (!settings.devices.is_empty()).then_some("SBD_DEVICE");
-    if let Some(setting) = disarmed.or(settings.needs_device) {
+    if !settings.devices.is_empty() {
+        let setting = "SBD_DEVICE";
+        return Err(SbdError::Disarmed { setting, file });
+    }
+    if let Some(setting) = settings.needs_device {
         return Err(SbdError::Disarmed { setting, file });
     }
     if !settings.timeout.is_some_and(|seconds| timeouts.contains(&seconds)) {
@@ -145,7 +148,7 @@ fn check_diskless_settings(settings: &Settings, timeouts: &RangeInclusive<u64>) 
     check_armed(settings)
 }
 
-/// The watchdog is not opened: that would start it.
+/// Checks that sbd uses a watchdog, and that its device is one. The device is not opened, because that would start the watchdog.
 fn check_armed(settings: &Settings) -> Result<(), SbdError> {
     let device = settings.watchdog.clone();
     let file = settings.file;

@@ -69,7 +69,7 @@ impl Member {
     }
 }
 
-/// Connections with many nodes, made side by side, and what failed. The node named `here` is this one.
+/// Opens connections to many nodes without waiting for them. Returns these and the errors. The node named `here` is this one.
 pub fn connect<'a>(
     nodes: impl IntoIterator<Item = (&'a str, Vec<IpAddr>)>,
     here: &str,

@@ -7,9 +7,9 @@ use crate::engine::{Engine, EngineState};
 
 /// The nodes that a command works with.
 pub struct ClusterNodes {
-    /// The cluster.
+    /// The name of the cluster.
     pub name: String,
-    /// Those to which there is a connection.
+    /// The nodes to which there is a connection.
     pub members: Vec<Member>,
 }
 
@@ -76,7 +76,7 @@ impl ClusterNodes {
         answered.into_iter().next()
     }
 
-    /// The connection with such a node, and what it says; the others are closed. If there is none, all connections.
+    /// As [`ClusterNodes::running`], but closes the other connections. If Pacemaker answers nowhere, the error has all connections.
     pub fn into_running(mut self) -> Result<(Member, EngineState), ClusterNodes> {
         let found = self.running().and_then(|(running, state)| {
             let position = self.members.iter().position(|member| member.name == running.name)?;

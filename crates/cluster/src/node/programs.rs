@@ -45,9 +45,9 @@ pub(super) fn run(program: &str, args: &[&str]) -> Result<(), String> {
         return Ok(());
     }
 
-    let said = [output.stderr, output.stdout].concat();
-    let said = String::from_utf8_lossy(&said);
-    let reason = said
+    let messages = [output.stderr, output.stdout].concat();
+    let messages = String::from_utf8_lossy(&messages);
+    let reason = messages
         .lines()
         .map(str::trim)
         .find(|line| !line.is_empty())

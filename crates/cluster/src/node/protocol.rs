@@ -111,7 +111,7 @@ pub enum Request {
     },
     /// Pass the question of a standby's cfagent(8) to `cmserviced answer-standby`. Answered by [`Reply::Tool`].
     AnswerStandby { question: String },
-    /// The same for `cmserviced inventory`.
+    /// Pass a question to `cmserviced inventory`. Answered by [`Reply::Tool`].
     Inventory { question: String },
     /// Connect to the quorum server as the files in force say.
     FollowQuorumServer,
@@ -132,18 +132,18 @@ pub enum Request {
         /// Its standard input.
         stdin: String,
     },
-    /// Write these beside the files in force, with all that a write can fail at.
+    /// Write new files beside those in force, so that a failure to write shows before anything is replaced.
     Stage {
         /// The new content.
         files: Vec<ConfigFile>,
     },
-    /// Put the staged files in force. The ones before are kept until the session ends.
+    /// Put the staged files in force. The previous ones are kept until the session ends.
     Commit {
-        /// The ones before come back when the session ends without a [`Request::Keep`].
+        /// The previous files are restored when the session ends without a [`Request::Keep`].
         #[serde(default)]
         provisional: bool,
     },
-    /// What was committed stays.
+    /// Make the commit final.
     Keep,
     /// Put the files before the commit in force again, and forget what was staged.
     RollBack,
@@ -153,7 +153,7 @@ pub enum Request {
         #[serde(default)]
         detached: Detached,
     },
-    /// What are the services of the packages here.
+    /// Report the services of the packages that run here.
     Services,
     /// Send the history of this node.
     History,
@@ -296,7 +296,7 @@ pub struct NodeInfo {
     pub hostname: String,
     /// Seconds since 1970.
     pub clock: i64,
-    /// Seconds by which its clock is off at least; the command that asked works it out.
+    /// Its clock differs from that of the asking node by at least this many seconds. The asking command fills this in.
     #[serde(skip)]
     pub skew: u64,
     /// Debian packages that are needed and not installed.

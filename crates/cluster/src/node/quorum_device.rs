@@ -15,7 +15,7 @@ use dsau_base::sys::{Paths, lock};
 pub(super) const DAEMON: &str = "corosync-qdevic";
 /// How long a node that answers Corosync may take to become a member.
 const JOIN: Duration = Duration::from_secs(30);
-/// The timeouts with which it was started.
+/// The file that records the timeouts with which corosync-qdevice was started.
 const STARTED_WITH: &str = "/run/dsau/qdevice-timeouts";
 
 /// The quorum server in corosync.conf.
@@ -57,7 +57,7 @@ pub(crate) fn follow_quorum_server(paths: &Paths) -> Result<(), String> {
     // Without the record, new timeouts wait for the next start.
     let _ = fs::write(paths.at(STARTED_WITH), timeouts(&conf));
     if systemd() {
-        // A server that refuses the node can have used up the start limit. Without a failure, this fails itself.
+        // A server that refuses the node can have used up the start limit. The reset fails if there is nothing to reset.
         let _ = run("systemctl", &["reset-failed", "corosync-qdevice.service"]);
         return run("systemctl", &["start", "corosync-qdevice.service"]);
     }
@@ -71,7 +71,8 @@ fn timeouts(conf: &str) -> String {
     format!("{:?} {:?}\n", numbers(conf, "timeout:"), numbers(conf, "sync_timeout:"))
 }
 
-/// corosync-qdevice reads them from Corosync when it starts. It is restarted only while the nodes have a quorum without it.
+/// Whether corosync-qdevice should be restarted for new timeouts, which it reads from Corosync when it starts. Corosync must have loaded
+/// them, and the members must be a majority, so that they keep their quorum meanwhile.
 fn has_old_timeouts(paths: &Paths, conf: &str) -> bool {
     fs::read_to_string(paths.at(STARTED_WITH)).is_ok_and(|old| old != timeouts(conf))
         && !loaded_conf::is_outdated(paths)
@@ -89,11 +90,11 @@ fn wait_for_members(conf: &str) {
     let begun = Instant::now();
     wait_until(discovery + JOIN, || {
         let votes = engine.votes().unwrap_or_default();
-        have_met(&configured, &votes)
-            || begun.elapsed() >= discovery && {
-                let reachable = engine.reachable_nodes();
-                reachable.iter().all(|id| is_member(*id, &votes))
-            }
+        if have_met(&configured, &votes) {
+            return true;
+        }
+        // After the time for discovery, only the nodes that answer are waited for.
+        begun.elapsed() >= discovery && engine.reachable_nodes().iter().all(|id| is_member(*id, &votes))
     });
 }
 

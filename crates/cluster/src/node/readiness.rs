@@ -3,6 +3,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::OpenOptionsExt;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -23,9 +24,9 @@ use crate::readiness::{ATTRIBUTE, Check, Report, Reports, Scope, published};
 use dsau_base::rcconf::{RcFile, UnknownLines};
 use dsau_base::sys::{Paths, lock, replace, session};
 
-/// The action of cmserviced(8).
+/// The action of cmserviced(8) that runs the check.
 pub const CHECK: &str = "check";
-/// The resource agent removes it when the node joins.
+/// The file that holds [`Stored`]. The resource agent removes it when the node joins.
 const RESULT: &str = "/run/dsau/readiness";
 const SETTINGS: &str = "/etc/rc.config.d/cmcluster";
 /// The default of `READINESS_INTERVAL`, in seconds.
@@ -37,7 +38,7 @@ const ECHO_DELAY: u64 = 2;
 /// How long a command waits for a check that is running already, besides its fence devices.
 const PATIENCE: Duration = Duration::from_secs(45);
 
-/// The times are seconds on the monotonic clock.
+/// What this node remembers between two rounds of its periodic work. The times are seconds on the monotonic clock.
 #[derive(Default, Serialize, Deserialize)]
 struct Stored {
     check: Option<Check>,
@@ -56,6 +57,7 @@ impl Stored {
             self.echo = None;
             return;
         };
+        // A new answer restarts the wait for the next one.
         self.echo.take_if(|(known, _)| *known != echo);
         let (_, since) = self.echo.get_or_insert((echo, now));
         server.is_silent = now > *since + interval.as_secs() + ECHO_DELAY;
@@ -68,9 +70,11 @@ fn now() -> u64 {
 
 fn lock_file(paths: &Paths, purpose: &str) -> io::Result<File> {
     let path = paths.at(RESULT).with_extension(purpose);
-    path.parent().map(fs::create_dir_all).transpose()?;
+    if let Some(directory) = path.parent() {
+        fs::create_dir_all(directory)?;
+    }
     // Any user who can open a file can lock it.
-    std::os::unix::fs::OpenOptionsExt::mode(File::options().create(true).append(true), 0o600).open(path)
+    File::options().create(true).append(true).mode(0o600).open(path)
 }
 
 fn interval(paths: &Paths) -> u64 {
@@ -99,7 +103,7 @@ fn update(
     }
 
     let after = serde_json::to_vec(&stored)?;
-    // Without the file, no later result would be published either.
+    // If the file cannot be written, no later result would be published either, so the check is reported as overdue.
     let is_lost = after != before && replace(&paths.at(RESULT), &after, 0o600).is_err();
     let report = Report {
         connections,
@@ -128,7 +132,7 @@ pub(crate) fn keep(
     let mut is_due = false;
     let report = update(paths, cluster, reports.get(node), |stored| {
         let is_current = stored.check.as_ref().is_some_and(|check| check.scope == scope);
-        // A query could be in the way of the fencing.
+        // The check queries fence devices, which could be in the way of a fencing.
         let is_fencing = state.nodes.iter().any(|node| node.unclean);
         is_due = !is_fencing && (!is_current || now() >= stored.checked_at.saturating_add(interval(paths)));
         stored.due_since = is_due.then(|| stored.due_since.unwrap_or_else(now));
@@ -165,17 +169,19 @@ pub fn check(paths: &Paths) -> io::Result<Check> {
         &node,
     );
 
-    let own = packages
+    let local_packages = packages
         .iter()
         .filter(|package| package.nodes_in(&cluster).contains(&&*node));
     let neighbour = scope.neighbour.as_ref().and_then(|name| cluster.node(name));
     let check = Check {
         problems: check_fence_tools(paths, &cluster, &node),
         fencing: neighbour.and_then(|neighbour| check_devices(paths, &cluster, neighbour).err()),
-        ..check_packages(paths, own, scope, &node)
+        ..check_packages(paths, local_packages, scope, &node)
     };
     update(paths, &cluster, None, |stored| {
-        (stored.check, stored.checked_at, stored.due_since) = (Some(check.clone()), begun, None);
+        stored.check = Some(check.clone());
+        stored.checked_at = begun;
+        stored.due_since = None;
     })?;
     Ok(check)
 }

@@ -29,7 +29,7 @@ pub(super) struct Remote {
     /// Other ways to the node, for when the network of its name is down.
     addresses: Vec<IpAddr>,
     /// Its identity has been checked. No other request is sent before.
-    known: bool,
+    is_identified: bool,
 }
 
 impl Remote {
@@ -46,12 +46,12 @@ impl Remote {
             ssh: ssh.clone(),
             host,
             addresses,
-            known: false,
+            is_identified: false,
         })
     }
 
     pub fn ask(&mut self, node: &str, request: &Request) -> Result<Reply, MemberError> {
-        if !self.known {
+        if !self.is_identified {
             let info = self.identify(node)?;
             if *request == Request::Probe {
                 return Ok(Reply::Node(info));
@@ -78,7 +78,8 @@ impl Remote {
             };
             // If no address works either, the error for the name is the more useful one.
             if let Ok(reply) = connection.ask(&Request::Probe) {
-                (answer, self.connection) = (Ok(reply), connection);
+                answer = Ok(reply);
+                self.connection = connection;
             }
         }
 
@@ -97,7 +98,7 @@ impl Remote {
                 name: info.hostname,
             });
         }
-        self.known = true;
+        self.is_identified = true;
         Ok(info)
     }
 }

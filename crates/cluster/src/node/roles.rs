@@ -16,7 +16,7 @@ const RULES: &str = "/etc/sudoers.d/dsau-cluster";
 /// Where the commands are.
 const SBIN: &str = "/opt/dsau/sbin";
 
-/// What each role may call, and the stronger ones too.
+/// The commands that MONITOR, PACKAGE_ADMIN and FULL_ADMIN add, in this order. A role may also call those of the weaker ones.
 const LOOK: &[&str] = &["cmviewcl"];
 const PACKAGES: &[&str] = &["cmhaltpkg", "cmmodpkg", "cmrunpkg"];
 const NODES: &[&str] = &["cmhaltcl", "cmhaltnode", "cmruncl", "cmrunnode"];
@@ -26,39 +26,41 @@ fn users(rule: &AccessRule) -> Option<String> {
     if rule.users.is_empty() {
         return Some("ALL".to_string());
     }
-    let usable = rule.users.iter().all(|name| AccessRule::can_name(name));
-    usable.then(|| rule.users.join(", "))
+    if !rule.users.iter().all(|name| AccessRule::can_name(name)) {
+        return None;
+    }
+    Some(rule.users.join(", "))
 }
 
 /// The rules for this node; empty when nobody has a role.
 fn rules(configuration: &Configuration, here: &str) -> String {
     let mut text = String::new();
-    let mut rule = |rule: &AccessRule, commands: Vec<String>| {
-        let logged_in = match &rule.host {
+    let mut allow = |rule: &AccessRule, commands: Vec<String>| {
+        let applies_here = match &rule.host {
             AccessHost::Any | AccessHost::Member => true,
             AccessHost::Named(host) => HostName::new(host).short() == here,
         };
         if let Some(users) = users(rule)
-            && logged_in
+            && applies_here
         {
             text.push_str(&format!("{users} ALL = (root) NOPASSWD: {}\n", commands.join(", ")));
         }
     };
 
-    let any = |names: &[&str]| names.iter().map(|name| format!("{SBIN}/{name}")).collect::<Vec<_>>();
+    let with_any_arguments = |names: &[&str]| names.iter().map(|name| format!("{SBIN}/{name}")).collect::<Vec<_>>();
     for access in &configuration.cluster.access {
         let names = match access.role {
-            AccessRole::Monitor => any(LOOK),
-            AccessRole::PackageAdmin => any(&[LOOK, PACKAGES].concat()),
-            AccessRole::FullAdmin => any(&[LOOK, PACKAGES, NODES].concat()),
+            AccessRole::Monitor => with_any_arguments(LOOK),
+            AccessRole::PackageAdmin => with_any_arguments(&[LOOK, PACKAGES].concat()),
+            AccessRole::FullAdmin => with_any_arguments(&[LOOK, PACKAGES, NODES].concat()),
         };
-        rule(access, names);
+        allow(access, names);
     }
 
     for package in &configuration.packages {
         // Every word is fixed: a pattern would allow more packages.
         let name = &package.name;
-        let mut commands = any(LOOK);
+        let mut commands = with_any_arguments(LOOK);
         commands.extend(
             ["cmhaltpkg", "cmmodpkg -e", "cmmodpkg -d", "cmrunpkg"].map(|call| format!("{SBIN}/{call} {name}")),
         );
@@ -66,7 +68,9 @@ fn rules(configuration: &Configuration, here: &str) -> String {
             let calls = ["cmrunpkg", "cmrunpkg --move", "cmmodpkg -e", "cmmodpkg -d"];
             commands.extend(calls.map(|call| format!("{SBIN}/{call} -n {node} {name}")));
         }
-        package.access.iter().for_each(|access| rule(access, commands.clone()));
+        for access in &package.access {
+            allow(access, commands.clone());
+        }
     }
 
     if text.is_empty() {

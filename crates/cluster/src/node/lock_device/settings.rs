@@ -24,12 +24,12 @@ pub(super) struct Settings {
 
 /// The last value of a variable, unless it is empty.
 fn variable<'a>(text: &'a str, name: &str) -> Option<&'a str> {
-    let last = text
+    let (_, raw) = text
         .lines()
         .filter_map(|line| line.split_once('='))
-        .rfind(|(other, _)| other.trim() == name)?
-        .1;
-    Some(last.trim().trim_matches(['"', '\''])).filter(|value| !value.is_empty())
+        .rfind(|(other, _)| other.trim() == name)?;
+    let value = raw.trim().trim_matches(['"', '\'']);
+    (!value.is_empty()).then_some(value)
 }
 
 /// Letters and values, as getopt(3) reads them.
@@ -40,8 +40,12 @@ fn options(text: &str) -> Vec<(char, &str)> {
         let letters = word.strip_prefix('-').unwrap_or_default();
         for (at, letter) in letters.char_indices() {
             if WITH_VALUE.contains(letter) {
-                let attached = Some(&letters[at + 1..]).filter(|value| !value.is_empty());
-                options.push((letter, attached.or_else(|| words.next()).unwrap_or_default()));
+                // The value is the rest of this word, or else the next word.
+                let value = match &letters[at + 1..] {
+                    "" => words.next().unwrap_or_default(),
+                    attached => attached,
+                };
+                options.push((letter, value));
                 break;
             }
             options.push((letter, ""));
@@ -73,7 +77,13 @@ impl Settings {
             variable(text, name).is_some_and(|value| !is_on(value))
         };
 
-        let first = |found: [(bool, &'static str); 3]| found.into_iter().find(|(is, _)| *is).map(|(_, name)| name);
+        // The name of the first setting that is present.
+        let first = |settings: [(bool, &'static str); 3]| {
+            settings
+                .into_iter()
+                .find(|(is_present, _)| *is_present)
+                .map(|(_, name)| name)
+        };
         let devices = variable(text, "SBD_DEVICE")
             .into_iter()
             .chain(values('d'))
