@@ -2,7 +2,10 @@
 
 use super::xml::Element;
 
-/// Forbids nodes on which all these attributes have a value, or are not defined where none is given.
+/// A location constraint `sg-NAME-ID` that gives the resource `name` this score on the nodes that meet all conditions.
+///
+/// A condition is the suffix of its id, the name of a node attribute, and the value that the attribute must have. `None` means that it
+/// must not be defined.
 pub(super) fn ban<const N: usize>(
     name: &str,
     id: &str,

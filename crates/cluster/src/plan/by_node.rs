@@ -16,20 +16,27 @@ pub(super) fn parameters<'a, const N: usize>(
         nodes.entry(value).or_default().push(node);
     }
 
-    let same = nodes.len() == 1;
-    let set = |(index, (value, nodes)): (usize, (&'a str, Vec<&str>))| {
-        let set = format!("{id}-parameters{}", index + 1);
-        let mut pairs = Element::pairs("instance_attributes", &set, parameters(value))?;
-        if !same {
-            let is = |node: &str| {
-                let is = Element::with_id("expression", format!("{set}-on-{node}"));
-                is.set("attribute", "#uname").set("operation", "eq").set("value", node)
+    let is_same_everywhere = nodes.len() == 1;
+    let mut sets = Vec::new();
+    for (index, (value, nodes)) in nodes.into_iter().enumerate() {
+        let set_id = format!("{id}-parameters{}", index + 1);
+        let Some(mut set) = Element::pairs("instance_attributes", &set_id, parameters(value)) else {
+            continue;
+        };
+        if !is_same_everywhere {
+            let is_node = |node: &str| {
+                Element::with_id("expression", format!("{set_id}-on-{node}"))
+                    .set("attribute", "#uname")
+                    .set("operation", "eq")
+                    .set("value", node)
             };
-            let rule = Element::with_id("rule", format!("{set}-rule"));
-            let rule = rule.set("score", "INFINITY").set("boolean-op", "or");
-            pairs.children.insert(0, rule.with(nodes.into_iter().map(is)));
+            let rule = Element::with_id("rule", format!("{set_id}-rule"))
+                .set("score", "INFINITY")
+                .set("boolean-op", "or")
+                .with(nodes.into_iter().map(is_node));
+            set.children.insert(0, rule);
         }
-        Some(pairs)
-    };
-    nodes.into_iter().enumerate().filter_map(set).collect()
+        sets.push(set);
+    }
+    sets
 }

@@ -12,11 +12,11 @@ use crate::applied::Applied;
 use crate::files::unfenced_nodes;
 use crate::model::{ClusterConfig, FailoverPolicy, Node, PACKAGE_LIMIT, PackageConfig};
 
-/// What a node can run when no `package_limit` says so: more than all packages of a cluster weigh. The free part of it tells
+/// A node's capacity for packages if it has no `package_limit`: more than all packages of a cluster weigh. The free part of it tells
 /// Pacemaker which node runs the fewest.
 const PACKAGES_MAX: u32 = 1_000_000_000;
 
-/// What a node has of a capacity that it does not limit: as much as can be written, in thousandths.
+/// The value of a capacity on a node that does not limit it: the largest that a file can give, in thousandths.
 const UNLIMITED: u32 = 1_000_000_000;
 
 /// The configuration with which a cluster starts. Its epoch is the generation of what was applied, so that of several
@@ -39,12 +39,13 @@ pub fn cib_with_detached(
         .set("epoch", applied.generation)
         .set("num_updates", 0);
     let mut configuration = configuration(cluster, packages, applied);
+
     let resources = configuration
         .children
         .iter_mut()
-        .filter(|section| section.name == "resources");
-
-    for resource in resources.flat_map(|section| &mut section.children) {
+        .filter(|section| section.name == "resources")
+        .flat_map(|section| &mut section.children);
+    for resource in resources {
         if let Some(nodes) = detached.get(resource.id()) {
             let mode = Mode::Detached(nodes.clone()).to_string();
             let pairs = [(MODE, mode.as_str()), ("maintenance", "true")];
@@ -161,8 +162,11 @@ fn nodes(cluster: &ClusterConfig, applied: &Applied) -> Vec<Element> {
         )];
         // For Pacemaker, a node without the attribute has a capacity of 0.
         capacities.extend(names.iter().map(|name| {
-            let capacity = node.capacities.iter().find(|capacity| capacity.name.as_str() == *name);
-            let value = capacity.map_or(UNLIMITED, |capacity| capacity.value.0);
+            let value = node
+                .capacities
+                .iter()
+                .find(|capacity| capacity.name.as_str() == *name)
+                .map_or(UNLIMITED, |capacity| capacity.value.0);
             (package::weight_name(name), value)
         }));
         let utilization = Element::pairs("utilization", &format!("sg-node-{id}-utilization"), capacities);

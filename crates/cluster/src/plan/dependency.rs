@@ -3,6 +3,9 @@
 //! Pacemaker adds the scores of a dependent to those of the package that it needs, unless no node would be left. So a dependent
 //! that must not drag gets a negative score on all nodes but the one where that package runs: once it has failed there, it has no node
 //! left and no say. Unlike the `influence` of a colocation, this works with Pacemaker 2.0.
+//!
+//! A dependent "drags" the package that it needs if it can make that package move to another node. Otherwise it "follows" that package,
+//! which is then its "leader". The PRIORITY of the two decides.
 
 use super::attributes;
 use super::ban::ban;
@@ -15,18 +18,19 @@ pub(super) const YIELD: u32 = 20_000;
 /// The score of the primary node of a package that takes its dependents along when it fails back.
 pub(super) const LEAD: u32 = 900_000;
 
-/// A package among all of the cluster.
+/// One package, together with all packages of the cluster.
 #[derive(Clone, Copy)]
 pub(super) struct Relations<'a> {
     pub package: &'a PackageConfig,
     pub all: &'a [PackageConfig],
 }
 
-/// Higher is stronger; every PRIORITY is stronger than none.
+/// The strength of a package: higher is stronger. PRIORITY runs from 1, the strongest, to 3000; a package without one has rank 0.
 pub(super) fn rank(package: &PackageConfig) -> u16 {
     package.priority.as_ref().map_or(0, |priority| 3001 - priority.value)
 }
 
+/// Whether a dependency requires the other package to be up on the same node.
 fn is_beside(need: &Dependency) -> bool {
     need.up && need.location == DependencyLocation::SameNode
 }
@@ -38,16 +42,17 @@ impl<'a> Relations<'a> {
         (other.kind == PackageType::Failover && self.package.kind == PackageType::Failover).then_some(other)
     }
 
-    /// The packages that must run on its node, directly or not.
+    /// The packages that need this one on the same node, directly or through others.
     fn dependents(&self) -> Vec<&'a PackageConfig> {
         let mut found = vec![self.package];
         let mut next = 0;
         while let Some(needed) = found.get(next).copied() {
             for other in self.all {
-                let mut needs = other.dependencies.iter();
-                if needs.any(|need| is_beside(need) && need.package == needed.name)
-                    && !found.iter().any(|known| known.name == other.name)
-                {
+                let is_dependent = other
+                    .dependencies
+                    .iter()
+                    .any(|need| is_beside(need) && need.package == needed.name);
+                if is_dependent && !found.iter().any(|known| known.name == other.name) {
                     found.push(other);
                 }
             }
@@ -56,7 +61,7 @@ impl<'a> Relations<'a> {
         found.split_off(1)
     }
 
-    /// Whether it has to run where the other package is. In a chain, a package drags on behalf of its strongest dependent.
+    /// Whether this package has to follow the one that it needs. In a chain, a package drags on behalf of its strongest dependent.
     fn follows(&self, need: &Dependency) -> bool {
         let strongest = || {
             self.dependents()
@@ -67,7 +72,7 @@ impl<'a> Relations<'a> {
         is_beside(need) && self.movable(need).is_some_and(|other| strongest() <= rank(other))
     }
 
-    /// How many other packages decide where it runs.
+    /// How many other packages decide where this one runs.
     pub fn leaders(&self) -> u32 {
         self.package
             .dependencies
@@ -76,7 +81,7 @@ impl<'a> Relations<'a> {
             .count() as u32
     }
 
-    /// Whether it has dependents, and fails back although they run.
+    /// Whether this package has dependents, and fails back although they run.
     pub fn leads_failback(&self) -> bool {
         let dependents = self.dependents();
         self.package.failback_policy == FailbackPolicy::Automatic
@@ -100,6 +105,7 @@ impl<'a> Relations<'a> {
         constraints
     }
 
+    /// The constraints of one dependency, which is at `index` in the package's list.
     fn direct(&self, index: usize, need: &Dependency) -> Vec<Element> {
         let name = self.package.name.as_str();
         let other = need.package.as_str();
@@ -113,7 +119,7 @@ impl<'a> Relations<'a> {
                 .set("score", score)
         };
 
-        // `value`: "1" for the node of `first`, none for all others.
+        // Lowers the score of `then`: with the value "1" on the node that runs `first`, and with `None` on all other nodes.
         let yields = |first: &str, then: &str, value: Option<&str>| {
             let condition = [("own", attributes::owner(first), value)];
             let direction = if first == name { "hold" } else { "yield" };
@@ -129,28 +135,35 @@ impl<'a> Relations<'a> {
                 let outranks = movable.is_some_and(|other| rank(self.package) > rank(other));
                 let (first, then) = if outranks { (name, other) } else { (other, name) };
                 let mut constraints = vec![place(first, then, "-INFINITY")];
-                constraints.extend(movable.map(|_| yields(first, then, Some("1"))));
-                // The other package need not name this one.
-                let is_equal = movable.is_some_and(|other| rank(self.package) == rank(other));
-                constraints.extend(is_equal.then(|| yields(then, first, Some("1"))));
+                if let Some(excluded) = movable {
+                    constraints.push(yields(first, then, Some("1")));
+                    // Of two equal packages each yields to the other, whose file need not name this one.
+                    if rank(self.package) == rank(excluded) {
+                        constraints.push(yields(then, first, Some("1")));
+                    }
+                }
                 constraints
             }
             (true, DependencyLocation::SameNode) => {
                 let mut constraints = vec![place(other, name, "INFINITY"), after];
-                constraints.extend(self.follows(need).then(|| yields(other, name, None)));
+                if self.follows(need) {
+                    constraints.push(yields(other, name, None));
+                }
                 constraints
             }
             (true, DependencyLocation::DifferentNode) => {
                 let mut constraints = vec![place(other, name, "-INFINITY"), after];
-                constraints.extend(movable.map(|_| yields(other, name, Some("1"))));
+                if movable.is_some() {
+                    constraints.push(yields(other, name, Some("1")));
+                }
                 constraints
             }
             (true, _) => vec![after],
         }
     }
 
-    /// Its indirect dependencies. Without an order constraint for these, too, Pacemaker plans to monitor a package that it cannot start
-    /// while one of them is down, and reports a failed transition.
+    /// The packages that this one needs only through others. Without an order constraint for these, too, Pacemaker plans to monitor a
+    /// package that it cannot start while one of them is down, and reports a failed transition.
     fn indirect_needs(&self) -> Vec<&'a str> {
         let needs = |name: &str| {
             let package = self.all.iter().find(|package| *package.name == name);
@@ -162,8 +175,8 @@ impl<'a> Relations<'a> {
         };
         let mut all: Vec<&str> = needs(&self.package.name).collect();
         let direct = all.len();
-        let mut next = 0;
 
+        let mut next = 0;
         while let Some(name) = all.get(next).copied() {
             for other in needs(name) {
                 if !all.contains(&other) && other != *self.package.name {

@@ -26,10 +26,10 @@ pub fn difference(
     applied: &Applied,
 ) -> Result<String, XmlError> {
     let running = Element::parse(running)?;
-    let current = running
-        .child("configuration")
-        .filter(|_| running.name == "cib")
-        .ok_or(XmlError::new("missing element <configuration>"))?;
+    let current = match running.child("configuration") {
+        Some(configuration) if running.name == "cib" => configuration,
+        _ => return Err(XmlError::new("missing element <configuration>")),
+    };
     let mut changes = vec![version_change(&running, applied.generation)];
     let mut deletions = Vec::new();
     for mut wanted in configuration(cluster, packages, applied).children {
@@ -50,25 +50,19 @@ pub fn difference(
         }
     }
 
-    let target = |name: &str| {
-        changes[0].children[1].children[0]
-            .get(name)
-            .unwrap_or_default()
-            .to_string()
-    };
-    let counters = ["admin_epoch", "epoch", "num_updates"];
-    let from = counters.iter().fold(Element::new("source"), |e, name| {
-        e.set(name, running.get(name).unwrap_or("0"))
-    });
-    let to = counters
-        .iter()
-        .fold(Element::new("target"), |e, name| e.set(name, target(name)));
-    deletions.extend(changes);
+    // The header of the patch has the counters before and after it. The latter are in `<change-result><cib>` of the version change.
+    let new_root = &changes[0].children[1].children[0];
+    let mut from = Element::new("source");
+    let mut to = Element::new("target");
+    for counter in ["admin_epoch", "epoch", "num_updates"] {
+        from = from.set(counter, running.get(counter).unwrap_or("0"));
+        to = to.set(counter, new_root.get(counter).unwrap_or_default());
+    }
 
     let patch = Element::new("diff")
         .set("format", 2)
         .with([Element::new("version").with([from, to])]);
-    Ok(patch.with(deletions).to_string())
+    Ok(patch.with(deletions).with(changes).to_string())
 }
 
 /// Sets the counters of the configuration.
@@ -142,7 +136,9 @@ fn compare(path: &str, current: &Element, wanted: &Element, deletions: &mut Vec<
                 false
             }
         };
-        position += usize::from(kept);
+        if kept {
+            position += 1;
+        }
     }
 
     for element in wanted
@@ -176,6 +172,7 @@ fn nodes(current: &Element, wanted: &Element, deletions: &mut Vec<Element>, chan
     }
 }
 
+/// Copies the meta attributes that commands have set from the running packages into the wanted ones.
 fn keep_runtime_settings(current: &Element, wanted: &mut Element) {
     for package in wanted.children.iter_mut().filter(|resource| is_package(resource)) {
         let running = current
@@ -183,17 +180,20 @@ fn keep_runtime_settings(current: &Element, wanted: &mut Element) {
             .iter()
             .find(|other| is_package(other) && other.id() == package.id());
         // Depending on its version, crm_resource adds them to our set or to one of its own.
-        let sets = running.into_iter().flat_map(|running| &running.children);
-        for set in sets.filter(|set| set.name == "meta_attributes") {
+        let meta_sets = running
+            .into_iter()
+            .flat_map(|running| &running.children)
+            .filter(|set| set.name == "meta_attributes");
+        for set in meta_sets {
             let mut kept = set.clone();
             kept.children
                 .retain(|pair| pair.get("name").is_some_and(|name| RUNTIME.contains(&name)));
             match package
                 .children
                 .iter_mut()
-                .find(|own| own.name == set.name && own.id() == set.id())
+                .find(|ours| ours.name == set.name && ours.id() == set.id())
             {
-                Some(own) => own.children.extend(kept.children),
+                Some(ours) => ours.children.extend(kept.children),
                 None if kept.children.is_empty() => {}
                 None => package.children.push(kept),
             }
@@ -201,18 +201,19 @@ fn keep_runtime_settings(current: &Element, wanted: &mut Element) {
     }
 }
 
+/// Keeps the constraints that disable the switching of packages, and adds one for each package that is new.
 fn keep_switching(configuration: &Element, current: &Element, packages: &[PackageConfig], wanted: &mut Element) {
     let resources = configuration.child("resources");
     for package in packages {
         let constraint = no_auto(&package.name);
         let running = current.children.iter().find(|other| other.id() == constraint.id());
-        let mut known = resources
+        let is_known = resources
             .into_iter()
             .flat_map(|resources| &resources.children)
-            .filter(|other| is_package(other));
+            .any(|other| is_package(other) && other.id() == *package.name);
         match running {
             Some(running) => wanted.children.push(running.clone()),
-            None if known.any(|other| other.id() == *package.name) => {}
+            None if is_known => {}
             None => wanted.children.push(constraint),
         }
     }

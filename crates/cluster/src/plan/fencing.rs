@@ -81,6 +81,8 @@ pub fn names_plug<'a>(mut parameters: impl Iterator<Item = &'a str>) -> bool {
     parameters.any(|name| matches!(name, "plug" | "port"))
 }
 
+/// The resource for one FENCE_AGENT of a node. Parameters are added only where the cluster file does not set them. `has_advantage`
+/// delays the fencing of this node by [`ADVANTAGE`].
 fn node_device(node: &Node, level: usize, device: &FenceDevice, has_advantage: bool) -> Fencing {
     let id = format!("sg-fence-{}-{level}", node.name);
     let names = || device.parameters.iter().map(|(name, _)| name.as_str());
@@ -142,14 +144,14 @@ fn node_device(node: &Node, level: usize, device: &FenceDevice, has_advantage: b
 
 pub(super) fn devices(cluster: &ClusterConfig) -> Vec<Fencing> {
     let mut devices = Vec::new();
-    let undecided = cluster.nodes.len() == 2 && cluster.quorum_server.is_none();
+    let needs_tiebreak = cluster.nodes.len() == 2 && cluster.quorum_server.is_none();
     for (position, node) in cluster.nodes.iter().enumerate() {
         // Pacemaker has a built-in device for watchdogs.
         devices.extend(
             (1..)
                 .zip(&node.fencing)
                 .filter(|(_, device)| !is_watchdog(device))
-                .map(|(level, device)| node_device(node, level, device, undecided && position == 0)),
+                .map(|(level, device)| node_device(node, level, device, needs_tiebreak && position == 0)),
         );
     }
 

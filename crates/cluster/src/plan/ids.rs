@@ -1,5 +1,7 @@
-//! Ids are made of names, and names may have the characters between them: `sg-a-at-b` is the package `a` on node `b`, and may be
-//! part of the package `a-at-b`. Pacemaker refuses a configuration in which an id stands twice.
+//! Makes the ids in Pacemaker's configuration unique; Pacemaker refuses a configuration with a duplicate.
+//!
+//! Ids are names joined by hyphens, and names may contain hyphens too. So `sg-a-at-b`, which places the package `a` on the node `b`, can
+//! collide with an id of the package `a-at-b`.
 
 use std::collections::BTreeSet;
 
@@ -26,27 +28,30 @@ pub(super) fn make_unique(configuration: &mut Element, packages: &[PackageConfig
 
     for section in &mut configuration.children {
         for element in &mut section.children {
-            let resource = section.name == "resources";
-            rename(element, resource, &mut taken);
+            let is_resource = section.name == "resources";
+            rename(element, is_resource, &mut taken);
         }
     }
 }
 
 fn take_all(element: &Element, taken: &mut BTreeSet<String>) {
     taken.insert(element.id().to_string());
-    element.children.iter().for_each(|child| take_all(child, taken));
+    for child in &element.children {
+        take_all(child, taken);
+    }
 }
 
-/// `keeps`: the id of the element was taken for it.
-fn rename(element: &mut Element, keeps: bool, taken: &mut BTreeSet<String>) {
-    // The copies of a package that runs on several nodes are found by this id.
-    let copies = element.name == "clone"
+/// Appends `.2`, `.3` and so on to the ids in this element that are taken. `is_reserved`: the element's own id is in `taken` on its
+/// behalf, and stays.
+fn rename(element: &mut Element, is_reserved: bool, taken: &mut BTreeSet<String>) {
+    // The instances of a package that runs on several nodes are found by the id of the primitive in its clone.
+    let is_package_clone = element.name == "clone"
         && element
             .children
             .iter()
             .any(|child| child.get("type") == Some("package"));
     if let Some((_, id)) = element.attributes.iter_mut().find(|(name, _)| name == "id")
-        && !keeps
+        && !is_reserved
     {
         let wanted = id.clone();
         let mut number = 1;
@@ -57,7 +62,7 @@ fn rename(element: &mut Element, keeps: bool, taken: &mut BTreeSet<String>) {
     }
 
     for child in &mut element.children {
-        let keeps = copies && child.name == "primitive";
-        rename(child, keeps, taken);
+        let is_reserved = is_package_clone && child.name == "primitive";
+        rename(child, is_reserved, taken);
     }
 }

@@ -25,21 +25,25 @@ impl<'a> SubnetMonitors<'a> {
     /// The node attributes that are 1 or more while a node reaches the subnet.
     pub fn attributes(&self, subnet: &Subnet) -> Vec<String> {
         let mut names = vec![format!("sg-net-{}", id_part(subnet))];
-        names.extend(self.polled(subnet).map(|_| format!("sg-ping-{}", id_part(subnet))));
+        if self.polled(subnet).is_some() {
+            names.push(format!("sg-ping-{}", id_part(subnet)));
+        }
         names
     }
 
-    /// The SUBNET of the cluster file whose targets are asked.
+    /// The SUBNET of the cluster file, if it has IP_MONITOR on, so that its polling targets are pinged.
     fn polled(&self, subnet: &Subnet) -> Option<&MonitoredSubnet> {
-        let mut monitored = self.cluster.subnets.iter();
-        monitored.find(|monitored| monitored.ip_monitor && monitored.subnet.address == subnet.address)
+        self.cluster
+            .subnets
+            .iter()
+            .find(|monitored| monitored.ip_monitor && monitored.subnet.address == subnet.address)
     }
 
     pub fn resources(&self) -> Vec<Element> {
         let mut resources = Vec::new();
         for subnet in &self.subnets {
             let id = format!("sg-net-{}", id_part(subnet));
-            resources.push(self.clone(&id, "heartbeat", "ethmonitor", self.link_parameters(&id, subnet)));
+            resources.push(self.monitor_clone(&id, "heartbeat", "ethmonitor", self.link_parameters(&id, subnet)));
             if let Some(polled) = self.polled(subnet) {
                 let id = format!("sg-ping-{}", id_part(subnet));
                 let targets: Vec<String> = polled.polling_targets.iter().map(ToString::to_string).collect();
@@ -51,13 +55,14 @@ impl<'a> SubnetMonitors<'a> {
                     ("dampen", "0".to_string()),
                 ];
                 let parameters = Element::pairs("instance_attributes", &format!("{id}-parameters"), parameters);
-                resources.push(self.clone(&id, "pacemaker", "ping", parameters.into_iter().collect()));
+                resources.push(self.monitor_clone(&id, "pacemaker", "ping", parameters.into_iter().collect()));
             }
         }
         resources
     }
 
-    fn clone(&self, id: &str, provider: &str, agent: &str, parameters: Vec<Element>) -> Element {
+    /// A clone resource, which runs a monitoring agent on every node.
+    fn monitor_clone(&self, id: &str, provider: &str, agent: &str, parameters: Vec<Element>) -> Element {
         let monitor = Element::with_id("op", format!("{id}-monitor"))
             .set("name", "monitor")
             .set(
@@ -74,7 +79,7 @@ impl<'a> SubnetMonitors<'a> {
         Element::with_id("clone", id).with([primitive])
     }
 
-    /// The interface may have another name on each node.
+    /// The parameters of the agent that watches the link. The interface may have another name on each node.
     fn link_parameters<'s>(&'s self, id: &'s str, subnet: &Subnet) -> Vec<Element> {
         let interfaces = self
             .cluster

@@ -22,8 +22,8 @@ const NO_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// When a node that could not run a package may be tried again: its fault may be fixed by then. A package whose service has
 /// failed there stays away; its agent sees to that.
 const RETRY: Duration = Duration::from_secs(60);
-/// More than any node can have, and less than what keeps a package where it runs: a node with this score is not chosen, and a
-/// running package is not halted for it.
+/// A score that outweighs the preference for any node, but not the stickiness that keeps a package where it runs. A node with this
+/// score is not chosen, and a running package is not halted for it.
 const NOT_CHOSEN: &str = "-999999";
 
 /// The resource: `ocf:dsau:package`, as a clone when the package runs on several nodes at once. The outer one has the name of
@@ -31,92 +31,18 @@ const NOT_CHOSEN: &str = "-999999";
 pub(super) fn resource(cluster: &ClusterConfig, relations: Relations<'_>, fenced: bool) -> Element {
     let package = relations.package;
     let name = package.name.as_str();
-    let seconds = |time: Option<Duration>| time.map_or(0, |time| time.as_secs()).to_string();
-    let subnets: Vec<String> = package
-        .subnets
-        .iter()
-        .map(|subnet| subnet.address.to_string())
-        .collect();
-
-    let mut parameters = vec![
-        ("package", name.to_string()),
-        ("run_script", package.run_script.to_string_lossy().into_owned()),
-        ("halt_script", package.halt_script.to_string_lossy().into_owned()),
-        ("run_timeout", seconds(package.run_timeout)),
-        ("halt_timeout", seconds(package.halt_timeout)),
-    ];
-    parameters.extend(
-        package
-            .log
-            .as_ref()
-            .map(|log| ("log", log.to_string_lossy().into_owned())),
-    );
-    if !subnets.is_empty() {
-        parameters.push(("subnets", subnets.join(" ")));
-    }
-
-    if !package.services.is_empty() {
-        let services = package
-            .services
-            .iter()
-            .map(|service| format!("{}={}", service.name.as_str(), service.halt_timeout.as_secs()));
-        parameters.push(("services", services.collect::<Vec<_>>().join(" ")));
-    }
-    if package.is_modular() {
-        parameters.push(("modules", modules_digest(package)));
-    }
-
-    let operation = |operation: &str, interval: &str, timeout: Duration, on_fail: &str| {
-        Element::with_id("op", format!("sg-{name}-{operation}"))
-            .set("name", operation)
-            .set("interval", interval)
-            .set("timeout", format!("{}s", timeout.as_secs()))
-            .set("on-fail", on_fail)
-    };
-    let timeout = |time: Option<Duration>| time.map_or(NO_TIMEOUT, |time| time + MARGIN);
-    let fail_fast = fenced && package.services.iter().any(|service| service.fail_fast);
-    let after_failure = if fail_fast { "fence" } else { "restart" };
-    let mut operations = Element::new("operations").with([
-        operation("start", "0", timeout(package.run_timeout), "restart"),
-        // A package that cannot be halted may still write to its disks: nobody else starts it.
-        operation(
-            "stop",
-            "0",
-            timeout(package.halt_timeout),
-            if package.node_fail_fast && fenced {
-                "fence"
-            } else {
-                "block"
-            },
-        ),
-        // The agent reports a dead service at once; this is for what it did not see.
-        operation("monitor", "10s", Duration::from_secs(30), after_failure),
-    ]);
-    if package.is_modular() {
-        // A change halts some parts and starts others.
-        let both = timeout(package.halt_timeout) + timeout(package.run_timeout);
-        // Pacemaker 2.0 has the first name for it.
-        let reloads = ["reload", "reload-agent"].map(|name| operation(name, "0", both, "restart"));
-        operations.children.extend(reloads);
-    }
-
-    if fail_fast {
-        // The agent reports a dead service with `crm_resource --fail`, which Pacemaker handles as a failure of this operation.
-        let reported = operation("asyncmon", "0", Duration::from_secs(30), after_failure);
-        operations.children.push(reported);
-    }
-
     let agent = |id: &str| {
+        let parameters = Element::pairs(
+            "instance_attributes",
+            &format!("sg-{name}-parameters"),
+            parameters(package),
+        );
         Element::with_id("primitive", id)
             .set("class", "ocf")
             .set("provider", "dsau")
             .set("type", "package")
-            .with(Element::pairs(
-                "instance_attributes",
-                &format!("sg-{name}-parameters"),
-                parameters,
-            ))
-            .with([operations])
+            .with(parameters)
+            .with([operations(package, fenced)])
     };
 
     let meta = Element::pairs("meta_attributes", &format!("sg-{name}-meta"), meta(relations));
@@ -132,8 +58,86 @@ pub(super) fn resource(cluster: &ClusterConfig, relations: Relations<'_>, fenced
     }
 }
 
-/// Changes with the parameters of the modules, so that Pacemaker has the agent reload them. They stay out of its configuration, which
-/// more users can read.
+/// The parameters of the resource agent.
+fn parameters(package: &PackageConfig) -> Vec<(&'static str, String)> {
+    let seconds = |time: Option<Duration>| time.map_or(0, |time| time.as_secs()).to_string();
+    let subnets: Vec<String> = package
+        .subnets
+        .iter()
+        .map(|subnet| subnet.address.to_string())
+        .collect();
+
+    let mut parameters = vec![
+        ("package", package.name.as_str().to_string()),
+        ("run_script", package.run_script.to_string_lossy().into_owned()),
+        ("halt_script", package.halt_script.to_string_lossy().into_owned()),
+        ("run_timeout", seconds(package.run_timeout)),
+        ("halt_timeout", seconds(package.halt_timeout)),
+    ];
+    if let Some(log) = &package.log {
+        parameters.push(("log", log.to_string_lossy().into_owned()));
+    }
+    if !subnets.is_empty() {
+        parameters.push(("subnets", subnets.join(" ")));
+    }
+
+    if !package.services.is_empty() {
+        let services = package
+            .services
+            .iter()
+            .map(|service| format!("{}={}", service.name.as_str(), service.halt_timeout.as_secs()));
+        parameters.push(("services", services.collect::<Vec<_>>().join(" ")));
+    }
+    if package.is_modular() {
+        parameters.push(("modules", modules_digest(package)));
+    }
+    parameters
+}
+
+/// The timeouts of the agent's operations, and what follows if one fails. A node is fenced for a failure only if `fenced`.
+fn operations(package: &PackageConfig, fenced: bool) -> Element {
+    let name = package.name.as_str();
+
+    let operation = |operation: &str, interval: &str, timeout: Duration, on_fail: &str| {
+        Element::with_id("op", format!("sg-{name}-{operation}"))
+            .set("name", operation)
+            .set("interval", interval)
+            .set("timeout", format!("{}s", timeout.as_secs()))
+            .set("on-fail", on_fail)
+    };
+    let timeout = |time: Option<Duration>| time.map_or(NO_TIMEOUT, |time| time + MARGIN);
+    let fail_fast = fenced && package.services.iter().any(|service| service.fail_fast);
+    let after_failure = if fail_fast { "fence" } else { "restart" };
+    // A package that cannot be halted may still write to its disks: nobody else starts it.
+    let after_failed_halt = if package.node_fail_fast && fenced {
+        "fence"
+    } else {
+        "block"
+    };
+    let mut operations = Element::new("operations").with([
+        operation("start", "0", timeout(package.run_timeout), "restart"),
+        operation("stop", "0", timeout(package.halt_timeout), after_failed_halt),
+        // The agent reports a dead service at once; this is for what it did not see.
+        operation("monitor", "10s", Duration::from_secs(30), after_failure),
+    ]);
+    if package.is_modular() {
+        // A change halts some parts and starts others.
+        let both = timeout(package.halt_timeout) + timeout(package.run_timeout);
+        // Pacemaker 2.0 calls the operation `reload`, and later versions `reload-agent`.
+        let reloads = ["reload", "reload-agent"].map(|name| operation(name, "0", both, "restart"));
+        operations.children.extend(reloads);
+    }
+
+    if fail_fast {
+        // The agent reports a dead service with `crm_resource --fail`, which Pacemaker handles as a failure of this operation.
+        let reported = operation("asyncmon", "0", Duration::from_secs(30), after_failure);
+        operations.children.push(reported);
+    }
+    operations
+}
+
+/// A digest that changes with the parameters of the modules, so that Pacemaker has the agent reload them. The parameters themselves stay
+/// out of Pacemaker's configuration, which more users can read.
 fn modules_digest(package: &PackageConfig) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, files::module_environment(package).as_bytes());
     digest.as_ref()[..12].iter().map(|byte| format!("{byte:02x}")).collect()
@@ -165,15 +169,13 @@ fn meta(relations: Relations<'_>) -> Vec<(&'static str, String)> {
         meta.push(("interleave", "true".to_string()));
     }
 
-    meta.extend(
-        package
-            .priority
-            .is_some()
-            .then(|| ("priority", rank(package).to_string())),
-    );
+    if package.priority.is_some() {
+        meta.push(("priority", rank(package).to_string()));
+    }
     meta
 }
 
+/// The utilization of a package. It counts as at least one package; its other weights are in thousandths.
 fn weights(cluster: &ClusterConfig, package: &PackageConfig) -> Vec<(String, u32)> {
     let is_limit = |weight: &&Weight| *weight.name == PACKAGE_LIMIT;
     let of_limit = package.weights.iter().find(is_limit);
@@ -193,7 +195,7 @@ fn weights(cluster: &ClusterConfig, package: &PackageConfig) -> Vec<(String, u32
     weights
 }
 
-/// The utilization attribute of a capacity; none can be taken for the number of packages.
+/// The utilization attribute of a capacity; the prefix keeps it apart from [`PACKAGES`].
 pub(super) fn weight_name(capacity: &str) -> String {
     format!("sg-{capacity}")
 }
@@ -235,13 +237,15 @@ pub(super) fn constraints(
 ) -> Vec<Element> {
     let package = relations.package;
     let name = package.name.as_str();
-    let at = |(node, score): (&str, u32)| {
+    let location_on = |(node, score): (&str, u32)| {
         Element::with_id("rsc_location", format!("sg-{name}-at-{node}"))
             .set("rsc", name)
             .set("node", node)
             .set("score", score)
     };
-    let mut constraints: Vec<Element> = scores(cluster, relations).into_iter().map(at).collect();
+    let mut constraints: Vec<Element> = scores(cluster, relations).into_iter().map(location_on).collect();
+
+    // The package does not start on a node where it is disabled, but keeps running if it is there already.
     let off = [
         ("off", format!("sg-off-{name}"), Some("1")),
         ("own", format!("sg-own-{name}"), None),
@@ -259,7 +263,8 @@ pub(super) fn constraints(
                 .set("operation", "lt")
                 .set("value", 1)
                 .set("type", "number");
-            location.children[0].children.push(down);
+            let rule = &mut location.children[0];
+            rule.children.push(down);
             constraints.push(location);
         }
     }
@@ -299,7 +304,8 @@ fn resource_bans(name: &str, resource: &GenericResource) -> [Element; 2] {
     };
 
     let mut down = ban(name, &id, "-INFINITY", []);
-    down.children[0].children = vec![expression("set").set("operation", "defined"), is_down];
+    let rule = &mut down.children[0];
+    rule.children = vec![expression("set").set("operation", "defined"), is_down];
     let unset = [
         ("value", attribute.clone(), None),
         ("own", format!("sg-own-{name}"), None),

@@ -131,7 +131,7 @@ pub struct ServiceDetail {
     pub status: &'static str,
     /// How often it may be started again, as a number or `unlimited`; 0 until it was started.
     pub max_restarts: String,
-    /// How often it was.
+    /// How often it has been restarted.
     pub restarts: u32,
 }
 
@@ -194,13 +194,15 @@ fn node_detail(
     state: Option<&EngineState>,
     report: Option<&NodeReport>,
 ) -> NodeDetail {
-    let device = |id: String| match state.and_then(|state| state.resource(&id)) {
+    let device_status = |id: String| match state.and_then(|state| state.resource(&id)) {
         None => "unknown",
         Some(device) if device.role == "Started" && !device.failed => "up",
         Some(_) => "down",
     };
-    let agents = node.fencing.iter().enumerate();
-    let mut fencing: Vec<(String, &'static str)> = agents
+    let mut fencing: Vec<(String, &'static str)> = node
+        .fencing
+        .iter()
+        .enumerate()
         .map(|(index, agent)| {
             // Pacemaker does not stay up on a node whose sbd does not run.
             let status = if crate::plan::is_watchdog(agent) {
@@ -208,16 +210,17 @@ fn node_detail(
                     |state: &EngineState| state.nodes.iter().any(|other| other.name == *node.name && other.online);
                 if state.is_some_and(online) { "up" } else { "unknown" }
             } else {
-                device(format!("sg-fence-{}-{}", node.name, index + 1))
+                device_status(format!("sg-fence-{}-{}", node.name, index + 1))
             };
             (agent.agent.to_string(), status)
         })
         .collect();
     if let Some(lun) = &node.lock_lun {
-        fencing.push((lun.display().to_string(), device("sg-fence-lock".to_string())));
+        fencing.push((lun.display().to_string(), device_status("sg-fence-lock".to_string())));
     }
 
     let interfaces = node.interfaces.iter().map(|interface| {
+        // `None` if the node has not answered, and `Some(None)` if it lacks the interface.
         let found = report.map(|report| report.interfaces.iter().find(|found| found.name == *interface.name));
         InterfaceStatus {
             name: interface.name.to_string(),
@@ -275,15 +278,17 @@ fn package_detail(
         }),
     });
     let nodes: Vec<PackageNode> = nodes.collect();
-    let report = owners.first().map(|owner| reports.get(owner));
+
+    let owner_report = owners.first().and_then(|owner| reports.get(owner));
+    let reported = owner_report.and_then(|report| report.services.get(name));
     let services = package.services.iter().map(|service| {
-        let running = report.flatten().and_then(|report| report.services.get(name));
-        let found = running.and_then(|services| services.iter().find(|found| found.name == *service.name));
+        let found = reported.and_then(|services| services.iter().find(|found| found.name == *service.name));
         ServiceDetail {
             name: service.name.to_string(),
-            status: match (found, report) {
-                (Some(found), _) if found.status == ServiceStatus::Up => "up",
-                (None, Some(_)) if running.is_none() => "unknown",
+            status: match found {
+                Some(found) if found.status == ServiceStatus::Up => "up",
+                // The package is running, but its node has not reported its services.
+                None if !owners.is_empty() && reported.is_none() => "unknown",
                 _ => "down",
             },
             max_restarts: match found {
@@ -297,18 +302,19 @@ fn package_detail(
     });
 
     let subnet = |subnet: &Subnet| {
-        let on = |node: &PackageNode| (node.name.clone(), subnet_status(cluster, subnet, state, &node.name));
-        (subnet.to_string(), nodes.iter().map(on).collect())
+        let status_on = |node: &PackageNode| (node.name.clone(), subnet_status(cluster, subnet, state, &node.name));
+        (subnet.to_string(), nodes.iter().map(status_on).collect())
     };
     let resource = |resource: &GenericResource| {
         let attribute = GenericResource::attribute(&resource.name);
-        let on = |node: &PackageNode| {
+        let status_on = |node: &PackageNode| {
             let value = state.and_then(|state| state.attribute(&node.name, &attribute));
             let status = value.map_or("unknown", |value| if resource.is_up(value) { "up" } else { "down" });
             (node.name.clone(), status)
         };
-        (resource.name.to_string(), nodes.iter().map(on).collect())
+        (resource.name.to_string(), nodes.iter().map(status_on).collect())
     };
+
     PackageDetail {
         kind: match package.kind {
             PackageType::Failover => "failover",
@@ -354,7 +360,7 @@ fn subnet_status(cluster: &ClusterConfig, subnet: &Subnet, state: Option<&Engine
         let value = state.attribute(node, &name)?;
         value.parse::<i64>().ok()
     });
-    // A missing value bans no node: see the constraints of the plan.
+    // A missing value counts as up, because the constraints of `plan` do not keep the package off such a node either.
     if values.flatten().any(|value| value < 1) {
         "down"
     } else {

@@ -105,6 +105,7 @@ struct Metrics<'a> {
 }
 
 impl Metrics<'_> {
+    /// Begins a metric. The following calls of `sample` give its values.
     fn family(&mut self, name: &'static str, help: &str) {
         self.name = name;
         let _ = writeln!(
@@ -137,6 +138,8 @@ pub fn metrics(
         text: String::new(),
     };
     let packages = packages(cluster, selection);
+    let summary = Summary::of(cluster, details, troubles);
+
     out.family("up", "Whether the cluster is running and has quorum.");
     out.sample(&[], u8::from(cluster.status == "up"));
     out.family(
@@ -145,24 +148,24 @@ pub fn metrics(
     );
     out.sample(&[], details.tolerated_failures.unwrap_or_default());
     out.family("warnings", "The number of cmviewcl warnings.");
-
-    let summary = Summary::of(cluster, details, troubles);
     out.sample(&[], summary.warnings().count());
     out.family("ok", "Whether everything runs that should, and could fail over.");
     out.sample(&[], u8::from(summary.is_ok()));
+
     out.family("node_up", "Whether the node is running in the cluster.");
     for node in nodes(cluster, selection) {
         out.sample(&[("node", &node.name)], u8::from(node.state == "running"));
     }
+
     out.family("package_up", "Whether the package is up.");
     for package in &packages {
         out.sample(&[("package", &package.name)], u8::from(package.status == "up"));
     }
+
     out.family(
         "package_ready",
         "Whether the node has passed its check for the package.",
     );
-
     for package in &packages {
         for node in details
             .packages
@@ -208,27 +211,29 @@ pub fn metrics(
 }
 
 fn event_metrics(out: &mut Metrics<'_>, events: &[&Event]) {
-    // By the label and the name of the subject, and the kind of event: their number and the latest.
+    // Events are grouped by label (`node` or `package`), the name of that node or package, and their kind. Each group has the number of
+    // its events and the latest one.
     let mut groups: BTreeMap<(&str, &str, &str), (usize, &Event)> = BTreeMap::new();
     for event in events.iter().filter(|event| event.kind != EventKind::Command) {
         let node = event.from.as_deref().or(event.to.as_deref()).unwrap_or_default();
-        let (label, name) = event
-            .package
-            .as_deref()
-            .map_or(("node", node), |package| ("package", package));
-        let group = groups.entry((label, name, event.kind.name())).or_insert((0, event));
-        *group = (group.0 + 1, event);
+        let (label, name) = match event.package.as_deref() {
+            Some(package) => ("package", package),
+            None => ("node", node),
+        };
+        let (count, latest) = groups.entry((label, name, event.kind.name())).or_insert((0, event));
+        *count += 1;
+        *latest = event;
     }
 
     out.family("events", "The number of events of this type in the history.");
     for ((label, name, kind), (count, _)) in &groups {
         out.sample(&[(label, name), ("event", kind)], count);
     }
+
     out.family(
         "last_event_timestamp_seconds",
         "The time of the latest event of this type.",
     );
-
     for ((label, name, kind), (_, event)) in &groups {
         let [from, to] = [&event.from, &event.to].map(|node| node.as_deref().unwrap_or_default());
         let labels = [

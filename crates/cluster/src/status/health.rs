@@ -13,7 +13,7 @@ use dsau_base::sys::{Paths, child};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Health {
     pub name: String,
-    /// There is no reason; the value of `dsau_cluster_ok`.
+    /// The cluster has no warnings. This is the value of the metric `dsau_cluster_ok`.
     pub ok: bool,
     #[serde(rename = "warnings")]
     pub reasons: Vec<Reason>,
@@ -26,7 +26,7 @@ pub struct Health {
 pub struct Planned {
     #[serde(flatten)]
     pub halts: PlannedHalts,
-    /// Those that it accounts for.
+    /// The warnings that this maintenance explains.
     #[serde(rename = "warnings")]
     pub reasons: Vec<Reason>,
 }

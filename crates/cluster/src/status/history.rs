@@ -10,20 +10,27 @@ use dsau_base::text::columns;
 
 /// The selected events. A halt and the start that follows from it are one move, and commands appear only as causes, unless `all`.
 pub fn entries<'a>(events: &'a [Event], selection: &Selection, all: bool) -> Vec<&'a Event> {
-    let completed: BTreeSet<_> = events
+    // The events that a later one continues, each identified by its package and its `order`.
+    let continued: BTreeSet<_> = events
         .iter()
         .filter_map(|event| Some((event.package.as_ref()?, event.follows?)))
         .collect();
-    let among = |names: &[String], event: &Event, fields: &[&Option<String>]| {
-        let mut named = fields.iter().copied().flatten().chain(&event.targets);
-        names.is_empty() || named.any(|name| names.contains(name))
+    // Whether one of the selected names is in these fields or among the targets of the event. An empty selection matches all events.
+    let mentions = |names: &[String], event: &Event, fields: &[&Option<String>]| {
+        names.is_empty()
+            || fields
+                .iter()
+                .copied()
+                .flatten()
+                .chain(&event.targets)
+                .any(|name| names.contains(name))
     };
     let shown = |event: &&Event| {
-        let begins_move = |package| completed.contains(&(package, event.order));
-        let detail = event.kind == EventKind::Command || event.package.as_ref().is_some_and(begins_move);
-        (all || !detail)
-            && among(&selection.packages, event, &[&event.package])
-            && among(&selection.nodes, event, &[&event.from, &event.to])
+        let begins_move = |package| continued.contains(&(package, event.order));
+        let is_detail = event.kind == EventKind::Command || event.package.as_ref().is_some_and(begins_move);
+        (all || !is_detail)
+            && mentions(&selection.packages, event, &[&event.package])
+            && mentions(&selection.nodes, event, &[&event.from, &event.to])
     };
     events.iter().filter(shown).collect()
 }

@@ -18,7 +18,7 @@ impl Lines {
         let _ = writeln!(self.text, "{}{attribute}={value}", self.prefix);
     }
 
-    /// What follows in `fill` belongs to this object; its first attribute is its name.
+    /// Writes the lines of an object with `kind:name|` added to the prefix: first its name, then what `fill` writes.
     fn within(&mut self, kind: &str, name: &str, fill: impl FnOnce(&mut Lines)) {
         let outer = self.prefix.len();
         let _ = write!(self.prefix, "{kind}:{name}|");
@@ -27,7 +27,7 @@ impl Lines {
         self.prefix.truncate(outer);
     }
 
-    /// The same for an object that the user has selected.
+    /// As `within`, for the one object that the user has selected, which gets no prefix.
     fn selected(&mut self, name: &str, fill: impl FnOnce(&mut Lines)) {
         self.say("name", name);
         fill(self);
@@ -55,7 +55,7 @@ pub fn lines(cluster: &ClusterStatus, selection: &Selection, details: &Details, 
         out.say("status", cluster.status);
         out.say("summary", summary.cluster());
         if let Some(quorum) = details.quorum {
-            out.say("quorate", if quorum.quorate { "yes" } else { "no" });
+            out.say("quorate", yes_no(quorum.quorate));
             out.say("votes", quorum.votes);
             out.say("expected_votes", quorum.expected);
             out.say("needed_votes", quorum.needed);
@@ -94,8 +94,8 @@ pub fn lines(cluster: &ClusterStatus, selection: &Selection, details: &Details, 
     out.text
 }
 
-fn yes(yes: bool) -> &'static str {
-    if yes { "yes" } else { "no" }
+fn yes_no(value: bool) -> &'static str {
+    if value { "yes" } else { "no" }
 }
 
 fn node_lines(out: &mut Lines, node: &NodeStatus, detail: Option<&NodeDetail>, summary: &Summary) {
@@ -104,12 +104,12 @@ fn node_lines(out: &mut Lines, node: &NodeStatus, detail: Option<&NodeDetail>, s
     out.say("summary", summary.node(node));
     let Some(detail) = detail else { return };
 
-    out.say("stays_out", yes(detail.stays_out));
+    out.say("stays_out", yes_no(detail.stays_out));
     if let Some((name, status, state)) = &detail.quorum_server {
         out.within("quorum_server", name, |out| {
             out.say("status", status);
             out.say("state", state);
-            out.say("tls", detail.has_tls.map_or("unknown", yes));
+            out.say("tls", detail.has_tls.map_or("unknown", yes_no));
         });
     }
 
@@ -148,15 +148,15 @@ fn package_lines(out: &mut Lines, package: &PackageStatus, details: &Details, su
     out.say("halt_script", &detail.halt_script);
     out.say("script_log_file", &detail.log);
     out.say("style", detail.style);
-    out.say("last_halt_failed", yes(package.state == "halt_aborted"));
-    out.say("online_modification_failed", yes(detail.modification_failed));
+    out.say("last_halt_failed", yes_no(package.state == "halt_aborted"));
+    out.say("online_modification_failed", yes_no(detail.modification_failed));
 
     for (index, node) in detail.nodes.iter().enumerate() {
         out.within("node", &node.name, |out| {
             out.say("status", if node.current { package.status } else { "down" });
             out.say("switching", enabled(node.switching));
             out.say("order", index + 1);
-            out.say("ready", node.is_ready.map_or("unknown", yes));
+            out.say("ready", node.is_ready.map_or("unknown", yes_no));
             let subnets = detail.subnets.iter().map(|subnet| ("subnet", subnet));
             let resources = detail.resources.iter().map(|resource| ("generic_resource", resource));
             for (kind, (name, status)) in subnets.chain(resources) {
@@ -181,14 +181,14 @@ fn package_lines(out: &mut Lines, package: &PackageStatus, details: &Details, su
     for dependency in &detail.dependencies {
         out.within("dependency", &dependency.name, |out| {
             out.say("condition", &dependency.condition);
-            let on = |node: &String| dependency.satisfied.get(node).copied().unwrap_or(false);
+            let holds_on = |node: &String| dependency.satisfied.get(node).copied().unwrap_or(false);
             // A package that is down needs one node where it could run.
             let satisfied = if package.nodes.is_empty() {
                 dependency.satisfied.values().any(|satisfied| *satisfied)
             } else {
-                package.nodes.iter().all(on)
+                package.nodes.iter().all(holds_on)
             };
-            out.say("satisfied", if satisfied { "yes" } else { "no" });
+            out.say("satisfied", yes_no(satisfied));
         });
     }
 }

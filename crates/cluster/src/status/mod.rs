@@ -41,14 +41,18 @@ impl ClusterStatus {
     pub fn apply_modes(&mut self, modes: &BTreeMap<String, Mode>) {
         for (name, mode) in modes {
             match mode {
-                Mode::Detached(nodes) => nodes.iter().for_each(|node| self.mark_detached(name, node)),
+                Mode::Detached(nodes) => {
+                    for node in nodes {
+                        self.mark_detached(name, node);
+                    }
+                }
                 Mode::Maintenance { .. } => {
-                    let settled = self
-                        .packages
-                        .iter_mut()
-                        .filter(|package| package.name == *name)
-                        .filter(|package| ["running", "halted", "failed"].contains(&package.state));
-                    settled.for_each(|package| package.state = "maintenance");
+                    for package in &mut self.packages {
+                        let is_settled = ["running", "halted", "failed"].contains(&package.state);
+                        if package.name == *name && is_settled {
+                            package.state = "maintenance";
+                        }
+                    }
                 }
             }
         }
@@ -56,25 +60,28 @@ impl ClusterStatus {
 
     /// Shows the packages that seem down as unknown: a node that was not asked may run them.
     pub fn mark_down_as_unknown(&mut self) {
-        self.packages
-            .iter_mut()
-            .filter(|package| package.status == "down" && package.nodes.is_empty())
-            .for_each(|package| (package.status, package.state) = ("unknown", "unknown"));
+        for package in &mut self.packages {
+            if package.status == "down" && package.nodes.is_empty() {
+                package.status = "unknown";
+                package.state = "unknown";
+            }
+        }
     }
 
     /// Shows that a node which seems halted has not been asked.
     pub fn mark_unasked(&mut self, name: &str) {
-        let halted = self
-            .nodes
-            .iter_mut()
-            .filter(|node| node.name == name && node.state == "halted");
-        halted.for_each(|node| node.state = "unknown");
+        for node in &mut self.nodes {
+            if node.name == name && node.state == "halted" {
+                node.state = "unknown";
+            }
+        }
     }
 
     /// Shows that a package runs on a halted node.
     pub fn mark_detached(&mut self, name: &str, node: &str) {
         for package in self.packages.iter_mut().filter(|package| package.name == name) {
-            (package.status, package.state) = ("detached", "detached");
+            package.status = "detached";
+            package.state = "detached";
             if !package.nodes.iter().any(|other| other == node) {
                 package.nodes.push(node.to_string());
             }
@@ -181,9 +188,12 @@ pub fn halted(configured: &Configured<'_>) -> ClusterStatus {
 pub fn unknown(configured: &Configured<'_>) -> ClusterStatus {
     let mut cluster = halted(configured);
     cluster.status = "unknown";
-    cluster.nodes.iter_mut().for_each(|node| node.status = "unknown");
+    for node in &mut cluster.nodes {
+        node.status = "unknown";
+    }
     for package in &mut cluster.packages {
-        (package.status, package.state) = ("unknown", "unknown");
+        package.status = "unknown";
+        package.state = "unknown";
     }
     cluster
 }
@@ -209,6 +219,7 @@ fn node(name: &str, seen: Option<&EngineNode>) -> NodeStatus {
     }
 }
 
+/// The STATUS and the STATE of a package, and the nodes that run it.
 fn package(name: &str, state: &EngineState) -> (&'static str, &'static str, Vec<String>) {
     let instances: Vec<&Resource> = state.instances(name).collect();
     let nodes: Vec<String> = instances
@@ -220,7 +231,7 @@ fn package(name: &str, state: &EngineState) -> (&'static str, &'static str, Vec<
     let failed = state.has_failed(name);
     let lost = |node: &String| state.node(node).is_some_and(|node| node.unclean && !node.online);
 
-    // Such a node may be running a cluster of its own.
+    // A node that is missing and not known to be down may be running the package in a cluster of its own.
     let is_unaccounted = |node: &EngineNode| match (node.online, node.expected_up) {
         (true, _) => false,
         (false, true) => !state.quorate,

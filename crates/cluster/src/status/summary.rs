@@ -23,7 +23,7 @@ pub struct Degradation {
     pub hint: String,
     nodes: Vec<String>,
     packages: Vec<String>,
-    /// The package is running, and lacks only its switching.
+    /// The package is running, and the only reason is that its switching is disabled, so that it would not fail over.
     is_switching: bool,
 }
 
@@ -61,6 +61,7 @@ impl Degradation {
     }
 }
 
+/// All reasons why a cluster is degraded.
 pub struct Summary(Vec<Degradation>);
 
 fn word(is_degraded: bool) -> &'static str {
@@ -73,14 +74,12 @@ impl Summary {
             .iter()
             .cloned()
             .map(|trouble| {
-                Degradation::new(
-                    if trouble.is_advisory {
-                        DegradationKind::State
-                    } else {
-                        DegradationKind::Trouble
-                    },
-                    trouble,
-                )
+                let kind = if trouble.is_advisory {
+                    DegradationKind::State
+                } else {
+                    DegradationKind::Trouble
+                };
+                Degradation::new(kind, trouble)
             })
             .collect();
 
@@ -144,10 +143,15 @@ fn of_node(node: &NodeStatus, details: &Details) -> Vec<Degradation> {
     let name = &node.name;
     let reason = |what: String, hint: String| Degradation::of_state(Trouble::new(what, hint).of_node(name));
     if node.state != "running" {
-        let packages = details.packages.iter();
-        let listing = packages.filter(|(_, package)| package.nodes.iter().any(|node| node.name == *name && !node.up));
+        // The packages that could run on this node are degraded too.
+        let packages = details
+            .packages
+            .iter()
+            .filter(|(_, package)| package.nodes.iter().any(|node| node.name == *name && !node.up))
+            .map(|(package, _)| package.clone())
+            .collect();
         return vec![Degradation {
-            packages: listing.map(|(package, _)| package.clone()).collect(),
+            packages,
             ..reason(
                 format!("node {name} is not running: its state is {}", node.state),
                 format!("'cmrunnode {name}' has it join the cluster"),
@@ -218,7 +222,7 @@ fn of_package(package: &PackageStatus, details: &Details, troubles: &[Trouble]) 
         }];
     }
 
-    let mut reasons = Vec::from_iter(match package.state {
+    let of_state = match package.state {
         "running" if package.auto_run => None,
         "running" => Some(Degradation {
             is_switching: true,
@@ -239,7 +243,8 @@ fn of_package(package: &PackageStatus, details: &Details, troubles: &[Trouble]) 
             format!("the state of package {name} is {state}"),
             format!("'cmviewcl --history -p {name}' shows what has happened"),
         )),
-    });
+    };
+    let mut reasons = Vec::from_iter(of_state);
 
     for node in detail
         .iter()
@@ -247,7 +252,7 @@ fn of_package(package: &PackageStatus, details: &Details, troubles: &[Trouble]) 
         .filter(|node| !node.switching)
     {
         let command = format!("'cmmodpkg -e -n {} {name}'", node.name);
-        // The warning about a failure on that node has said so.
+        // A warning about a failure on that node may recommend the same command already.
         if !troubles
             .iter()
             .any(|known| known.package.as_ref() == Some(name) && known.hint.ends_with(&command))

@@ -25,6 +25,7 @@ pub struct Selection {
 }
 
 impl Selection {
+    /// Whether a node is shown. `owned` has the selected packages that it runs.
     pub(super) fn node(&self, node: &NodeStatus, owned: &[&PackageStatus]) -> bool {
         (self.nodes.is_empty() || self.nodes.contains(&node.name)) && (self.packages.is_empty() || !owned.is_empty())
     }
@@ -33,7 +34,7 @@ impl Selection {
     }
 }
 
-/// Indented fields with their widths, as one line.
+/// Writes one line: `indent` blanks, and then each text padded to the width that is given with it.
 fn line(out: &mut String, indent: usize, fields: &[(&str, usize)]) {
     let _ = write!(out, "{:indent$}", "");
     for (field, width) in fields {
@@ -235,8 +236,8 @@ pub fn table(cluster: &ClusterStatus, selection: &Selection, details: Option<&De
     // A header stands before the first node and again after each node that has packages.
     let mut header = true;
     for node in &cluster.nodes {
-        let on = |package: &&&PackageStatus| package.nodes.first() == Some(&node.name);
-        let owned: Vec<&PackageStatus> = packages.iter().filter(on).copied().collect();
+        let runs_here = |package: &&&PackageStatus| package.nodes.first() == Some(&node.name);
+        let owned: Vec<&PackageStatus> = packages.iter().filter(runs_here).copied().collect();
         if !selection.node(node, &owned) {
             continue;
         }

@@ -58,7 +58,8 @@ impl FenceTimes {
 
 /// A number of seconds, or one with a unit of Pacemaker.
 fn parse(text: &str) -> Option<Duration> {
-    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let (number, unit) = text.split_at(digits);
     let milliseconds = match unit.trim() {
         "ms" | "msec" => 1,
         "" | "s" | "sec" => 1000,
