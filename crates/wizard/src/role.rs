@@ -8,19 +8,22 @@ use crate::error::WizardError;
 use crate::names::{self, NameService, ResolvedHost, own_name};
 use crate::site::current_config::{CurrentConfig, followed_master};
 
-/// The current configuration and the master; an error if this system is not one.
+/// Returns the current configuration, and this system under its name as the master. Fails if this system is not a master.
 pub(crate) fn managed(env: Environment<'_>) -> Result<(CurrentConfig, ResolvedHost), WizardError> {
     let site = CurrentConfig::read(env.paths)?;
     let policy_host = site.policy_host.clone().ok_or_else(|| lookup::not_master(env))?;
     let master = own_master(env.paths, env.names, Some(&policy_host)).map_err(|error| match error {
-        WizardError::OtherMaster { file, own } => WizardError::Renamed { policy: file, own },
+        // The name is that of the policy here, and not one from the answers.
+        WizardError::AnswersForOtherMaster { master, this_system } => {
+            WizardError::PolicyForOtherMaster { master, this_system }
+        }
         other => other,
     })?;
     Ok((site, master))
 }
 
-/// Fails if this system is a managed client of another master: as a master, it would refuse that one's cfrun. It may become a
-/// master if that one was a package of this cluster and has been deleted.
+/// Fails if this system is a managed client of another master: as a master itself, it would refuse the other master's cfrun. It may
+/// become a master if the other master was a package of this cluster and has been deleted.
 pub(crate) fn refuse_on_client(env: Environment<'_>) -> Result<(), WizardError> {
     if CurrentConfig::read(env.paths)?.policy_host.is_some() || lookup::ended_package(env.paths, env.names)?.is_some() {
         return Ok(());
@@ -47,13 +50,13 @@ pub(crate) fn own_master(
     let Some(wanted) = wanted else { return Ok(own?) };
     let host = names::find(names, wanted, true)?;
     // The name of another interface of this system is valid too.
-    let ours = names.interfaces();
-    let same = own.as_ref().is_ok_and(|own| own.name == host.name);
-    if same || host.addresses.iter().any(|address| ours.contains(address)) {
+    let interfaces = names.interfaces();
+    let has_own_name = own.as_ref().is_ok_and(|own| own.name == host.name);
+    if has_own_name || host.addresses.iter().any(|address| interfaces.contains(address)) {
         return Ok(membership::master_with_nodes(paths, names, host));
     }
-    Err(WizardError::OtherMaster {
-        file: host.name,
-        own: own.map_or_else(|_| own_name(names).unwrap_or_default(), |own| own.name),
+    Err(WizardError::AnswersForOtherMaster {
+        master: host.name,
+        this_system: own.map_or_else(|_| own_name(names).unwrap_or_default(), |own| own.name),
     })
 }

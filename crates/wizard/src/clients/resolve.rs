@@ -33,11 +33,11 @@ impl AddressOwners {
 
     fn take(&mut self, host: &ResolvedHost) -> Result<(), WizardError> {
         for address in &host.addresses {
-            if let Some(by) = self.0.get(address) {
+            if let Some(owner) = self.0.get(address) {
                 return Err(WizardError::AddressTaken {
                     name: host.name.clone(),
                     address: *address,
-                    by: by.clone(),
+                    owner: owner.clone(),
                 });
             }
         }
@@ -182,7 +182,7 @@ pub(crate) fn client_host(
         return Err(WizardError::MasterItself(host.name));
     }
     if package_of(env.paths, master).is_some() && lookup::is_node(env.paths, env.names, &host.name) {
-        return Err(WizardError::Member(host.name));
+        return Err(WizardError::ClusterMember(host.name));
     }
 
     // One that is listed already must still get new keys.
@@ -220,7 +220,7 @@ pub(crate) fn resolve_all(
                 members.push(Member::new(host, known));
             }
             // Administrators may list the master in cfrun.hosts, so that cfrun reaches it too. It is not a client.
-            Err(WizardError::MasterItself(own) | WizardError::Member(own)) if known.contains(&own) => {}
+            Err(WizardError::MasterItself(own) | WizardError::ClusterMember(own)) if known.contains(&own) => {}
             Err(error) => {
                 lost.push(name.clone());
                 dialog.say(&format!("The client {name} could not be configured: {error}."))?;

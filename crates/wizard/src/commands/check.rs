@@ -12,7 +12,7 @@ use crate::clients::health::{self, digest, evaluate, unreachable_client};
 use crate::clients::logs;
 use crate::cluster::lookup::{self, own_cluster};
 use crate::context::Wizard;
-use crate::error::{ClientError, WizardError, worst_exit};
+use crate::error::{ClientError, WizardError, first_failure};
 use crate::names::{NameService, ResolvedHost};
 use crate::remote::fleet::{self, Fleet};
 use crate::remote::{client, logins};
@@ -107,7 +107,7 @@ impl Wizard<'_> {
             };
             exit = match (exit, status) {
                 (Exit::Failed, _) | (_, Exit::Failed) => Exit::Failed,
-                (a, b) => worst_exit(a, b),
+                (a, b) => first_failure(a, b),
             };
             self.dialog.line(&if json {
                 serde_json::to_string(&health).unwrap_or_default()

@@ -11,7 +11,7 @@ use crate::cluster::requirements::{refuse_over_subnets, require_owner};
 use crate::context::{Environment, Wizard};
 use crate::dialog::prompt::Prompt;
 use crate::dialog::{question, text};
-use crate::error::{WizardError, worst_exit};
+use crate::error::{WizardError, first_failure};
 use crate::names::{own_name, refuse_ambiguous};
 use crate::operations::add::add_or_set_up;
 use crate::operations::recover::recover;
@@ -31,7 +31,7 @@ impl Wizard<'_> {
         let _lock = local::lock(self.paths)?;
         let mut worst = Exit::Done;
         match run_menu(self, &mut worst) {
-            Ok(()) | Err(WizardError::DialogError(DialogError::EndOfInput)) => Ok(worst),
+            Ok(()) | Err(WizardError::Dialog(DialogError::EndOfInput)) => Ok(worst),
             Err(other) => Err(other),
         }
     }
@@ -69,11 +69,11 @@ fn run_menu(wizard: &mut Wizard<'_>, worst: &mut Exit) -> Result<(), WizardError
         };
 
         match done {
-            Ok(exit) => *worst = worst_exit(*worst, exit),
-            Err(WizardError::DialogError(stop)) => return Err(stop.into()),
+            Ok(exit) => *worst = first_failure(*worst, exit),
+            Err(WizardError::Dialog(stop)) => return Err(stop.into()),
             Err(error) => {
                 wizard.dialog.report_error(&error)?;
-                *worst = worst_exit(*worst, error.exit());
+                *worst = first_failure(*worst, error.exit());
             }
         }
         wizard.dialog.pause()?;

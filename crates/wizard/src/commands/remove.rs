@@ -6,7 +6,7 @@ use dsau_logs::setup::Visit;
 use crate::clients::{departure, logs, resolve, retry_list};
 use crate::context::Wizard;
 use crate::dialog::text;
-use crate::error::{WizardError, worst_exit};
+use crate::error::{WizardError, first_failure};
 use crate::names::refuse_ambiguous;
 use crate::operations::recover::recover;
 use crate::operations::remove::{self, IfUnreachable};
@@ -52,14 +52,14 @@ impl Wizard<'_> {
 
         let mut exit = before;
         if !managed.is_empty() {
-            exit = worst_exit(remove::remove(self, &managed, IfUnreachable::Remove)?, before);
+            exit = first_failure(remove::remove(self, &managed, IfUnreachable::Remove)?, before);
         }
         if !removed.is_empty() {
             let mut fleet = fleet::named(self.remote, &removed);
             departure::unconfigure(self.paths, self.names, self.dialog, &master, &mut fleet)?;
             departure::report_removed(self.env(), self.dialog, &fleet)?;
-            exit = worst_exit(fleet.exit(), exit);
-            exit = worst_exit(
+            exit = first_failure(fleet.exit(), exit);
+            exit = first_failure(
                 exit,
                 logs::follow(self.env(), self.dialog, Visit::Named(&fleet.succeeded_names()))?,
             );

@@ -9,7 +9,7 @@ use dsau_base::hosts::CfrunHostsFile;
 use crate::clients::{logs, reports, resolve};
 use crate::context::Wizard;
 use crate::dialog::prompt::Prompt;
-use crate::error::{WizardError, worst_exit};
+use crate::error::{WizardError, first_failure};
 use crate::names::{NameError, is_name, refuse_ambiguous};
 use crate::operations::recover::recover;
 use crate::role;
@@ -41,7 +41,7 @@ impl Wizard<'_> {
         resolve::client_host(self.env(), &old, &master)
             .map(drop)
             .or_else(|error| match error {
-                WizardError::MasterItself(_) | WizardError::Member(_) => Err(error),
+                WizardError::MasterItself(_) | WizardError::ClusterMember(_) => Err(error),
                 _ => Ok(()),
             })?;
 
@@ -50,7 +50,7 @@ impl Wizard<'_> {
         let new = match resolved {
             // The name servers may still have the new name as an alias of the old one.
             Ok(host) if host.name != old => host.name,
-            Err(error @ (WizardError::MasterItself(_) | WizardError::Member(_))) => return Err(error),
+            Err(error @ (WizardError::MasterItself(_) | WizardError::ClusterMember(_))) => return Err(error),
             Err(error @ WizardError::Name(NameError::LikeMaster { .. })) => return Err(error),
             // A key by name is found at its last address.
             Err(error) if !trust.has_name(&old) => return Err(error),
@@ -93,7 +93,7 @@ impl Wizard<'_> {
             ));
         }
 
-        Ok(worst_exit(
+        Ok(first_failure(
             before,
             logs::follow_rename(self.env(), self.dialog, &old, &new)?,
         ))

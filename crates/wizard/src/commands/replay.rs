@@ -6,7 +6,7 @@ use dsau_setup::dialog::fold;
 use crate::cluster::requirements::require_owner;
 use crate::context::Wizard;
 use crate::dialog::text;
-use crate::error::{WizardError, worst_exit};
+use crate::error::{WizardError, first_failure};
 use crate::names::own_name;
 use crate::operations::dispatch;
 use crate::operations::recover::recover;
@@ -25,6 +25,6 @@ impl Wizard<'_> {
         if answers.action == Action::Master && answers.package.is_none() {
             self.dialog.detail(&fold(&text::configured_on(&own)))?;
         }
-        Ok(worst_exit(dispatch::execute(self, answers)?, before))
+        Ok(first_failure(dispatch::execute(self, answers)?, before))
     }
 }

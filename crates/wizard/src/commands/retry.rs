@@ -9,7 +9,7 @@ use dsau_logs::setup::Visit;
 use crate::clients::{logs, retry_list};
 use crate::cluster::requirements::require_owner;
 use crate::context::Wizard;
-use crate::error::{WizardError, worst_exit};
+use crate::error::{WizardError, first_failure};
 use crate::operations::add::add;
 use crate::operations::recover::recover;
 use crate::remote::installation::Package;
@@ -52,11 +52,11 @@ impl Wizard<'_> {
                     .map_err(WizardError::io("cannot repeat the installation"))?;
                 self.options.install = true;
             }
-            exit = worst_exit(add(self, &clients)?, exit);
+            exit = first_failure(add(self, &clients)?, exit);
         }
 
         if clog::is_wanted(self.paths) {
-            exit = worst_exit(exit, logs::follow(self.env(), self.dialog, Visit::Unfinished)?);
+            exit = first_failure(exit, logs::follow(self.env(), self.dialog, Visit::Unfinished)?);
         }
         Ok(exit)
     }

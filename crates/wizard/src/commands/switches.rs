@@ -44,7 +44,7 @@ impl Wizard<'_> {
         let (secrets, examples): (Vec<_>, Vec<_>) = examples.into_iter().partition(|name| name == secrets::NAME);
         let (clog, examples): (Vec<_>, Vec<_>) = examples.into_iter().partition(|name| name == clog::NAME);
         if !on && !secrets.is_empty() {
-            return Err(WizardError::SecretsStay);
+            return Err(WizardError::CannotDisableSecrets);
         }
 
         let switches_strict = examples.iter().any(|name| name == strict::NAME);
@@ -57,7 +57,9 @@ impl Wizard<'_> {
         if !on && switches_strict && strict::is_enabled(self.paths) {
             let download = secrets::master(self.paths).first_download();
             if let Some(path) = download.map_err(WizardError::io("cannot read the working tree"))? {
-                return Err(WizardError::StrictStays(path.to_string()));
+                return Err(WizardError::CannotDisableStrict {
+                    download: path.to_string(),
+                });
             }
         }
 
@@ -68,7 +70,7 @@ impl Wizard<'_> {
             examples::edit_examples(self.paths, self.dialog, &examples, on)?;
             let has_policy = self.paths.master().join("inputs/cfagent.conf").exists();
             if switches_strict && has_policy && strict::is_enabled(self.paths) != on {
-                return Err(WizardError::StrictElsewhere);
+                return Err(WizardError::StrictSettingIgnored);
             }
             if staging::targets(self.paths).is_some_and(|targets| targets.has_checkouts()) {
                 let file = self.paths.master().join("inputs/cf.main");

@@ -14,7 +14,7 @@ use crate::cluster::requirements::{refuse_beside_package, require_owner};
 use crate::context::{Environment, Wizard};
 use crate::dialog::prompt::Prompt;
 use crate::dialog::question;
-use crate::error::{WizardError, worst_exit};
+use crate::error::{WizardError, first_failure};
 use crate::names::{NameService, own_name};
 use crate::operations::add::add_again;
 use crate::operations::recover::recover;
@@ -64,7 +64,7 @@ impl Wizard<'_> {
             .map_err(WizardError::io(format!("cannot read {}", backups.dir().display())))?;
         let wanted = version.map(str::to_string);
         if version.is_some_and(|name| !is_version(name)) || !known.contains(&wanted) {
-            return Err(WizardError::NoBackup(wanted));
+            return Err(wanted.map_or(WizardError::NoBackup, WizardError::UnknownBackup));
         }
 
         let saved = backups
@@ -141,7 +141,7 @@ impl Wizard<'_> {
                 .say("With staging enabled, clients keep their policy until the next push: run cfrun.")?;
         }
         let collected = logs::follow_restore(self.env(), self.dialog)?;
-        Ok(worst_exit(worst_exit(fleet.exit(), collected), before))
+        Ok(first_failure(first_failure(fleet.exit(), collected), before))
     }
 }
 
@@ -161,9 +161,9 @@ fn refuse_other_master(paths: &Paths, names: &dyn NameService, saved: &[SavedFil
 
     match role::own_master(paths, names, Some(&policy)) {
         Ok(_) => Ok(()),
-        Err(_) => Err(WizardError::Renamed {
-            policy,
-            own: own_name(names)?,
+        Err(_) => Err(WizardError::PolicyForOtherMaster {
+            master: policy,
+            this_system: own_name(names)?,
         }),
     }
 }

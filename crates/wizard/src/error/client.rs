@@ -13,16 +13,16 @@ pub enum ClientError {
     /// dsau is not installed.
     #[error("dsau is not installed there (no /opt/dsau/sbin/cfkey)")]
     NotInstalled,
-    /// What `--install` was given does not fit.
+    /// None of the programs or packages that `--install` has to offer fits the client.
     #[error("nothing was installed: {0}")]
     NeedsPackage(String),
-    /// Its key is that of this other client.
+    /// The client has the same key as the other client with this name.
     #[error("it has the same key as {0}")]
     CopiedKey(String),
     /// ssh logs in as another user.
     #[error("ssh does not log in to it as root")]
     NotRoot,
-    /// Its /etc/hosts has another address for the master.
+    /// The client's /etc/hosts has another address for the master.
     #[error("its /etc/hosts maps the master {master} to {there} instead of {here}")]
     OtherAddress {
         /// The name of the master.
@@ -32,7 +32,7 @@ pub enum ClientError {
         /// The addresses of the master.
         here: String,
     },
-    /// Its public key file is invalid.
+    /// The client's public key file is invalid.
     #[error("its public key is not an Ed25519 key")]
     BadKey,
     /// A script failed.
@@ -43,10 +43,10 @@ pub enum ClientError {
         /// The last line of output.
         why: String,
     },
-    /// Its start-up file cannot be edited.
+    /// The start-up file of the client's cfservd cannot be edited.
     #[error(transparent)]
     Rc(#[from] RcError),
-    /// ssh could not be run.
+    /// ssh could not be run, or sudo has failed on the client.
     #[error(transparent)]
     Remote(RemoteError),
 }
@@ -84,6 +84,7 @@ impl ClientError {
     }
 }
 
+/// The hint to set up an ssh login. `name` is `[USER@]HOST`.
 fn csshsetup(name: &str) -> String {
     if name.contains('@') {
         return format!("Set up ssh with 'csshsetup {name}' first.");

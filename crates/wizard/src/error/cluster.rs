@@ -1,4 +1,4 @@
-//! Why the master cannot be a package of this cluster.
+//! Why the master cannot run as the package `csync`, a service that moves between the members of this cluster.
 
 use std::net::IpAddr;
 
@@ -7,10 +7,10 @@ use dsau_cluster::node::MemberError;
 
 use super::client::ClientError;
 
-/// What keeps the wizard from setting the package up. Nothing is changed then, or it is taken back.
+/// What keeps the wizard from setting the package up. After such an error nothing has changed, or the changes are rolled back.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
-    /// The answers are for a cluster.
+    /// The answers ask for a package, but this system is in no cluster.
     #[error("this system is not a member of a cluster")]
     NotMember,
     /// The configuration of the cluster cannot be read.
@@ -25,18 +25,18 @@ pub enum ClusterError {
         why: String,
     },
     /// Members are down.
-    #[error("{} not running in the cluster; all members must be up", are(.0))]
+    #[error("{} not running in the cluster; all members must be up", nodes_with_verb(.0))]
     NodesDown(Vec<String>),
-    /// MAX_CONFIGURED_PACKAGES
+    /// The cluster has as many packages as MAX_CONFIGURED_PACKAGES allows.
     #[error("the cluster's package limit ({0}) has been reached")]
     Full(u32),
-    /// The package file system or address differ from those of the package there is.
+    /// The storage or the address in the answers differs from that of the existing package.
     #[error("the package csync already exists with different storage or address settings")]
     OtherSettings,
-    /// Its package does not run here.
+    /// The package runs on another member.
     #[error("the package csync is running on {0}, not on this system")]
     RunsOn(String),
-    /// Its package does not run.
+    /// The package is configured, but runs nowhere.
     #[error("the package csync is halted")]
     Halted,
     /// The address cannot be reached on a network of the cluster.
@@ -56,10 +56,10 @@ pub enum ClusterError {
     OtherSubnet {
         /// The package's address.
         address: IpAddr,
-        /// The answer.
+        /// The subnet in the answers.
         subnet: String,
     },
-    /// The address belongs to somebody.
+    /// Another system has the address that the package is to get.
     #[error("the address {address} is in use by {by}")]
     AddressInUse {
         /// The package's address.
@@ -77,7 +77,7 @@ pub enum ClusterError {
         /// The package's address.
         address: IpAddr,
     },
-    /// A step on a member.
+    /// A step has failed on a member.
     #[error("{node}: {source}")]
     Node {
         /// The member.
@@ -85,7 +85,7 @@ pub enum ClusterError {
         /// What failed there.
         source: ClientError,
     },
-    /// A cluster command.
+    /// A cluster command, such as cmapplyconf, has failed.
     #[error("{tool} failed: {why}")]
     Command {
         /// Its name.
@@ -96,7 +96,7 @@ pub enum ClusterError {
     /// The service of the package did not take the files over.
     #[error("the package csync is running, but is not serving the master's files")]
     NotServed,
-    /// The file system of the package.
+    /// The file system of the package cannot be mounted or unmounted.
     #[error("cannot use {device} as the package's file system: {why}")]
     Storage {
         /// The device.
@@ -110,12 +110,13 @@ pub enum ClusterError {
     /// A member cannot be asked about its disks.
     #[error(transparent)]
     Member(#[from] MemberError),
-    /// A choice that a highly available master does not have.
+    /// The named operation is not available on a highly available master.
     #[error("{0} is not possible while the package csync exists in the cluster")]
     PackageExists(&'static str),
 }
 
-fn are(nodes: &[String]) -> String {
+/// The start of a sentence: "a is" or "a, b are".
+fn nodes_with_verb(nodes: &[String]) -> String {
     match nodes {
         [node] => format!("{node} is"),
         nodes => format!("{} are", nodes.join(", ")),

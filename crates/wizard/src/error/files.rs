@@ -13,7 +13,7 @@ pub enum FilesError {
     /// A template is invalid.
     #[error(transparent)]
     Template(#[from] TemplateError),
-    /// A name is invalid in cfrun.hosts.
+    /// A value is invalid in a template, or a name is invalid in cfrun.hosts.
     #[error("{0}")]
-    ResolvedHost(String),
+    InvalidValue(String),
 }

@@ -9,4 +9,4 @@ pub use client::ClientError;
 pub use cluster::ClusterError;
 pub use files::FilesError;
 pub use wizard::WizardError;
-pub(crate) use wizard::worst_exit;
+pub(crate) use wizard::first_failure;

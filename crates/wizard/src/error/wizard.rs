@@ -1,6 +1,15 @@
-//! Errors of the wizard with their exit statuses and hints.
-
-use std::fmt;
+//! The errors that end a command of csync_wizard(1), each with its message, its exit status and its hints.
+//!
+//! The wizard sets up a *master*, which serves the policy and files to its *clients*. In a cluster, the master can be the *package*
+//! `csync`, which moves between the cluster's members. `--enable` and `--disable` switch these features of a site:
+//!
+//! - *staging*: clients get a revision that was pushed to them, instead of the master's working tree;
+//! - *strict*: the policy runs under stricter rules, and may have downloads (`.cfdownload` files);
+//! - *secrets*: the master decrypts `.age` files for its clients;
+//! - *clog*: a log collector on the master gathers the logs of all hosts;
+//! - an *example*: a named block of rules in the policy file cf.main.
+//!
+//! The *answers* are the wizard's input, from its dialog or from a file.
 use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -19,116 +28,134 @@ use super::cluster::ClusterError;
 use super::files::FilesError;
 use crate::names::NameError;
 
-/// Why a choice of the menu failed.
-#[derive(Debug)]
+/// Why a command or a choice of the menu failed.
+#[derive(Debug, thiserror::Error)]
 pub enum WizardError {
-    /// The dialog ended.
-    DialogError(DialogError),
-    /// A name cannot be used.
-    Name(NameError),
-    /// The policy files cannot be made.
-    Files(FilesError),
-    /// The list of clients cannot be read.
-    Hosts(FileError),
-    /// A key cannot be made, read or stored.
-    Key(KeyError),
-    /// A start-up or answer file cannot be read or edited.
-    Rc(RcError),
-    /// An I/O error on this system.
+    // Errors of other modules and programs.
+    /// The input has ended, or the terminal has failed.
+    #[error(transparent)]
+    Dialog(#[from] DialogError),
+    #[error(transparent)]
+    Name(#[from] NameError),
+    /// The policy files cannot be generated.
+    #[error(transparent)]
+    Files(#[from] FilesError),
+    /// cfrun.hosts, the list of clients, cannot be read.
+    #[error(transparent)]
+    Hosts(#[from] FileError),
+    #[error(transparent)]
+    Key(#[from] KeyError),
+    /// A `KEY=VALUE` file, such as a start-up file or an answer file, cannot be read or edited.
+    #[error(transparent)]
+    Rc(#[from] RcError),
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    #[error(transparent)]
+    Staging(#[from] StagingError),
+    #[error("cannot collect logs: {0}")]
+    Logs(#[from] SetupError),
+    #[error("{what}: {source}")]
     Io {
-        /// The failed operation: "cannot …".
+        /// The failed operation, such as "cannot read FILE".
         what: String,
-        /// Its cause.
         source: io::Error,
     },
-    /// A program on this system failed.
+    #[error("{} failed: {why}", .program.display())]
     Program {
-        /// Its path.
         program: PathBuf,
-        /// The last line of its output.
+        /// The last line of the program's output, or why it could not be run.
         why: String,
     },
-    /// The master cannot be a package of this cluster.
-    Cluster(ClusterError),
-    /// The revisions cannot be read or changed.
-    Staging(StagingError),
-    /// The log collector cannot be set up, or cannot collect from a host.
-    Logs(SetupError),
-    /// The log collector is to follow the site, and is not on this system.
+
+    // A feature cannot be enabled, disabled or used.
+    #[error("the log collector is not on this system")]
     CollectorElsewhere,
     /// Without staging, every client can read all files of the master.
+    #[error("secrets need staging")]
     SecretsNeedStaging,
-    /// A strict site has revisions.
+    #[error("a strict site needs staging")]
     StrictNeedsStaging,
-    /// The example in cf.main does not decide whether the site is strict.
-    StrictElsewhere,
-    /// Removing the identity would lose the secrets.
-    SecretsStay,
-    /// The working tree has this secret.
-    StagingStays(String),
-    /// The working tree has this download.
-    StrictStays(String),
-    /// This system is not a master.
-    NotMaster,
-    /// This system is a client of the master with this name.
-    ManagedElsewhere(String),
-    /// The list of clients does not exist, so they would be left out.
-    NoClientList(PathBuf),
-    /// cf.main has no example of that name.
+    /// The wizard has edited the example `strict` in cf.main, but other lines of the policy override it, or cf.main is not imported.
+    #[error("the line for StrictSite in cf.main has no effect")]
+    StrictSettingIgnored,
+    /// The master would lose its age identity, the private key with which it decrypts the secrets.
+    #[error("secrets cannot be disabled")]
+    CannotDisableSecrets,
+    #[error("cannot disable staging: the secret {secret} needs it")]
+    CannotDisableStaging { secret: String },
+    #[error("cannot disable strict: {download} is a download, which needs it")]
+    CannotDisableStrict { download: String },
+    #[error("cf.main has no example named '{0}'")]
     NoExample(String),
-    /// The answers belong to another master.
-    OtherMaster {
-        /// The name in the answers.
-        file: String,
-        /// The name of this system.
-        own: String,
-    },
-    /// The master's files here name another system: this one was renamed, or has taken over the files of a package.
-    Renamed {
-        /// The master in the policy.
-        policy: String,
-        /// The name of this system.
-        own: String,
-    },
-    /// Not a managed client.
+
+    // This system is not the master that the command needs.
+    #[error("this system is not a cfengine master server")]
+    NotMaster,
+    #[error("this system is a managed client of {0}")]
+    ManagedElsewhere(String),
+    #[error("the answers are for the master server {master}, but this system is {this_system}")]
+    AnswersForOtherMaster { master: String, this_system: String },
+    /// This system was renamed, or has taken over the files of a package.
+    #[error("the policy names the master server {master}, but this system is {this_system}")]
+    PolicyForOtherMaster { master: String, this_system: String },
+
+    // A host cannot be added, removed or renamed.
+    #[error("{0} is not a managed client")]
     NotClient(String),
+    #[error("{0} is the name of another client")]
     NameInUse(String),
-    /// The master cannot be its own client.
+    #[error("{0} is the master server itself")]
     MasterItself(String),
-    /// Members of the master's cluster are configured with it: they are no clients to add or remove.
-    Member(String),
-    /// Two systems have the same address.
+    #[error("{0} is a member of the master's cluster and is configured along with the master")]
+    ClusterMember(String),
+    #[error("{name} has the address {address}, which belongs to {owner}")]
     AddressTaken {
-        /// The refused system.
         name: String,
-        /// The address.
         address: IpAddr,
-        /// The system that has it.
-        by: String,
+        owner: String,
     },
-    /// Another wizard is running: its process and terminal.
-    Busy(String),
-    /// The backup does not exist; `None`: there is none at all.
-    NoBackup(Option<String>),
-    /// New keys are in use on some systems only.
+
+    // The keys of the site cannot be replaced.
+    #[error("{} does not exist, so clients would be skipped", .0.display())]
+    NoClientList(PathBuf),
+    /// New keys need all clients, and this many are not ready.
+    #[error("{} cannot be updated, so no keys were changed", managed_clients(*.0))]
+    ClientsNotReady(usize),
+    #[error("new keys are in use on only some systems: {0}")]
     PartialRekey(Box<WizardError>),
-    /// This many clients cannot take part in a change of keys, which needs all of them.
-    NotAll(usize),
-    /// The run failed and was rolled back.
+
+    // A change cannot be started, or has failed.
+    #[error("another csync_wizard is running on this system{process}")]
+    Busy {
+        /// The end of the message, such as " (process 12 on /dev/pts/3)". It is empty if the process is not known.
+        process: String,
+    },
+    /// The other wizard runs on this member of the cluster.
+    #[error("another csync_wizard is running on this system: on {0}")]
+    BusyOnMember(String),
+    #[error("there is no backup")]
+    NoBackup,
+    #[error("there is no backup named '{0}'")]
+    UnknownBackup(String),
+    #[error("the configuration failed and was rolled back: {0}")]
     RolledBack(Box<WizardError>),
-    /// The run failed, and so did its rollback.
+    #[error("the configuration failed ({cause}) and could not be rolled back: {rollback_error}")]
     RollbackFailed {
-        /// Why the run failed.
         cause: Box<WizardError>,
-        /// Why the rollback failed.
-        source: Box<WizardError>,
-        /// The directory of the saved files.
-        dir: PathBuf,
+        rollback_error: Box<WizardError>,
+        backup_dir: PathBuf,
     },
 }
 
+fn managed_clients(count: usize) -> String {
+    match count {
+        1 => "a managed client".to_string(),
+        _ => format!("{count} managed clients"),
+    }
+}
+
 impl WizardError {
-    /// Wraps an I/O error; `what` reads "cannot …".
+    /// Returns a function for `map_err` that wraps an I/O error. `what` is the failed operation, such as "cannot read FILE".
     pub fn io(what: impl Into<String>) -> impl FnOnce(io::Error) -> WizardError {
         let what = what.into();
         move |source| WizardError::Io { what, source }
@@ -137,30 +164,33 @@ impl WizardError {
     /// The exit status of the tool.
     pub fn exit(&self) -> Exit {
         match self {
-            WizardError::DialogError(DialogError::EndOfInput) => Exit::Done,
+            // The end of the input is a regular way to leave the wizard.
+            WizardError::Dialog(DialogError::EndOfInput) => Exit::Done,
+            // The request or the configuration is invalid.
             WizardError::Files(FilesError::Template(_))
             | WizardError::Hosts(_)
             | WizardError::Rc(RcError::Line { .. } | RcError::Value(_))
             | WizardError::NotMaster
             | WizardError::SecretsNeedStaging
-            | WizardError::SecretsStay
+            | WizardError::CannotDisableSecrets
             | WizardError::StrictNeedsStaging
-            | WizardError::StrictElsewhere
-            | WizardError::StagingStays(_)
-            | WizardError::StrictStays(_)
+            | WizardError::StrictSettingIgnored
+            | WizardError::CannotDisableStaging { .. }
+            | WizardError::CannotDisableStrict { .. }
             | WizardError::ManagedElsewhere(_)
             | WizardError::NoClientList(_)
             | WizardError::NoExample(_)
-            | WizardError::OtherMaster { .. }
-            | WizardError::Renamed { .. }
+            | WizardError::AnswersForOtherMaster { .. }
+            | WizardError::PolicyForOtherMaster { .. }
             | WizardError::NotClient(_)
             | WizardError::NameInUse(_)
             | WizardError::MasterItself(_)
-            | WizardError::Member(_)
+            | WizardError::ClusterMember(_)
             | WizardError::AddressTaken { .. }
-            | WizardError::NoBackup(_)
+            | WizardError::NoBackup
+            | WizardError::UnknownBackup(_)
             | WizardError::Name(_) => Exit::Policy,
-            WizardError::NotAll(_)
+            WizardError::ClientsNotReady(_)
             | WizardError::Logs(SetupError::Host {
                 source: HostError::Remote(RemoteError::Unreachable(_)),
                 ..
@@ -191,14 +221,16 @@ impl WizardError {
             WizardError::Staging(StagingError::Conflict(conflict)) => conflict.hint(),
             WizardError::SecretsNeedStaging => "run 'csync_wizard --enable staging --enable secrets'".to_string(),
             WizardError::StrictNeedsStaging => "enable or disable both in one command".to_string(),
-            WizardError::StrictElsewhere => {
+            WizardError::StrictSettingIgnored => {
                 "remove other lines that set it, and import cf.main under 'any::'".to_string()
             }
-            WizardError::SecretsStay => {
+            WizardError::CannotDisableSecrets => {
                 "remove the .age files instead; earlier revisions still need the identity".to_string()
             }
-            WizardError::StagingStays(_) => "remove the .age files and push first".to_string(),
-            WizardError::StrictStays(_) => "replace the .cfdownload files by their content, and push first".to_string(),
+            WizardError::CannotDisableStaging { .. } => "remove the .age files and push first".to_string(),
+            WizardError::CannotDisableStrict { .. } => {
+                "replace the .cfdownload files by their content, and push first".to_string()
+            }
             WizardError::NotMaster => "set up the master first: menu option 1".to_string(),
             WizardError::ManagedElsewhere(master) => format!(
                 "remove it from {master} first, using option 3 of csync_wizard on that system; if that master no longer \
@@ -208,14 +240,14 @@ impl WizardError {
                 "restore it, or run csync_wizard with the recorded answers, which list the clients".to_string()
             }
             WizardError::NoExample(_) => "'csync_wizard --examples' lists them".to_string(),
-            WizardError::OtherMaster { .. } => {
+            WizardError::AnswersForOtherMaster { .. } => {
                 "the file was recorded elsewhere; change or remove its POLICYHOST line to use it here".to_string()
             }
-            WizardError::Renamed { .. } => {
+            WizardError::PolicyForOtherMaster { .. } => {
                 "menu option 1 makes this system the master of its clients again, under its own name".to_string()
             }
             WizardError::NotClient(_) => "'csync_wizard --check' lists the managed clients".to_string(),
-            WizardError::Member(name) => {
+            WizardError::ClusterMember(name) => {
                 let short = HostName::new(name).short();
                 format!(
                     "add and delete members with 'cmapplyconf'; 'csync_dispatcher MEMBER_ADDED: {short}' on the master's node \
@@ -225,8 +257,10 @@ impl WizardError {
             WizardError::AddressTaken { .. } => {
                 "keys are stored by address: give each system its own address in DNS or in /etc/hosts".to_string()
             }
-            WizardError::Busy(_) => "wait for it to finish".to_string(),
-            WizardError::NoBackup(_) => "'csync_wizard --backups' lists the available ones".to_string(),
+            WizardError::Busy { .. } | WizardError::BusyOnMember(_) => "wait for it to finish".to_string(),
+            WizardError::NoBackup | WizardError::UnknownBackup(_) => {
+                "'csync_wizard --backups' lists the available ones".to_string()
+            }
             WizardError::PartialRekey(_) => {
                 "fix the cause and run csync_wizard again to install the new keys on all systems".to_string()
             }
@@ -235,9 +269,9 @@ impl WizardError {
                 hints.push("all changes were rolled back".to_string());
                 return hints;
             }
-            WizardError::RollbackFailed { dir, .. } => format!(
+            WizardError::RollbackFailed { backup_dir, .. } => format!(
                 "fix the cause and run csync_wizard again to undo the remaining changes; the old files are in {}",
-                dir.display()
+                backup_dir.display()
             ),
             _ => return Vec::new(),
         };
@@ -245,99 +279,7 @@ impl WizardError {
     }
 }
 
-impl fmt::Display for WizardError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            WizardError::DialogError(e) => e.fmt(f),
-            WizardError::Cluster(e) => e.fmt(f),
-            WizardError::Staging(e) => e.fmt(f),
-            WizardError::Logs(e) => write!(f, "cannot collect logs: {e}"),
-            WizardError::CollectorElsewhere => f.write_str("the log collector is not on this system"),
-            WizardError::Name(e) => e.fmt(f),
-            WizardError::Files(e) => e.fmt(f),
-            WizardError::Hosts(e) => e.fmt(f),
-            WizardError::Key(e) => e.fmt(f),
-            WizardError::Rc(e) => e.fmt(f),
-            WizardError::Io { what, source } => write!(f, "{what}: {source}"),
-            WizardError::Program { program, why } => write!(f, "{} failed: {why}", program.display()),
-            WizardError::SecretsNeedStaging => f.write_str("secrets need staging"),
-            WizardError::StrictNeedsStaging => f.write_str("a strict site needs staging"),
-            WizardError::StrictElsewhere => f.write_str("the line for StrictSite in cf.main has no effect"),
-            WizardError::SecretsStay => f.write_str("secrets cannot be disabled"),
-            WizardError::StagingStays(path) => write!(f, "cannot disable staging: the secret {path} needs it"),
-            WizardError::StrictStays(path) => write!(f, "cannot disable strict: {path} is a download, which needs it"),
-            WizardError::NotMaster => f.write_str("this system is not a cfengine master server"),
-            WizardError::ManagedElsewhere(master) => write!(f, "this system is a managed client of {master}"),
-            WizardError::NoClientList(path) => {
-                write!(f, "{} does not exist, so clients would be skipped", path.display())
-            }
-            WizardError::NoExample(name) => write!(f, "cf.main has no example named '{name}'"),
-            WizardError::OtherMaster { file, own } => {
-                write!(
-                    f,
-                    "the answers are for the master server {file}, but this system is {own}"
-                )
-            }
-            WizardError::Renamed { policy, own } => {
-                write!(
-                    f,
-                    "the policy names the master server {policy}, but this system is {own}"
-                )
-            }
-            WizardError::NotClient(name) => write!(f, "{name} is not a managed client"),
-            WizardError::NameInUse(name) => write!(f, "{name} is the name of another client"),
-            WizardError::MasterItself(name) => write!(f, "{name} is the master server itself"),
-            WizardError::Member(name) => {
-                write!(
-                    f,
-                    "{name} is a member of the master's cluster and is configured along with the master"
-                )
-            }
-            WizardError::AddressTaken { name, address, by } => {
-                write!(f, "{name} has the address {address}, which belongs to {by}")
-            }
-            WizardError::NoBackup(None) => f.write_str("there is no backup"),
-            WizardError::NoBackup(Some(name)) => write!(f, "there is no backup named '{name}'"),
-            WizardError::PartialRekey(cause) => write!(f, "new keys are in use on only some systems: {cause}"),
-            WizardError::Busy(who) => write!(f, "another csync_wizard is running on this system{who}"),
-            WizardError::NotAll(1) => f.write_str("a managed client cannot be updated, so no keys were changed"),
-            WizardError::NotAll(n) => write!(f, "{n} managed clients cannot be updated, so no keys were changed"),
-            WizardError::RolledBack(cause) => write!(f, "the configuration failed and was rolled back: {cause}"),
-            WizardError::RollbackFailed { cause, source, .. } => {
-                write!(
-                    f,
-                    "the configuration failed ({cause}) and could not be rolled back: {source}"
-                )
-            }
-        }
-    }
-}
-
-impl std::error::Error for WizardError {}
-
-macro_rules! from {
-    ($($variant:ident($error:ty)),+ $(,)?) => {$(
-        impl From<$error> for WizardError {
-            fn from(error: $error) -> Self {
-                WizardError::$variant(error)
-            }
-        }
-    )+};
-}
-
-from!(
-    Cluster(ClusterError),
-    DialogError(DialogError),
-    Name(NameError),
-    Files(FilesError),
-    Hosts(FileError),
-    Key(KeyError),
-    Logs(SetupError),
-    Rc(RcError),
-    Staging(StagingError),
-);
-
-/// The first status that is not 0.
-pub(crate) fn worst_exit(a: Exit, b: Exit) -> Exit {
-    if a == Exit::Done { b } else { a }
+/// Combines the exit statuses of two steps: the result is the first one that is not a success.
+pub(crate) fn first_failure(first: Exit, second: Exit) -> Exit {
+    if first == Exit::Done { second } else { first }
 }

@@ -9,7 +9,7 @@ use super::summary;
 use crate::clients::{departure, logs, retry_list};
 use crate::context::Wizard;
 use crate::dialog::text;
-use crate::error::{WizardError, worst_exit};
+use crate::error::{WizardError, first_failure};
 use crate::remote::fleet;
 use crate::role;
 use crate::site::answers::{Action, Answers};
@@ -60,7 +60,7 @@ pub(crate) fn add(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exit, Wiz
     summary::report_first_runs(wizard, &run)?;
     let collected = logs::follow(wizard.env(), wizard.dialog, Visit::Named(&fleet.succeeded_names()))?;
     summary::show_next_step(wizard, &run)?;
-    Ok(worst_exit(
+    Ok(first_failure(
         fleet.exit(),
         if lost.is_empty() { collected } else { Exit::Failed },
     ))
@@ -86,7 +86,7 @@ pub(crate) fn add_again(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exi
             .collect();
         if let (Ok(before), false) = (&exit, names.is_empty()) {
             wizard.options.no_run = no_run || !was_scheduled;
-            exit = add(wizard, &names).map(|added| worst_exit(added, *before));
+            exit = add(wizard, &names).map(|added| first_failure(added, *before));
         }
     }
     wizard.options.no_run = no_run;

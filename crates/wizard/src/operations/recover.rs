@@ -64,7 +64,7 @@ pub(crate) fn recover(wizard: &mut Wizard<'_>) -> Result<Exit, WizardError> {
         (Some(answers), Ok(true)) => {
             exit = match dispatch::execute_anywhere(wizard, answers) {
                 // The failed run is already rolled back, so the wizard can continue with the menu.
-                Err(error) if !matches!(error, WizardError::DialogError(_)) => {
+                Err(error) if !matches!(error, WizardError::Dialog(_)) => {
                     wizard.dialog.report_error(&error)?;
                     error.exit()
                 }

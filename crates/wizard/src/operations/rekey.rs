@@ -131,7 +131,7 @@ fn all_or_none(
             dialog.note(&hint);
         }
     }
-    Err(WizardError::NotAll(bad))
+    Err(WizardError::ClientsNotReady(bad))
 }
 
 /// Switches all systems that have not switched yet. If the master fails, the journal stays and the next run continues.

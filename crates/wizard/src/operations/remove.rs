@@ -11,7 +11,7 @@ use crate::cluster::lookup;
 use crate::context::{Environment, Wizard};
 use crate::dialog::prompt::Prompt;
 use crate::dialog::question;
-use crate::error::{ClientError, WizardError, worst_exit};
+use crate::error::{ClientError, WizardError, first_failure};
 use crate::names::{NameService, ResolvedHost, refuse_ambiguous};
 use crate::remote::fleet::{Fleet, Member, addresses};
 use crate::remote::{client, logins};
@@ -94,7 +94,7 @@ pub(crate) fn remove(
         !faulty.contains(&member.host.name)
             || unreachable != IfUnreachable::Ask && is_still_there(wizard.remote, member, fault)
     });
-    Ok(worst_exit(
+    Ok(first_failure(
         if has_failed { Exit::Failed } else { collected },
         staying.exit(),
     ))
@@ -115,7 +115,7 @@ fn leaving(
             return Err(WizardError::MasterItself(name));
         }
         if package_of(paths, master).is_some() && lookup::is_node(paths, resolver, &name) {
-            return Err(WizardError::Member(name));
+            return Err(WizardError::ClusterMember(name));
         }
 
         let mut addresses = resolver.addresses(&name);

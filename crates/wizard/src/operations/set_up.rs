@@ -11,7 +11,7 @@ use crate::clients::{logs, retry_list};
 use crate::context::Wizard;
 use crate::dialog::prompt::Prompt;
 use crate::dialog::text;
-use crate::error::{WizardError, worst_exit};
+use crate::error::{WizardError, first_failure};
 use crate::site::answers::Answers;
 use crate::site::staging;
 use crate::transaction::commit::set_up_run;
@@ -41,7 +41,7 @@ pub(crate) fn set_up(wizard: &mut Wizard<'_>, answers: &Answers) -> Result<Exit,
 
     let fleet = &run.clients;
     let nodes = &run.nodes;
-    let mut exit = worst_exit(fleet.exit(), if lost.is_empty() { inherited } else { Exit::Failed });
+    let mut exit = first_failure(fleet.exit(), if lost.is_empty() { inherited } else { Exit::Failed });
     for line in fleet.report().into_iter().chain(nodes.report()) {
         wizard.dialog.say(&format!("\n{line}"))?;
     }
@@ -50,7 +50,7 @@ pub(crate) fn set_up(wizard: &mut Wizard<'_>, answers: &Answers) -> Result<Exit,
         wizard
             .dialog
             .say(&format!("\nThe first run of cfagent on this system failed: {error}."))?;
-        exit = worst_exit(exit, Exit::Failed);
+        exit = first_failure(exit, Exit::Failed);
     }
 
     if wizard.dialog.is_brief() {
@@ -63,12 +63,12 @@ pub(crate) fn set_up(wizard: &mut Wizard<'_>, answers: &Answers) -> Result<Exit,
     }
 
     summary::report_first_runs(wizard, &run)?;
-    exit = worst_exit(
+    exit = first_failure(
         exit,
         logs::follow_set_up(wizard.env(), wizard.dialog, run.journal.new_package)?,
     );
     summary::show_next_step(wizard, &run)?;
-    Ok(worst_exit(exit, nodes.exit()))
+    Ok(first_failure(exit, nodes.exit()))
 }
 
 /// Gives the clients of an earlier package the new master, whose address may differ, and adds them to the results of `run`. The master

@@ -93,7 +93,7 @@ fn render(templates: &Path, name: &str, content: &PolicyValues) -> Result<Vec<u8
     ] {
         values
             .set(token, value.as_str())
-            .map_err(|e| FilesError::ResolvedHost(e.to_string()))?;
+            .map_err(|e| FilesError::InvalidValue(e.to_string()))?;
     }
 
     let text = template::render(Language::Tokens, &shown, &text, &values)?;
@@ -105,7 +105,7 @@ fn render(templates: &Path, name: &str, content: &PolicyValues) -> Result<Vec<u8
 fn with_clients(bytes: &[u8], clients: &[String]) -> Result<Vec<u8>, FilesError> {
     let mut file = CfrunHostsFile::from_bytes(bytes);
     file.add_all(clients)
-        .map_err(|e| FilesError::ResolvedHost(e.to_string()))?;
+        .map_err(|e| FilesError::InvalidValue(e.to_string()))?;
     Ok(file.to_bytes())
 }
 

@@ -169,7 +169,7 @@ pub(crate) fn lock(paths: &Paths) -> Result<lock::LockGuard, WizardError> {
         })
         .map_err(WizardError::io("cannot create the lock file"))?;
     if !lock::try_exclusive(&file).map_err(WizardError::io("cannot lock"))? {
-        return Err(WizardError::Busy(holder(file)));
+        return Err(WizardError::Busy { process: holder(file) });
     }
 
     // Only for the message above.

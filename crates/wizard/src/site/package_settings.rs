@@ -210,7 +210,7 @@ impl PackageSettings {
         for (token, value) in own.chain(none) {
             values
                 .set(token, value.as_str())
-                .map_err(|e| FilesError::ResolvedHost(e.to_string()))?;
+                .map_err(|e| FilesError::InvalidValue(e.to_string()))?;
         }
 
         let render = |name: &str| -> Result<Vec<u8>, WizardError> {

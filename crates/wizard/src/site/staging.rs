@@ -151,7 +151,9 @@ pub(crate) fn switch_staging(paths: &Paths, dialog: &mut dyn Dialog, on: bool) -
                 if let Some(path) =
                     secrets::first_in_tree(&master).map_err(WizardError::io("cannot read the working tree"))?
                 {
-                    return Err(WizardError::StagingStays(path.to_string()));
+                    return Err(WizardError::CannotDisableStaging {
+                        secret: path.to_string(),
+                    });
                 }
                 staging::disable(&master)?;
             }

@@ -87,13 +87,13 @@ pub(crate) fn transact<R>(
         }
         Err(cause) => {
             let cause = Box::new(cause);
-            let dir = run.backups.dir().to_path_buf();
+            let backup_dir = run.backups.dir().to_path_buf();
             Err(match roll_back(env, dialog, &run) {
                 Ok(()) => WizardError::RolledBack(cause),
-                Err(source) => WizardError::RollbackFailed {
+                Err(error) => WizardError::RollbackFailed {
                     cause,
-                    source: Box::new(source),
-                    dir,
+                    rollback_error: Box::new(error),
+                    backup_dir,
                 },
             })
         }

@@ -182,7 +182,7 @@ pub(crate) fn interrupted_elsewhere(env: Environment<'_>) -> Result<Option<Inter
     match client::run_state(&origin, &journal.run).run(env.remote) {
         Ok(RunState::Open) => {}
         Ok(RunState::Ended) => return drop_copy(env.paths).map(|()| None),
-        Ok(RunState::Busy) => return Err(WizardError::Busy(format!(": on {origin}"))),
+        Ok(RunState::Busy) => return Err(WizardError::BusyOnMember(origin)),
         Err(source) => {
             // If the member is up, its wizard may still be running.
             if let Some(cluster) = own_cluster(env.paths, env.names)?
