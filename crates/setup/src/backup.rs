@@ -15,7 +15,7 @@ use dsau_base::sys;
 const LIST: &str = "backup.list";
 /// Marks a run that has not finished.
 const UNFINISHED: &str = "unfinished";
-/// Suffix for the version of a file that the run wrote.
+/// The suffix of the copy that holds what the run has written to a file.
 const WRITTEN: &str = ".written";
 /// Suffix for an edited version of a file that a rollback had to replace.
 const EDITED: &str = ".edited";
@@ -45,20 +45,23 @@ pub struct SavedFile {
 impl SavedFile {
     /// Restores the file, or removes it if it did not exist.
     pub fn put_back(&self) -> io::Result<()> {
-        let done = match &self.content {
-            Some((mode, bytes)) => self
-                .path
-                .parent()
-                .map_or(Ok(()), fs::create_dir_all)
-                .and_then(|()| sys::replace(&self.path, bytes, *mode))
-                // `replace` keeps the mode of an existing file.
-                .and_then(|()| fs::set_permissions(&self.path, fs::Permissions::from_mode(*mode))),
+        let restored = match &self.content {
+            Some((mode, bytes)) => self.write(*mode, bytes),
             None => match fs::remove_file(&self.path) {
                 Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
                 other => other,
             },
         };
-        done.map_err(|e| io::Error::new(e.kind(), format!("{}: {e}", self.path.display())))
+        restored.map_err(|e| with_path(&self.path, &e))
+    }
+
+    fn write(&self, mode: u32, bytes: &[u8]) -> io::Result<()> {
+        if let Some(parent) = self.path.parent() {
+            fs::create_dir_all(parent)?;
+        }
+        sys::replace(&self.path, bytes, mode)?;
+        // `replace` keeps the mode of an existing file.
+        fs::set_permissions(&self.path, fs::Permissions::from_mode(mode))
     }
 }
 
@@ -86,7 +89,7 @@ impl Backups {
                     format!("{:o}", fs::metadata(path)?.mode() & 0o7777)
                 }
                 Err(e) if e.kind() == io::ErrorKind::NotFound => "absent".to_string(),
-                Err(e) => return Err(io::Error::new(e.kind(), format!("{}: {e}", path.display()))),
+                Err(e) => return Err(with_path(path, &e)),
             };
             list.extend_from_slice(format!("{name}\t{mode}\t").as_bytes());
             list.extend_from_slice(path.as_os_str().as_bytes());
@@ -104,7 +107,7 @@ impl Backups {
         }
     }
 
-    /// A run was interrupted.
+    /// Whether a run has begun and not finished: it is in progress, or was interrupted.
     pub fn unfinished(&self) -> bool {
         self.dir.join(UNFINISHED).exists()
     }
@@ -125,14 +128,14 @@ impl Backups {
         fs::read(self.dir.join(format!("{name}{WRITTEN}"))).ok()
     }
 
-    /// Keeps an edited file that is about to be replaced. Returns where.
+    /// Keeps a copy of an edited file that is about to be replaced, and returns the path of the copy.
     pub fn keep_edited(&self, name: &str, bytes: &[u8]) -> io::Result<PathBuf> {
         let path = self.dir.join(format!("{name}{EDITED}"));
         sys::replace(&path, bytes, 0o600)?;
         Ok(path)
     }
 
-    /// All backups, the newest first. `None` is the newest one, the others are named after their directories.
+    /// The names of all backups, the newest first. The newest one has no name; the others are named after their directories.
     pub fn versions(&self) -> io::Result<Vec<Option<String>>> {
         let mut found = Vec::new();
         let entries = match fs::read_dir(&self.dir) {
@@ -158,28 +161,25 @@ impl Backups {
 
     /// The time of a backup; `None`: the newest.
     pub fn created(&self, version: Option<&str>) -> io::Result<std::time::SystemTime> {
-        fs::metadata(self.place(version).join(LIST))?.modified()
+        fs::metadata(self.dir_of(version).join(LIST))?.modified()
     }
 
     /// The files of a backup; `None`: the newest.
     pub fn read(&self, version: Option<&str>) -> io::Result<Vec<SavedFile>> {
-        let dir = self.place(version);
-        let saved = list(&dir)?.into_iter().map(|entry| {
-            let file = dir.join(&entry.name);
-            let bytes = |mode| match fs::read(&file) {
-                Ok(bytes) => Ok((mode, bytes)),
-                Err(e) => Err(io::Error::new(e.kind(), format!("{}: {e}", file.display()))),
+        let dir = self.dir_of(version);
+        let mut saved = Vec::new();
+        for BackupEntry { name, mode, path } in list(&dir)? {
+            let copy = dir.join(&name);
+            let content = match mode {
+                Some(mode) => Some((mode, fs::read(&copy).map_err(|e| with_path(&copy, &e))?)),
+                None => None,
             };
-            Ok(SavedFile {
-                content: entry.mode.map(bytes).transpose()?,
-                name: entry.name,
-                path: entry.path,
-            })
-        });
-        saved.collect()
+            saved.push(SavedFile { name, path, content });
+        }
+        Ok(saved)
     }
 
-    fn place(&self, version: Option<&str>) -> PathBuf {
+    fn dir_of(&self, version: Option<&str>) -> PathBuf {
         match version {
             Some(version) => self.dir.join(version),
             None => self.dir.clone(),
@@ -188,17 +188,17 @@ impl Backups {
 
     /// Moves the newest backup into a directory named after its time.
     fn set_aside(&self) -> io::Result<()> {
-        let made = match fs::metadata(self.dir.join(LIST)) {
+        let modified = match fs::metadata(self.dir.join(LIST)) {
             Ok(meta) => meta.mtime(),
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
             Err(e) => return Err(e),
         };
-        let stamp = jiff::Timestamp::from_second(made).map_err(io::Error::other)?;
+        let stamp = jiff::Timestamp::from_second(modified).map_err(io::Error::other)?;
         let stamp = stamp
             .to_zoned(jiff::tz::TimeZone::system())
             .strftime("v_%Y%m%d%H%M%S")
             .to_string();
-        let old = self.free(&stamp);
+        let old = self.unused_dir(&stamp);
         private_dir(&old)?;
 
         for entry in fs::read_dir(&self.dir)? {
@@ -211,7 +211,8 @@ impl Backups {
         fs::rename(self.dir.join(LIST), old.join(LIST))
     }
 
-    fn free(&self, stamp: &str) -> PathBuf {
+    /// The first of the directories `STAMP`, `STAMP_2`, `STAMP_3` ... that holds no backup.
+    fn unused_dir(&self, stamp: &str) -> PathBuf {
         let plain = self.dir.join(stamp);
         let numbered = (2..).map(|n| self.dir.join(format!("{stamp}_{n}")));
         std::iter::once(plain.clone())
@@ -226,6 +227,11 @@ impl Backups {
     }
 }
 
+fn with_path(path: &Path, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+}
+
+/// Parses the [`LIST`] of the backup in `dir`.
 fn list(dir: &Path) -> io::Result<Vec<BackupEntry>> {
     let bytes = fs::read(dir.join(LIST))?;
     let bad = || io::Error::new(io::ErrorKind::InvalidData, "backup.list is damaged");

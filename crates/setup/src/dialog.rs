@@ -10,7 +10,7 @@ const MAX_ANSWER: u64 = 4096;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Question {
-    /// Without the blank after it.
+    /// The dialog prints a blank after the prompt.
     pub prompt: &'static str,
     /// Used for an empty answer.
     pub default: &'static str,
@@ -53,7 +53,7 @@ pub trait Dialog {
         false
     }
 
-    /// As [`Dialog::line`], for what a brief dialog leaves out.
+    /// Shows a line as [`Dialog::line`] does, unless the dialog is brief.
     fn detail(&mut self, text: &str) -> Result<(), DialogError> {
         if self.is_brief() { Ok(()) } else { self.line(text) }
     }
@@ -74,7 +74,7 @@ pub trait Dialog {
 pub struct TextDialog<'a> {
     input: &'a mut dyn BufRead,
     output: &'a mut dyn Write,
-    /// The terminal echoes answers. For a pipe the line break after a prompt must be written.
+    /// Whether the input is a terminal, which echoes the answer and its line break. For a pipe, the dialog writes that line break.
     echo: bool,
 }
 

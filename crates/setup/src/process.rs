@@ -11,8 +11,8 @@ pub(crate) const MAX_OUTPUT: usize = 1 << 20;
 /// The time-out of one step. The longest step is a first run of cfagent.
 pub const STEP_TIMEOUT: Duration = Duration::from_secs(900);
 
-/// Runs a command with input and returns its output. It leads a process group: signals from the terminal do not reach it. After
-/// [`STEP_TIMEOUT`] it is killed with that group, and the result is an error.
+/// Runs a command with input and returns its output. The command leads its own process group, so that signals from the terminal do not
+/// reach it. After [`STEP_TIMEOUT`] that group is killed, and the result is an error.
 pub fn run_with_input(command: &mut Command, stdin: &[u8]) -> io::Result<ScriptOutput> {
     let first_output = Some(SystemTime::now());
     let started = sys::spawn_group(child::piped(command))?;
@@ -34,7 +34,7 @@ pub struct ScriptOutput {
     pub stdout: Vec<u8>,
     /// Standard error, at most 1 MiB.
     pub stderr: Vec<u8>,
-    /// When the first output arrived.
+    /// When the first output arrived; for a local program, when it was started.
     pub first_output: Option<SystemTime>,
 }
 

@@ -1,4 +1,7 @@
-//! Runs fixed scripts on clients over ssh. Tests replace [`ScriptRunner`].
+//! Runs fixed shell scripts as root on other hosts, over ssh. Tests replace [`ScriptRunner`].
+//!
+//! A host key is *pinned* if a known_hosts file has it. It may be pinned under the host's full name or under its short name, the part
+//! before the first dot, so [`SshRemote`] tries both.
 
 mod calls;
 mod sudo;
@@ -24,7 +27,8 @@ use sudo::Sudo;
 
 /// The wrapper of a script on this host.
 pub const LOCAL_WRAPPER: &str = include_str!("remote/locked.sh");
-/// What the other wrappers write first to standard error. A login shell can end with status 0 without running the command.
+/// The wrappers for other hosts first write this mark to standard error, because a login shell can end with status 0 without running
+/// the command.
 const STARTED: &[u8] = b"dsau-step";
 /// The wrapper of a script on another host.
 const REMOTE_WRAPPER: &str = concat!(
@@ -35,7 +39,7 @@ const REMOTE_WRAPPER: &str = concat!(
 /// The wrapper of a script below sudo.
 const SUDO_WRAPPER: &str = concat!(include_str!("remote/started.sh"), include_str!("remote/locked.sh"));
 
-/// Hosts served at once. Each may have its own input, which is an open file.
+/// How many hosts are served at once. Each may have its own input, which is an open file.
 const MAX_PARALLEL_INPUTS: usize = 400;
 
 /// A fixed script for one host, and its data.
@@ -44,7 +48,7 @@ pub struct ScriptCall {
     pub host: String,
     /// Run by `/bin/sh` as root.
     pub script: &'static str,
-    /// `$1 …`
+    /// The positional parameters of the script.
     pub args: Vec<String>,
     pub stdin: Arc<[u8]>,
 }
@@ -55,7 +59,7 @@ pub enum RemoteError {
     /// ssh could not connect or log in.
     #[error("{0}")]
     Unreachable(SshFailure),
-    /// With the last line of sudo.
+    /// sudo has not let the script start. The text is the last line of its output.
     #[error("sudo failed there: {0}")]
     Sudo(String),
     /// ssh could not be started, or timed out.
@@ -133,7 +137,7 @@ pub trait ScriptRunner {
     fn set_up_logins(&self, _hosts: &[String]) {}
 }
 
-/// Gets the number of finished hosts and of all hosts.
+/// A callback that gets the number of finished hosts and the number of all hosts.
 pub type Progress = Box<dyn Fn(usize, usize)>;
 
 /// Uses the system's ssh without prompts, so that ssh_config, agents and jump hosts work. Hosts are served in parallel like
@@ -185,18 +189,18 @@ impl SshRemote {
 
     /// Prepares a connection. With `short`, ssh gets the short name, because the key may be pinned under it in a file that
     /// ssh reads for that name only. It still connects to the full name, and only if the key matches.
-    fn call<'a>(&'a self, call: &'a ScriptCall, short: bool) -> SshCall<'a> {
+    fn ssh_call<'a>(&'a self, call: &'a ScriptCall, short: bool) -> SshCall<'a> {
         let mut ssh = self.ssh.clone();
         let mut host = self.login(&call.host);
         let moved = self.addresses.borrow().get(&call.host).map(IpAddr::to_string);
         if let Some(alias) = self.alias(&call.host) {
             host.name = alias;
         } else if short || moved.is_some() {
-            let first = HostName::new(&call.host).short();
-            ssh.options
-                .push(format!("HostName={}", moved.as_ref().unwrap_or(&call.host)));
-            ssh.options.push(alias_option(first, host.port));
-            host.name = first.to_string();
+            let short_name = HostName::new(&call.host).short();
+            let target = moved.as_ref().unwrap_or(&call.host);
+            ssh.options.push(format!("HostName={target}"));
+            ssh.options.push(alias_option(short_name, host.port));
+            host.name = short_name.to_string();
         }
 
         let password = self.sudo.password_for(&call.host);
@@ -215,9 +219,13 @@ impl SshRemote {
         if short == host {
             return false;
         }
-        let home = || nix::unistd::User::from_uid(nix::unistd::geteuid()).ok().flatten();
-        let look = || home().map_or_else(Pinned::default, |user| Pinned::look(&user.dir));
-        let pinned = self.pinned.get_or_init(look);
+
+        let pinned = self
+            .pinned
+            .get_or_init(|| match nix::unistd::User::from_uid(nix::unistd::geteuid()) {
+                Ok(Some(user)) => Pinned::look(&user.dir),
+                _ => Pinned::default(),
+            });
         self.short.borrow().contains(host) || (pinned.has(short) && !pinned.has(host) && !self.has_namesake(host))
     }
 
@@ -239,8 +247,9 @@ impl SshRemote {
     /// Runs one batch; `before` of `total` hosts are done already. Hosts whose sudo wants a password are tried once more.
     fn run_batch(&self, scripts: &[ScriptCall], before: usize, total: usize) -> Vec<Result<ScriptOutput, RemoteError>> {
         let mut results = self.log_in(scripts, before, total);
-        let is_repeated = |place: &usize| self.sudo.grants_password(&scripts[*place].host, &results[*place]);
-        let places: Vec<usize> = (0..scripts.len()).filter(is_repeated).collect();
+
+        let gets_password = |place: &usize| self.sudo.grants_password(&scripts[*place].host, &results[*place]);
+        let places: Vec<usize> = (0..scripts.len()).filter(gets_password).collect();
         if !places.is_empty() {
             let again: Vec<ScriptCall> = places.iter().map(|place| scripts[*place].clone()).collect();
             for (place, result) in places.into_iter().zip(self.log_in(&again, 0, again.len())) {
@@ -250,23 +259,23 @@ impl SshRemote {
         results
     }
 
-    /// Tries each host under the name that has a pinned key.
+    /// Runs each script under the name of its host that is likely to have a pinned key, and if that fails, under the other name.
     fn log_in(&self, scripts: &[ScriptCall], before: usize, total: usize) -> Vec<Result<ScriptOutput, RemoteError>> {
         let short: Vec<bool> = scripts.iter().map(|call| self.short_first(&call.host)).collect();
         let calls: Vec<SshCall<'_>> = scripts
             .iter()
             .zip(&short)
-            .map(|(call, &short)| self.call(call, short))
+            .map(|(call, &short)| self.ssh_call(call, short))
             .collect();
         let on_done = |done: usize| {
             if let Some(progress) = &self.progress {
                 progress(before + done, total);
             }
         };
-        // A host that is down costs the time-out of the connection before anything else is shown.
+        // The progress is shown at once, because a host that is down reports only after the time-out of the connection.
         on_done(0);
-
         let mut results = fan_out(&calls, &on_done);
+
         // Hosts with an unknown key are tried again under their other name.
         let mut places = Vec::new();
         let mut again = Vec::new();
@@ -277,21 +286,20 @@ impl SshRemote {
                 && self.alias(&call.host).is_none()
             {
                 places.push(place);
-                again.push(self.call(call, !short[place]));
+                again.push(self.ssh_call(call, !short[place]));
             }
         }
 
         if !again.is_empty() {
             for (place, result) in places.into_iter().zip(fan_out(&again, &|_| {})) {
-                // If no name has a key, the error for the full name is reported.
-                if short[place] || !matches!(result, Err(RemoteError::Unreachable(_))) {
+                let host = &scripts[place].host;
+                if short[place] {
+                    // If no name has a key, the error for the full name is reported.
                     results[place] = result;
-                    let host = &scripts[place].host;
-                    if short[place] {
-                        self.short.borrow_mut().remove(host)
-                    } else {
-                        self.short.borrow_mut().insert(host.clone())
-                    };
+                    self.short.borrow_mut().remove(host);
+                } else if !matches!(result, Err(RemoteError::Unreachable(_))) {
+                    results[place] = result;
+                    self.short.borrow_mut().insert(host.clone());
                 }
             }
         }
@@ -309,8 +317,8 @@ impl ScriptRunner for SshRemote {
 
     fn run_all(&self, scripts: &[ScriptCall]) -> Vec<Result<ScriptOutput, RemoteError>> {
         let mut results = Vec::with_capacity(scripts.len());
-        for run_batch in scripts.chunks(MAX_PARALLEL_INPUTS) {
-            results.extend(self.run_batch(run_batch, results.len(), scripts.len()));
+        for batch in scripts.chunks(MAX_PARALLEL_INPUTS) {
+            results.extend(self.run_batch(batch, results.len(), scripts.len()));
         }
         results
     }
@@ -332,11 +340,8 @@ impl ScriptRunner for SshRemote {
     }
 
     fn set_alias(&self, host: &str, alias: &str) {
-        if self
-            .config
-            .get_or_init(ssh::user_config::read)
-            .has_own_section(alias, host)
-        {
+        let config = self.config.get_or_init(ssh::user_config::read);
+        if config.has_own_section(alias, host) {
             self.aliases.borrow_mut().insert(host.to_string(), alias.to_string());
         }
     }
@@ -368,7 +373,8 @@ impl ScriptRunner for SshRemote {
     fn target(&self, host: &str) -> Option<String> {
         let output = run_with_input(Command::new(&self.ssh.program).args(["-G", "--", host]), b"").ok()?;
         let config = HostConfig::parse(&String::from_utf8_lossy(&output.stdout), Path::new("/"));
-        Some(config.hostname).filter(|target| !target.eq_ignore_ascii_case(host))
+        let is_other_name = !config.hostname.eq_ignore_ascii_case(host);
+        is_other_name.then_some(config.hostname)
     }
 
     fn can_set_up_logins(&self) -> bool {
@@ -378,7 +384,7 @@ impl ScriptRunner for SshRemote {
     #[expect(clippy::disallowed_methods, reason = "it asks on the terminal")]
     fn set_up_logins(&self, hosts: &[String]) {
         let Some(program) = &self.csshsetup else { return };
-        // It reports each host itself, and the next step shows which of them work.
+        // csshsetup reports each host itself, and the next step shows which logins work.
         if let Err(error) = Command::new(program).args(hosts).status() {
             ::log::warn!("cannot run {}: {error}", program.display());
         }

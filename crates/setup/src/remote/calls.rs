@@ -11,23 +11,26 @@ use dsau_base::hosts::Host;
 use dsau_fanout::fan::{self, Input, Job, Report, Sink, Spool, State, Stream};
 use dsau_fanout::ssh::{self, Cause, SshFailure};
 
+/// The exit status of ssh itself when it fails.
+const SSH_FAILED: u8 = 255;
 /// A script call and its connection.
 pub(super) struct SshCall<'a> {
     pub call: &'a ScriptCall,
-    /// With the name for ssh. A user is not root.
+    /// The host under the name that ssh gets. It has a user only if the login is not root's, so that the script needs sudo.
     pub host: Host,
     pub ssh: ssh::Ssh,
-    /// For sudo; may be empty.
+    /// The password for sudo; may be empty.
     pub password: &'a [u8],
 }
 
 impl SshCall<'_> {
+    /// Whether [`SshCall::prepare`] gives the same result for both calls.
     fn is_like(&self, other: &SshCall<'_>) -> bool {
-        let own = self.call;
-        let its = other.call;
-        (own.script, &own.args, self.password) == (its.script, &its.args, other.password)
+        self.call.script == other.call.script
+            && self.call.args == other.call.args
+            && self.password == other.password
             && self.host.user.is_some() == other.host.user.is_some()
-            && (Arc::ptr_eq(&own.stdin, &its.stdin) || own.stdin == its.stdin)
+            && (Arc::ptr_eq(&self.call.stdin, &other.call.stdin) || self.call.stdin == other.call.stdin)
     }
 
     /// The remote command and its input.
@@ -35,7 +38,7 @@ impl SshCall<'_> {
         if self.host.user.is_none() && self.call.stdin.is_empty() {
             return Ok((remote_command(self.call), Input::Nothing));
         }
-        // Not on disk, as it may hold a key or a password.
+        // The input stays off the disk, because it may hold a key or a password.
         let mut spool = Spool::in_memory()?;
         let command = match self.host.user {
             Some(_) => sudo::begin(self.call, self.password, &mut spool)?,
@@ -44,8 +47,22 @@ impl SshCall<'_> {
         spool.write_all(&self.call.stdin)?;
         Ok((command, Input::Spool(Arc::new(spool))))
     }
+
+    /// Interprets the end of the connection. `has_started`: the host has written the mark [`super::STARTED`].
+    fn result(&self, state: State, output: ScriptOutput, has_started: bool) -> Result<ScriptOutput, RemoteError> {
+        let mut output = into_result(state, output)?;
+        if self.host.user.is_some() {
+            output = sudo::result(output)?;
+        }
+        if !has_started && output.status == 0 {
+            output.status = 1;
+            output.stderr = b"the login shell does not run commands; check its start-up files\n".to_vec();
+        }
+        Ok(output)
+    }
 }
 
+/// Runs all calls, and returns their results in the same order. `on_done` gets the number of finished calls after each one.
 pub(super) fn fan_out(calls: &[SshCall<'_>], on_done: &dyn Fn(usize)) -> Vec<Result<ScriptOutput, RemoteError>> {
     let mut collector = OutputCollector {
         outputs: vec![ScriptOutput::default(); calls.len()],
@@ -66,17 +83,7 @@ pub(super) fn fan_out(calls: &[SshCall<'_>], on_done: &dyn Fn(usize)) -> Vec<Res
             .into_iter()
             .zip(collector.outputs)
             .zip(calls.iter().zip(collector.started))
-            .map(|((report, output), (call, started))| {
-                let mut output = into_result(report.state, output)?;
-                if call.host.user.is_some() {
-                    output = sudo::result(output)?;
-                }
-                if !started && output.status == 0 {
-                    output.status = 1;
-                    output.stderr = b"the login shell does not run commands; check its start-up files\n".to_vec();
-                }
-                Ok(output)
-            })
+            .map(|((report, output), (call, has_started))| call.result(report.state, output, has_started))
             .collect(),
         Err(error) => calls
             .iter()
@@ -86,23 +93,25 @@ pub(super) fn fan_out(calls: &[SshCall<'_>], on_done: &dyn Fn(usize)) -> Vec<Res
 }
 
 fn jobs(calls: &[SshCall<'_>]) -> io::Result<Vec<Job>> {
-    // Most hosts have the same command and input, which may be large.
+    // Most hosts have the same command and input, which may be large, so each distinct pair is prepared once.
     let mut jobs: Vec<Job> = Vec::with_capacity(calls.len());
     let mut prepared: Vec<(&SshCall<'_>, Vec<OsString>, Input)> = Vec::new();
-    for one in calls {
-        let position = match prepared.iter().position(|(other, ..)| one.is_like(other)) {
+    for call in calls {
+        let position = match prepared.iter().position(|(other, ..)| call.is_like(other)) {
             Some(position) => position,
             None => {
-                let (command, input) = one.prepare()?;
-                prepared.push((one, command, input));
+                let (command, input) = call.prepare()?;
+                prepared.push((call, command, input));
                 prepared.len() - 1
             }
         };
         let (_, command, input) = &prepared[position];
-        Host::named(&one.host.name).map_err(io::Error::other)?;
+
+        // Only a valid host name may reach ssh.
+        Host::named(&call.host.name).map_err(io::Error::other)?;
         jobs.push(Job {
-            start: one.ssh.launch(&one.host, command).into(),
-            host: one.host.clone(),
+            start: call.ssh.launch(&call.host, command).into(),
+            host: call.host.clone(),
             input: input.clone(),
         });
     }
@@ -118,8 +127,8 @@ pub(super) fn remote_command(call: &ScriptCall) -> Vec<OsString> {
 
 fn into_result(state: State, mut output: ScriptOutput) -> Result<ScriptOutput, RemoteError> {
     match state {
-        // No step exits with 255: ssh ended without a message.
-        State::Exited(255) => Err(RemoteError::Unreachable(SshFailure::silent(Cause::Lost))),
+        // No script exits with this status, so ssh has ended without a message.
+        State::Exited(SSH_FAILED) => Err(RemoteError::Unreachable(SshFailure::silent(Cause::Lost))),
         State::Exited(status) => {
             output.status = i32::from(status);
             Ok(output)
@@ -133,14 +142,16 @@ fn into_result(state: State, mut output: ScriptOutput) -> Result<ScriptOutput, R
             format!("timed out after {} seconds", limit.as_secs()),
         )
         .into()),
-        State::Unreachable(trouble) => Err(RemoteError::Unreachable(trouble)),
+        State::Unreachable(failure) => Err(RemoteError::Unreachable(failure)),
         State::NotStarted(why) | State::Failed(why) => Err(io::Error::other(why).into()),
         State::Cancelled => Err(io::Error::from(io::ErrorKind::Interrupted).into()),
     }
 }
 
+/// Collects the output of each job.
 struct OutputCollector<'a> {
     outputs: Vec<ScriptOutput>,
+    /// For each job, whether the mark [`super::STARTED`] has arrived.
     started: Vec<bool>,
     done: usize,
     on_done: &'a dyn Fn(usize),

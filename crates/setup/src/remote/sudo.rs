@@ -19,25 +19,30 @@ pub type PasswordPrompt = Box<dyn Fn() -> Option<Vec<u8>>>;
 pub(super) struct Sudo {
     pub prompt: Option<PasswordPrompt>,
     password: OnceCell<Option<Vec<u8>>>,
-    /// Those that get the password.
+    /// The hosts that get the password.
     hosts: RefCell<HashSet<String>>,
 }
 
 impl Sudo {
-    /// Empty if the host gets none.
+    /// The password to send to a host; empty if the host gets none.
     pub fn password_for(&self, host: &str) -> &[u8] {
-        self.password
-            .get()
-            .and_then(Option::as_deref)
-            .filter(|_| self.hosts.borrow().contains(host))
-            .unwrap_or_default()
+        match self.password.get() {
+            Some(Some(password)) if self.hosts.borrow().contains(host) => password,
+            _ => &[],
+        }
     }
 
-    /// Whether sudo has failed on a host for the first time, and gets a password from now on.
+    /// If sudo has failed on a host for the first time, lets that host have the password from now on. The first such failure asks for the
+    /// password. Returns whether the call is worth repeating.
     pub fn grants_password(&self, host: &str, result: &Result<ScriptOutput, RemoteError>) -> bool {
-        matches!(result, Err(RemoteError::Sudo(_)))
-            && self.password.get_or_init(|| self.prompt.as_ref()?()).is_some()
-            && self.hosts.borrow_mut().insert(host.to_string())
+        if !matches!(result, Err(RemoteError::Sudo(_))) {
+            return false;
+        }
+        let password = self.password.get_or_init(|| self.prompt.as_ref().and_then(|ask| ask()));
+        if password.is_none() {
+            return false;
+        }
+        self.hosts.borrow_mut().insert(host.to_string())
     }
 }
 
@@ -55,16 +60,16 @@ pub(super) fn begin(call: &ScriptCall, password: &[u8], input: &mut Spool) -> io
     Ok(wrapper.receive(&sizes, "", 0, OnDisconnect::EndInput, None))
 }
 
-/// The output of the script, or what sudo has said if it has not started.
+/// The output of the script, or the message of sudo as an error if the script has not started.
 pub(super) fn result(output: ScriptOutput) -> Result<ScriptOutput, RemoteError> {
     if output.status == 0 || !output.last_line().starts_with(REFUSED) {
         return Ok(output);
     }
     let text = String::from_utf8_lossy(&output.stderr);
-    Err(RemoteError::Sudo(dsau_base::log::clean(
-        text.lines()
-            .map(str::trim)
-            .rfind(|line| !line.is_empty() && !line.starts_with(REFUSED))
-            .unwrap_or("it gave no reason"),
-    )))
+    let reason = text
+        .lines()
+        .map(str::trim)
+        .rfind(|line| !line.is_empty() && !line.starts_with(REFUSED))
+        .unwrap_or("it gave no reason");
+    Err(RemoteError::Sudo(dsau_base::log::clean(reason)))
 }
