@@ -8,7 +8,8 @@ use crate::names::NameService;
 use crate::remote::installation::Package;
 use crate::this_node::ClusterHost;
 
-/// The wizard and its connections to the outside.
+/// Everything that a command works with: the files of this system, the name service, other hosts over ssh, the cluster, and the
+/// administrator. Tests replace each of them.
 pub struct Wizard<'a> {
     pub paths: &'a Paths,
     pub names: &'a dyn NameService,

@@ -22,7 +22,7 @@ impl ResolvedHost {
         HostName::new(&self.name).short()
     }
 
-    /// This system with that address first from which it reaches another host.
+    /// Returns this system with its addresses reordered: those from which it reaches `other` come first.
     pub fn seen_from(&self, other: &ResolvedHost, names: &dyn NameService) -> ResolvedHost {
         let sources: Vec<_> = other
             .addresses
@@ -34,7 +34,7 @@ impl ResolvedHost {
         own
     }
 
-    /// Whether this is another system, although one name is the other without its domain.
+    /// Whether two systems that share no address could be confused, because their names are equal or one is the other without its domain.
     pub(crate) fn is_mistakable_for(&self, other: &ResolvedHost) -> bool {
         HostName::new(&self.name).is_alike(&other.name)
             && !self.addresses.iter().any(|address| other.addresses.contains(address))
@@ -60,13 +60,13 @@ pub enum NameError {
     /// Not a valid host name.
     #[error("'{0}' is not a valid host name")]
     Form(String),
-    /// It does not resolve.
+    /// The name service does not know the name.
     #[error("the name {0} does not resolve")]
     Unknown(String),
-    /// It is a member of a cluster, and has no domain.
+    /// The name of a cluster member has no domain.
     #[error("the system {0} has no fully qualified name")]
     Unqualified(String),
-    /// It has only loopback addresses.
+    /// The name has only loopback addresses.
     #[error("the name {0} resolves only to loopback addresses")]
     Loopback(String),
     /// Several known hosts have this short name.
@@ -142,16 +142,14 @@ impl NameService for SystemNameService {
         let Ok(list) = nix::ifaddrs::getifaddrs() else {
             return Vec::new();
         };
-        unique(
-            list.filter_map(|interface| {
-                let address = interface.address?;
-                if let Some(v4) = address.as_sockaddr_in() {
-                    return Some(IpAddr::V4(v4.ip()));
-                }
-                address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip()))
-            })
-            .filter(|a| is_reachable_by_others(*a)),
-        )
+        let addresses = list.filter_map(|interface| {
+            let address = interface.address?;
+            if let Some(v4) = address.as_sockaddr_in() {
+                return Some(IpAddr::V4(v4.ip()));
+            }
+            address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip()))
+        });
+        unique(addresses.filter(|address| is_reachable_by_others(*address)))
     }
 }
 
@@ -174,8 +172,8 @@ pub fn is_name(name: &str) -> bool {
     name.len() <= 253 && name.split('.').all(label) && name.parse::<IpAddr>().is_err()
 }
 
-/// Resolves a host by any of its names, or by an address. `own`: it is this system, whose name may resolve to a loopback address; then the
-/// addresses of its interfaces are used.
+/// Resolves a host by any of its names, or by an address. `own`: the host is this system, whose name may resolve to a loopback address;
+/// the addresses of its interfaces are used then.
 pub fn find(names: &dyn NameService, name: &str, own: bool) -> Result<ResolvedHost, NameError> {
     let name = name.trim_end_matches('.');
     if let Ok(address) = name.parse::<IpAddr>().map(|address| address.to_canonical()) {
@@ -194,7 +192,8 @@ pub fn find(names: &dyn NameService, name: &str, own: bool) -> Result<ResolvedHo
     }
 
     let found = names.addresses(name);
-    if found.is_empty() && !(own && names.own().is_some_and(|own| same_host(&own, name))) {
+    let is_own_name = || own && names.own().is_some_and(|own_name| same_host(&own_name, name));
+    if found.is_empty() && !is_own_name() {
         return Err(NameError::Unknown(name.to_string()));
     }
 
@@ -214,10 +213,12 @@ pub fn find(names: &dyn NameService, name: &str, own: bool) -> Result<ResolvedHo
     Ok(ResolvedHost { name: full, addresses })
 }
 
-/// As [`find`], for a member of a cluster.
+/// As [`find`], but the name must have a domain, as that of a cluster member must.
 pub fn find_qualified(names: &dyn NameService, name: &str, own: bool) -> Result<ResolvedHost, NameError> {
     let host = find(names, name, own)?;
-    domain_of(&host.name).ok_or_else(|| NameError::Unqualified(name.to_string()))?;
+    if domain_of(&host.name).is_none() {
+        return Err(NameError::Unqualified(name.to_string()));
+    }
     Ok(host)
 }
 

@@ -9,7 +9,7 @@ use crate::names::{self, NameService, ResolvedHost, own_name};
 use crate::site::current_config::{CurrentConfig, followed_master};
 
 /// Returns the current configuration, and this system under its name as the master. Fails if this system is not a master.
-pub(crate) fn managed(env: Environment<'_>) -> Result<(CurrentConfig, ResolvedHost), WizardError> {
+pub(crate) fn require_master(env: Environment<'_>) -> Result<(CurrentConfig, ResolvedHost), WizardError> {
     let site = CurrentConfig::read(env.paths)?;
     let policy_host = site.policy_host.clone().ok_or_else(|| lookup::not_master(env))?;
     let master = own_master(env.paths, env.names, Some(&policy_host)).map_err(|error| match error {

@@ -1,4 +1,5 @@
-//! What the wizard does on this node beside its files: questions about the cluster, storage, scripts, pushes. Tests replace it.
+//! What the wizard does on this system apart from editing files: it queries the cluster, mounts storage, runs scripts and tries pushes.
+//! Tests replace [`ClusterHost`].
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -23,7 +24,7 @@ use crate::site::package_settings::PACKAGE;
 
 /// This node, seen from the wizard.
 pub trait ClusterHost {
-    /// Nodes and packages now.
+    /// The current state of the cluster's nodes and packages.
     fn state(&self) -> Result<EngineState, EngineError>;
 
     /// The network of an interface of this node that has this address.
@@ -40,7 +41,7 @@ pub trait ClusterHost {
         Ok(Vec::new())
     }
 
-    /// Why a push does not reach each of those clients that it does not.
+    /// Tries a push that changes nothing, and returns the failures by the names of the clients.
     fn try_push(&self, paths: &Paths, clients: &[String]) -> BTreeMap<String, PushFailure>;
 
     /// Runs here what a [`ScriptRunner`] runs on the other members.
@@ -98,6 +99,8 @@ pub(crate) struct ThisNode<'a> {
     paths: &'a Paths,
 }
 
+/// The host name for a step that runs on [`ThisNode`], which needs none.
+pub(crate) const THIS_HOST: &str = "";
 impl<'a> ThisNode<'a> {
     pub fn new(host: &'a dyn ClusterHost, paths: &'a Paths) -> Self {
         ThisNode { host, paths }

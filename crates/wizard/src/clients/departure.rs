@@ -21,6 +21,7 @@ use crate::site::current_config::CurrentConfig;
 use crate::site::local;
 use crate::site::trust::Trust;
 
+/// Ends management on each client in `fleet` that still belongs to this master: it loses its policy, and its cfservd is disabled.
 pub(crate) fn unconfigure(
     paths: &Paths,
     names: &dyn NameService,
@@ -30,19 +31,25 @@ pub(crate) fn unconfigure(
 ) -> Result<(), WizardError> {
     let own = own_clients(paths, names, dialog, master, fleet)?;
     let is_own = |member: &Member| own.contains_key(&member.host.name);
-    fleet.some(
+    fleet.run_optional(
         |member| Ok(is_own(member).then(|| client::forget(&member.host.name, master))),
         |member, rc| member.rc = rc,
     );
-    let disable = |member: &Member| is_own(member).then(|| client::disable(&member.host.name, &member.rc));
-    fleet.some(
-        |member| disable(member).transpose(),
+    fleet.run_optional(
+        |member| {
+            if is_own(member) {
+                client::disable(&member.host.name, &member.rc).map(Some)
+            } else {
+                Ok(None)
+            }
+        },
         |member, ()| member.is_unconfigured = true,
     );
     Ok(())
 }
 
-/// The members that are still these clients, each with whether its removal has stopped a schedule. The others are named.
+/// Asks each host in `fleet` whose client it is. Returns the names of those that are still this master's clients under that name, each
+/// with whether an earlier removal has stopped its scheduled runs. A note tells the administrator about each of the others.
 pub(crate) fn own_clients(
     paths: &Paths,
     names: &dyn NameService,
@@ -61,34 +68,46 @@ pub(crate) fn own_clients(
         .unwrap_or_default();
 
     let leaving: Vec<String> = fleet.members.iter().map(|member| member.host.name.clone()).collect();
-    let stays = |name: &&str| !leaving.iter().any(|one| one == name) && site.clients.iter().any(|one| one == name);
+    let stays =
+        |name: &&str| !leaving.iter().any(|other| other == name) && site.clients.iter().any(|client| client == name);
     let mut own = BTreeMap::new();
     let mut notes = Vec::new();
-    let mut gone = BTreeMap::new();
-    fleet.each(
+    // For each client of another master: this master, with the addresses at which that client may still trust it.
+    let mut to_distrust = BTreeMap::new();
+    fleet.run_and_store(
         |member| Ok(client::standing(&member.host.name, master, &interfaces, &master_key)),
         |member, (standing, key)| {
             let name = &member.host.name;
-            match (
-                standing,
-                key.and_then(|key| trust.other_owner(name, &key)).filter(stays),
-            ) {
+            // If another listed client has this host's key, the host was renamed.
+            let new_name = key.and_then(|key| trust.other_owner(name, &key)).filter(stays);
+            match (standing, new_name) {
                 (Standing::Follows(other, addresses), _) => {
-                    gone.insert(name.clone(), ResolvedHost { addresses, ..master.clone() });
-                    notes.push(format!("The system {name} is set to fetch from {other}, which is not an address of this master. Its policy, cfservd and scheduled runs are left as they are."));
+                    to_distrust.insert(
+                        name.clone(),
+                        ResolvedHost {
+                            addresses,
+                            ..master.clone()
+                        },
+                    );
+                    notes.push(format!(
+                        "The system {name} is set to fetch from {other}, which is not an address of this master. \
+                         Its policy, cfservd and scheduled runs are left as they are."
+                    ));
                 }
-                (_, Some(other)) => {
-                    notes.push(format!("The system {name} is now the client {other}, and stays one."))
+                (_, Some(other)) => notes.push(format!("The system {name} is now the client {other}, and stays one.")),
+                (Standing::Own { was_scheduled }, None) => {
+                    own.insert(name.clone(), was_scheduled);
                 }
-                (Standing::Own { was_scheduled }, None) => drop(own.insert(name.clone(), was_scheduled)),
             }
         },
     );
 
     // A client of another master stops trusting this one.
-    let distrust = |member: &Member| Some(client::distrust(&member.host.name, gone.get(&member.host.name)?));
-    fleet.some(|member| Ok(distrust(member)), |_, ()| {});
-    notes.iter().for_each(|line| dialog.note(line));
+    let distrust = |member: &Member| Some(client::distrust(&member.host.name, to_distrust.get(&member.host.name)?));
+    fleet.run_optional(|member| Ok(distrust(member)), |_, ()| {});
+    for note in &notes {
+        dialog.note(note);
+    }
     Ok(own)
 }
 
@@ -122,11 +141,14 @@ pub(crate) fn report_removed(
     }
 
     let file = uncleaned_file(env.paths);
-    let logins = uncleaned.iter().map(|name| format!("{}\n", env.remote.login(name)));
     if uncleaned.is_empty() {
         local::remove(&file)
     } else {
-        local::write(&file, String::from_iter(logins).as_bytes(), 0o600)
+        let text: String = uncleaned
+            .iter()
+            .map(|name| format!("{}\n", env.remote.login(name)))
+            .collect();
+        local::write(&file, text.as_bytes(), 0o600)
     }
 }
 
@@ -134,12 +156,12 @@ fn uncleaned_file(paths: &Paths) -> PathBuf {
     paths.wizard_answers().with_file_name("csync_wizard_uncleaned.txt")
 }
 
-/// The removed clients that still have their policy. Their logins are used from now on, unless others are.
+/// The removed clients that still have their policy. Their recorded ssh users and ports are used from now on, unless others are set.
 pub(crate) fn uncleaned(env: Environment<'_>) -> Vec<String> {
     let text = std::fs::read_to_string(uncleaned_file(env.paths)).unwrap_or_default();
     let hosts: Vec<_> = text.lines().filter_map(logins::parse).collect();
-    hosts
-        .iter()
-        .for_each(|host| logins::use_recorded_login(env.names, env.remote, host.clone()));
+    for host in &hosts {
+        logins::use_recorded_login(env.names, env.remote, host.clone());
+    }
     hosts.into_iter().map(|host| host.name).collect()
 }

@@ -1,4 +1,4 @@
-//! The facts of a client, compared with the state of the master.
+//! Judges a client for `csync_wizard --check`: compares the facts that `facts.sh` prints there with the state of the master.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,20 +20,20 @@ use crate::error::{ClientError, WizardError};
 use crate::remote::first_run::{FetchFailure, FirstRun};
 use crate::site::{files, staging};
 
-/// Seconds of clock difference. More breaks copies that compare times, and confuses readers of logs.
+/// The tolerated difference of clocks, in seconds. More breaks copies that compare times, and confuses readers of logs.
 const MAX_CLOCK_SKEW: u64 = 5;
-/// Seconds since the last run of cfagent; the template of cf.main schedules it more often.
+/// The tolerated time since the last run of cfagent, in seconds. The template of cf.main schedules runs more often.
 const MAX_RUN_AGE: u64 = 2 * 60 * 60;
 
-/// The status of a cfagent that ran the last good policy.
-const OUTDATED: u64 = 3;
+/// The exit status of a cfagent that has found errors in its policy, and has run the last valid one instead.
+const INVALID_POLICY: u64 = 3;
 
 /// The state of one client, as `--json` prints it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct ClientHealth {
     /// The fully qualified name.
     pub client: String,
-    /// `trouble` is empty.
+    /// Whether `trouble` is empty.
     pub ok: bool,
     /// Why root cannot run commands there.
     pub ssh: Option<String>,
@@ -47,7 +47,7 @@ pub(crate) struct ClientHealth {
     pub cfservd: Option<bool>,
     /// cfservd starts at boot.
     pub boot: Option<bool>,
-    /// It can fetch from the master.
+    /// The client can fetch from the master.
     pub fetch: Option<bool>,
     /// A push can start its agent.
     pub push: Option<bool>,
@@ -78,18 +78,25 @@ pub(crate) struct MasterState {
     pub policy: BTreeMap<String, (String, u64)>,
 }
 
-/// Adds problems of connections and copied keys. A connection that fails for a reason that is listed already is not mentioned.
-pub(crate) fn check_connections(env: Environment<'_>, all: Vec<&mut ClientHealth>, here: &MasterState, is_down: bool) {
+/// Tests a push to each client, and adds the problems of connections and of copied keys to its health. A failed connection is not
+/// mentioned if its cause is listed already. `is_down`: cfservd is not running on the master.
+pub(crate) fn check_connections(
+    env: Environment<'_>,
+    all: Vec<&mut ClientHealth>,
+    master: &MasterState,
+    is_down: bool,
+) {
     let is_ready = |health: &ClientHealth| health.keys == Some(true) && health.cfservd == Some(true);
     let ready: Vec<String> = all
         .iter()
-        .filter(|one| is_ready(one))
-        .map(|one| one.client.clone())
+        .filter(|health| is_ready(health))
+        .map(|health| health.client.clone())
         .collect();
     let mut pushes = reach::push_problems(env, &ready);
+
     let mut owners: BTreeMap<String, Vec<String>> = BTreeMap::new();
     // Members of the master's cluster share its key.
-    for health in all.iter().filter(|health| health.key != here.key) {
+    for health in all.iter().filter(|health| health.key != master.key) {
         if let Some(key) = &health.key {
             owners.entry(key.clone()).or_default().push(health.client.clone());
         }
@@ -97,24 +104,24 @@ pub(crate) fn check_connections(env: Environment<'_>, all: Vec<&mut ClientHealth
 
     let now = jiff::Timestamp::now().as_second();
     for health in all {
-        let push = pushes.remove(&health.client);
-        health.push = is_ready(health).then_some(push.is_none());
-        let fetch = if !is_down && health.keys == Some(true) {
-            health.cannot_fetch.as_ref()
-        } else {
-            None
-        };
-        let twin = health
-            .key
-            .iter()
-            .filter_map(|key| owners.get(key))
-            .flatten()
-            .find(|name| **name != health.client);
-        let copied = twin
-            .map(|twin| format!("it has the same key as {twin}"))
-            .or_else(|| Location::read(env.paths, &health.client)?.suspicion(now));
-        let fetch = fetch.map(|failure| reach::fetch_problem(env.paths, env.host, failure));
-        health.trouble.extend([copied, fetch, push].into_iter().flatten());
+        let same_key = health.key.as_ref().and_then(|key| owners.get(key));
+        let twin = same_key.and_then(|names| names.iter().find(|name| **name != health.client));
+        if let Some(twin) = twin {
+            health.trouble.push(format!("it has the same key as {twin}"));
+        } else if let Some(location) = Location::read(env.paths, &health.client) {
+            health.trouble.extend(location.suspicion(now));
+        }
+
+        if !is_down
+            && health.keys == Some(true)
+            && let Some(failure) = &health.cannot_fetch
+        {
+            health.trouble.push(reach::fetch_problem(env.paths, env.host, failure));
+        }
+
+        let push_problem = pushes.remove(&health.client);
+        health.push = is_ready(health).then_some(push_problem.is_none());
+        health.trouble.extend(push_problem);
         health.ok = health.trouble.is_empty();
     }
 }
@@ -160,16 +167,20 @@ pub(crate) fn unreachable_client(name: &str, fault: Option<&ClientError>) -> Cli
     }
 }
 
-/// Compares the facts of a client with the master. `known`: the digest of the client's key that the master trusts.
-pub(crate) fn evaluate(name: &str, output: &ScriptOutput, here: &MasterState, known: Option<&str>) -> ClientHealth {
+/// Compares the facts of a client with the master. `known_key`: the digest of the client's key that the master trusts.
+pub(crate) fn evaluate(
+    name: &str,
+    output: &ScriptOutput,
+    master: &MasterState,
+    known_key: Option<&str>,
+) -> ClientHealth {
     let mut health = ClientHealth {
         client: name.to_string(),
         cfservd: Some(false),
         boot: Some(false),
         ..ClientHealth::default()
     };
-    let mut is_broken = false;
-    let mut key = None;
+    let mut has_policy_errors = false;
     let mut trusts = Vec::new();
     let mut policy = BTreeMap::new();
 
@@ -177,8 +188,8 @@ pub(crate) fn evaluate(name: &str, output: &ScriptOutput, here: &MasterState, kn
         let line = line.to_str_lossy();
         let (word, rest) = line.split_once(' ').unwrap_or((&line, ""));
         match word {
-            "now" => health.clock = ahead(rest, output.first_output.unwrap_or(here.now)),
-            "key" => key = Some(rest.to_string()),
+            "now" => health.clock = seconds_ahead(rest, output.first_output.unwrap_or(master.now)),
+            "key" => health.key = Some(rest.to_string()),
             "trusts" => trusts.push(rest.to_string()),
             "policy" => {
                 if let Some((file, digest)) = rest.split_once(' ') {
@@ -190,11 +201,11 @@ pub(crate) fn evaluate(name: &str, output: &ScriptOutput, here: &MasterState, kn
             "last" => {
                 let run: Value = serde_json::from_str(rest).unwrap_or_default();
                 health.failed = run["failed"].as_u64();
-                is_broken = run["status"].as_u64() == Some(OUTDATED);
-                health.last_run = run["began"].as_str().and_then(|began| seconds_since(began, here.now));
+                has_policy_errors = run["status"].as_u64() == Some(INVALID_POLICY);
+                health.last_run = run["began"].as_str().and_then(|began| seconds_since(began, master.now));
             }
             "update" if health.cannot_fetch.is_none() => {
-                // Another run of this client is fetching just now.
+                // A repeated connection is no failure: another run of this client is fetching just now.
                 health.cannot_fetch = FirstRun::parse(rest.as_bytes())
                     .cannot_fetch
                     .filter(|failure| !failure.why.contains(REPEATED_CONNECTION));
@@ -204,33 +215,44 @@ pub(crate) fn evaluate(name: &str, output: &ScriptOutput, here: &MasterState, kn
         }
     }
 
-    let mut trouble = Vec::new();
-    let own = key.is_some() && key.as_deref() == known;
-    let master = here.key.as_ref().is_some_and(|key| trusts.contains(key));
-    health.keys = Some(own && master);
-    health.key = key;
-    health.fetch = health.drift.map(|_| health.cannot_fetch.is_none());
-    if !own {
-        trouble.push("its key does not match the stored one".to_string());
+    let has_known_key = health.key.is_some() && health.key.as_deref() == known_key;
+    let trusts_master = master.key.as_ref().is_some_and(|key| trusts.contains(key));
+    health.keys = Some(has_known_key && trusts_master);
+    if !has_known_key {
+        health.trouble.push("its key does not match the stored one".to_string());
     }
-    if !master {
-        trouble.push("it does not have the master's key".to_string());
+    if !trusts_master {
+        health.trouble.push("it does not have the master's key".to_string());
     }
 
-    for (file, (digest, age)) in &here.policy {
+    for (file, (digest, age)) in &master.policy {
         if policy.get(file) != Some(digest) {
             health.policy_differs.push(file.clone());
-            let behind = health.policy_behind.get_or_insert(*age);
-            *behind = (*behind).max(*age);
+            health.policy_behind = health.policy_behind.max(Some(*age));
         }
     }
     if let Some(behind) = health.policy_behind {
         let files = health.policy_differs.join(", ");
-        trouble.push(format!("its policy is {} behind ({files})", duration_text(behind)));
+        health
+            .trouble
+            .push(format!("its policy is {} behind ({files})", duration_text(behind)));
     }
-    if is_broken {
-        trouble.push("its policy has errors; the last valid one is in use".to_string());
+    if has_policy_errors {
+        health
+            .trouble
+            .push("its policy has errors; the last valid one is in use".to_string());
     }
+
+    // Without a count of the drift, it is not known whether the client can fetch.
+    health.fetch = health.drift.map(|_| health.cannot_fetch.is_none());
+    add_operating_problems(&mut health);
+    health.ok = health.trouble.is_empty();
+    health
+}
+
+/// Adds the problems of the client's cfservd, clock and last run to its `trouble`.
+fn add_operating_problems(health: &mut ClientHealth) {
+    let trouble = &mut health.trouble;
     if health.cfservd == Some(false) {
         trouble.push("cfservd is not running".to_string());
     } else if health.boot == Some(false) {
@@ -240,6 +262,7 @@ pub(crate) fn evaluate(name: &str, output: &ScriptOutput, here: &MasterState, kn
         let way = if ahead > 0 { "ahead" } else { "behind" };
         trouble.push(format!("its clock is {} {way}", duration_text(ahead.unsigned_abs())));
     }
+
     match health.last_run {
         None => trouble.push("cfagent has never run".to_string()),
         Some(ago) if ago > MAX_RUN_AGE => trouble.push(format!("cfagent ran {} ago", duration_text(ago))),
@@ -251,13 +274,11 @@ pub(crate) fn evaluate(name: &str, output: &ScriptOutput, here: &MasterState, kn
     if let Some(drift @ 1..) = health.drift {
         trouble.push(format!("a run would repair {}", counted(drift, "promise")));
     }
-    health.ok = trouble.is_empty();
-    health.trouble = trouble;
-    health
 }
 
-fn ahead(said: &str, first_output: SystemTime) -> Option<i64> {
-    let theirs: i64 = said.trim().parse().ok()?;
+/// The seconds by which a client's clock is ahead. The client prints its time first, so it is compared with the arrival of its output.
+fn seconds_ahead(client_time: &str, first_output: SystemTime) -> Option<i64> {
+    let theirs: i64 = client_time.trim().parse().ok()?;
     let ours = clock::seconds_at(first_output)?;
     Some(theirs - i64::try_from(ours).ok()?)
 }
@@ -268,6 +289,7 @@ fn seconds_since(moment: &str, now: SystemTime) -> Option<u64> {
 }
 
 impl ClientHealth {
+    /// The client's line in the output of `--check`, with its name padded to `width`.
     pub fn line(&self, width: usize) -> String {
         let text = if self.ok {
             format!(
@@ -286,7 +308,7 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
-    fn here() -> MasterState {
+    fn master() -> MasterState {
         let policy = [("cf.main", "aa", 300), ("update.conf", "bb", 90_000)];
         MasterState {
             now: SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000),
@@ -297,10 +319,10 @@ mod tests {
         }
     }
 
-    fn said(text: &str) -> ScriptOutput {
+    fn script_output(text: &str) -> ScriptOutput {
         ScriptOutput {
             stdout: text.into(),
-            first_output: Some(here().now),
+            first_output: Some(master().now),
             ..ScriptOutput::default()
         }
     }
@@ -310,7 +332,7 @@ mod tests {
 
     #[test]
     fn healthy_client_is_ok() {
-        let health = evaluate("c1", &said(WELL), &here(), Some("cc"));
+        let health = evaluate("c1", &script_output(WELL), &master(), Some("cc"));
         assert!(health.ok, "{health:?}");
         assert_eq!(health.line(4), "c1    ok, cfagent ran 100 s ago");
     }
@@ -336,7 +358,7 @@ mod tests {
             ("drift 0", "drift 3", "a run would repair 3 promises"),
         ] {
             assert!(WELL.contains(from), "{from}");
-            let health = evaluate("c1", &said(&WELL.replacen(from, to, 1)), &here(), Some("cc"));
+            let health = evaluate("c1", &script_output(&WELL.replacen(from, to, 1)), &master(), Some("cc"));
             assert!(!health.ok);
             assert_eq!(health.trouble, [trouble]);
         }
@@ -345,7 +367,7 @@ mod tests {
     #[test]
     fn malformed_output_is_a_problem() {
         for text in ["", "\n\nlast\nlast {\ndrift []\npolicy\nnow x\n", "\u{fffd} \u{0}"] {
-            assert!(!evaluate("c1", &said(text), &here(), None).ok);
+            assert!(!evaluate("c1", &script_output(text), &master(), None).ok);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `--install`: installs dsau on clients that lack it or have an older version. It is not rolled back.
+//! `--install`: installs dsau on clients that lack it or have an older version. An installation is not rolled back if the run fails.
 
 use std::collections::HashMap;
 use std::fs;
@@ -16,7 +16,7 @@ use crate::remote::fleet::{Fleet, Member};
 use crate::remote::installation::{Installed, Package, System};
 use crate::remote::{client, logins};
 use crate::site::staging;
-use crate::this_node::{ClusterHost, ThisNode};
+use crate::this_node::{ClusterHost, THIS_HOST, ThisNode};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -25,7 +25,7 @@ fn is_older(version: &str, than: &str) -> bool {
     numbers(version) < numbers(than)
 }
 
-/// Checks that clients can be configured; with `--install`, makes them so.
+/// Checks that the clients can be configured, and records a fault for each that cannot. With `--install`, dsau is installed first.
 pub(crate) fn probe_clients(
     env: Environment<'_>,
     dialog: &mut dyn Dialog,
@@ -34,13 +34,12 @@ pub(crate) fn probe_clients(
 ) -> Result<(), WizardError> {
     let names = fleet.succeeded_names();
     logins::follow_moves(env.paths, env.remote, &names);
-    for (name, address) in names
-        .iter()
-        .filter_map(|name| Some((name, logins::moved_to(env.paths, name)?)))
-    {
-        dialog.note(&format!(
-            "The client {name} has moved to {address}. To give its name to another system, remove it first."
-        ));
+    for name in &names {
+        if let Some(address) = logins::moved_to(env.paths, name) {
+            dialog.note(&format!(
+                "The client {name} has moved to {address}. To give its name to another system, remove it first."
+            ));
+        }
     }
 
     if options.install {
@@ -56,33 +55,35 @@ pub(crate) fn probe_clients(
         }
     }
 
-    fleet.all(|member| client::probe(&member.host.name));
+    fleet.run(|member| client::probe(&member.host.name));
     if let Some(file) = staging::file_that_old_clients_open(env.paths)? {
-        fleet.all(|member| client::supports_values(&member.host.name, &file));
+        fleet.run(|member| client::supports_values(&member.host.name, &file));
     }
     Ok(())
 }
 
-/// On a terminal, csshsetup(1) gets the hosts that refuse the login.
+/// Asks each host for its architecture and its version of dsau. On a terminal, csshsetup(1) is run for hosts that refuse the login.
 fn inspect(remote: &dyn ScriptRunner, fleet: &mut Fleet<'_>) -> HashMap<String, System> {
     let mut systems = HashMap::new();
     let mut inspect = |fleet: &mut Fleet<'_>| {
-        fleet.each(
+        fleet.run_and_store(
             |member| Ok(client::inspect(&member.host.name)),
-            |member, system| drop(systems.insert(member.host.name.clone(), system)),
+            |member, system| {
+                systems.insert(member.host.name.clone(), system);
+            },
         );
     };
     inspect(fleet);
 
-    let locked = fleet.without_login();
-    if !locked.is_empty() && remote.can_set_up_logins() {
-        fleet.set_up_logins(&locked);
+    let without_login = fleet.without_login();
+    if !without_login.is_empty() && remote.can_set_up_logins() {
+        fleet.set_up_logins(&without_login);
         inspect(fleet);
     }
     systems
 }
 
-/// Returns the names of the hosts that were changed.
+/// Copies the programs of this system to the hosts that have older ones or none. Returns the names of the hosts that were changed.
 fn install_programs(
     paths: &Paths,
     host: &dyn ClusterHost,
@@ -92,34 +93,36 @@ fn install_programs(
     let outdated = |member: &Member| {
         systems
             .get(&member.host.name)
-            .filter(|its| is_older(&its.version, VERSION))
+            .filter(|system| is_older(&system.version, VERSION))
     };
     if !fleet.succeeded().any(|member| outdated(member).is_some()) {
         return Ok(Vec::new());
     }
 
-    let own = client::inspect("").run(&ThisNode::new(host, paths)).unwrap_or_default();
+    let this_system = client::inspect(THIS_HOST)
+        .run(&ThisNode::new(host, paths))
+        .unwrap_or_default();
     let read = |name: &str| {
         let path = paths.opt().join(name);
         fs::read(&path).map_err(WizardError::io(format!("cannot read {}", path.display())))
     };
     let mut programs = read("bin/dsau")?;
-    let first = programs.len();
+    let dsau_size = programs.len();
     programs.extend(read("sbin/cfservd")?);
 
     let programs: Arc<[u8]> = programs.into();
     let mut installed = Vec::new();
-    fleet.some(
+    fleet.run_optional(
         |member| match outdated(member) {
             None => Ok(None),
-            Some(its) if its.machine != own.machine => Err(ClientError::NeedsPackage(format!(
+            Some(system) if system.machine != this_system.machine => Err(ClientError::NeedsPackage(format!(
                 "its architecture is {}, and the programs of this system are for {}",
-                its.machine, own.machine
+                system.machine, this_system.machine
             ))),
-            Some(its) if its.is_packaged => Err(ClientError::NeedsPackage(
+            Some(system) if system.is_packaged => Err(ClientError::NeedsPackage(
                 "it has an older or incomplete dsau from a package".to_string(),
             )),
-            Some(_) => Ok(Some(client::install_programs(&member.host.name, &programs, first))),
+            Some(_) => Ok(Some(client::install_programs(&member.host.name, &programs, dsau_size))),
         },
         |member, ()| installed.push(member.host.name.clone()),
     );
@@ -131,20 +134,23 @@ fn install_packages(fleet: &mut Fleet<'_>, systems: &HashMap<String, System>, pa
     let mut results: HashMap<String, Installed> = HashMap::new();
     for package in packages {
         let mut new = Vec::new();
-        fleet.some(
+        fleet.run_optional(
             |member| {
                 let name = &member.host.name;
-                let is_open = matches!(results.get(name), None | Some(Installed::OtherArchitecture(_)));
-                Ok(systems
-                    .get(name)
-                    .filter(|its| is_open && its.format == package.format)
-                    .map(|its| client::install_package(name, package.format, &package.bytes, &its.version)))
+                let needs_package = matches!(results.get(name), None | Some(Installed::OtherArchitecture(_)));
+                match systems.get(name) {
+                    Some(system) if needs_package && system.format == package.format => Ok(Some(
+                        client::install_package(name, package.format, &package.bytes, &system.version),
+                    )),
+                    _ => Ok(None),
+                }
             },
             |member, result| new.push((member.host.name.clone(), result)),
         );
         results.extend(new);
     }
 
+    // An outdated host that no package fits has failed.
     let mut installed = Vec::new();
     for member in fleet.members.iter_mut().filter(|member| member.fault.is_none()) {
         let system = systems.get(&member.host.name).cloned().unwrap_or_default();

@@ -11,18 +11,20 @@ use dsau_base::text::same_host;
 use crate::site::current_config::CurrentConfig;
 use crate::site::staging;
 
-/// Golden files that are listed by name.
+/// How many of the files that the master has distributed are listed by name.
 const MAX_LISTED: usize = 10;
 
-/// The report for one client. `reached`: it was unconfigured, not only removed from the master.
-/// `site`: the configuration without it.
-pub(super) fn report(paths: &Paths, site: &CurrentConfig, name: &str, reached: bool) -> Vec<String> {
+/// The lines that say what is left of the client `name`, there and on the master. `is_unconfigured`: management was ended on the client
+/// too, and not only on the master. `site`: the configuration without this client.
+pub(super) fn report(paths: &Paths, site: &CurrentConfig, name: &str, is_unconfigured: bool) -> Vec<String> {
     let short = HostName::new(name).short();
+    // The master distributes the files below `all` to every host, and those below a host's name to that host.
     let golden = paths.master().join("master_files");
     let mut own_dirs: Vec<PathBuf> = [short, name].map(|dir| golden.join(dir)).into();
     own_dirs.dedup();
+
     let mut lines = vec![format!("Left on {name}:")];
-    if !reached {
+    if !is_unconfigured {
         lines.push("  its policy, cfservd and scheduled runs: if it returns, it will keep applying that policy".into());
     }
     lines.push("  the dsau package, its key pair, and the master's line in /etc/hosts".into());
@@ -48,7 +50,7 @@ pub(super) fn report(paths: &Paths, site: &CurrentConfig, name: &str, reached: b
         lines.push(format!("    and {} more", files.len() - MAX_LISTED));
     }
 
-    // What has the short name is still needed while another host has that name too.
+    // Files and rules under the short name are still needed while another host has that name too.
     let is_shared = site.hosts().any(|other| same_host(HostName::new(other).short(), short));
     let mut own_names = BTreeSet::from([short, name]);
     if is_shared {
@@ -58,7 +60,7 @@ pub(super) fn report(paths: &Paths, site: &CurrentConfig, name: &str, reached: b
     let values = own_names
         .iter()
         .flat_map(|class| [format!("values/{class}.toml"), format!("values/{class}")]);
-    let mut here: Vec<String> = own_names
+    let mut on_master: Vec<String> = own_names
         .iter()
         .map(|dir| golden.join(dir))
         .chain(values.map(|path| paths.master().join(path)))
@@ -66,16 +68,16 @@ pub(super) fn report(paths: &Paths, site: &CurrentConfig, name: &str, reached: b
         .map(|path| format!("  {}", path.display()))
         .collect();
     if let Some(shortest) = own_names.first() {
-        here.extend(mentions(&paths.master().join("inputs"), shortest));
+        on_master.extend(mentions(&paths.master().join("inputs"), shortest));
     }
-    if !here.is_empty() {
+    if !on_master.is_empty() {
         lines.push("Left on the master:".into());
-        lines.extend(here);
+        lines.extend(on_master);
     }
     lines
 }
 
-/// The lines about the secrets that these hosts have received. They must still be listed.
+/// The lines about the secrets that these hosts have received. Call it while the hosts are still in cfrun.hosts.
 pub(crate) fn known_secrets(paths: &Paths, names: &[String]) -> Vec<String> {
     let mut lines = Vec::new();
     let Some(master) = staging::staged_master(paths) else {
@@ -104,6 +106,7 @@ fn collect_files(dir: &Path, installed: &Path, files: &mut Vec<PathBuf>) {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             collect_files(&entry.path(), &path, files);
         } else {
+            // These suffixes are not part of the installed name.
             for suffix in ["age", "cftemplate", "cfdownload"] {
                 if path.extension().is_some_and(|extension| extension == suffix) {
                     path.set_extension("");
@@ -130,10 +133,12 @@ fn mentions(inputs: &Path, name: &str) -> Vec<String> {
         let text = fs::read_to_string(&file).unwrap_or_default();
         for (number, line) in (1..).zip(text.lines()) {
             let code = line.split('#').next().unwrap_or_default();
-            let words = code.split(|c: char| !c.is_alphanumeric() && !"_-.".contains(c));
-            // A dot also joins classes.
-            let mut words = words.flat_map(|word| word.split('.').chain([word]));
-            if words.any(|word| word == name || word == class) {
+            let is_mentioned = code
+                .split(|c: char| !c.is_alphanumeric() && !"_-.".contains(c))
+                // A dot is part of a host name, but it also joins classes.
+                .flat_map(|word| word.split('.').chain([word]))
+                .any(|word| word == name || word == class);
+            if is_mentioned {
                 found.push(format!("  {}:{number}: {}", file.display(), code.trim()));
             }
         }

@@ -1,6 +1,8 @@
-//! `--enable clog`, and the step after each change of the hosts that makes the log collector follow it.
+//! `--enable clog`: keeps the hosts of the log collector, clogd(8), equal to those of the site. The collector is then said to *follow*
+//! the site, and the *switch* is the setting that `--enable clog` turns on. The *package* is the master as a service of a cluster.
 //!
-//! That step is outside the run's transaction: a client whose logs cannot be collected stays a client, and is named until they are.
+//! The collector is updated after each change of the hosts, outside the run's transaction. A client whose logs cannot be collected
+//! therefore stays a client, and is reported until they are collected.
 
 use std::collections::BTreeMap;
 
@@ -54,6 +56,7 @@ pub(crate) fn enable(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Ex
         Some(store) => store,
         None => create(env, dialog, shared.clone())?,
     };
+
     let file = clog::switch_file(paths);
     if let Some(records) = file.parent().filter(|records| !records.exists()) {
         dsau_setup::backup::private_dir(records)
@@ -61,6 +64,7 @@ pub(crate) fn enable(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Ex
     }
     local::write(&file, b"", files::MODE)?;
     local::remove(&clog::request_file(paths))?;
+
     dialog.detail("Log collection is enabled: it follows the hosts as they are added, renamed and removed.")?;
     if shared.is_some_and(|dir| paths.at(&dir) != store.dir()) {
         dialog.line(
@@ -70,6 +74,7 @@ pub(crate) fn enable(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Ex
     follow(env, dialog, Visit::All)
 }
 
+/// Sets up a collector on this system. `dir`: the log directory on the package's file system, if the master is a package.
 fn create(env: Environment<'_>, dialog: &mut dyn Dialog, dir: Option<String>) -> Result<Store, WizardError> {
     let mut collector = collector(env.paths, env.remote, dialog);
     if collector.has_package()? {
@@ -87,7 +92,7 @@ fn create(env: Environment<'_>, dialog: &mut dyn Dialog, dir: Option<String>) ->
     Ok(log_store(env.paths).ok_or(failure)?)
 }
 
-/// The collector keeps running, so no entry is lost by mistake.
+/// Turns the switch off. The collector keeps running, so that no entry is lost by mistake.
 pub(crate) fn disable(paths: &Paths, dialog: &mut dyn Dialog) -> Result<(), WizardError> {
     local::remove(&clog::request_file(paths))?;
     local::remove(&clog::switch_file(paths))?;
@@ -98,7 +103,7 @@ pub(crate) fn disable(paths: &Paths, dialog: &mut dyn Dialog) -> Result<(), Wiza
     Ok(())
 }
 
-/// After the master was set up, perhaps in another form than before.
+/// Updates the collector after the master was set up. The master may have become a package, or have stopped being one.
 pub(crate) fn follow_set_up(
     env: Environment<'_>,
     dialog: &mut dyn Dialog,
@@ -109,7 +114,13 @@ pub(crate) fn follow_set_up(
     } else {
         leave_package(env, dialog).and_then(|()| follow(env, dialog, Visit::All))
     };
-    result.or_else(|error| dialog.report_error(&error).map(|()| Exit::Failed))
+    match result {
+        Ok(exit) => Ok(exit),
+        Err(error) => {
+            dialog.report_error(&error)?;
+            Ok(Exit::Failed)
+        }
+    }
 }
 
 /// Moves the collector of a single master into the package that the master has become, or completes an interrupted move.
@@ -161,7 +172,7 @@ fn leave_package(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<(), Wi
     Ok(collector.collect_without_package(&dir)?)
 }
 
-/// Another package may have got the disk since this one was deleted.
+/// Mounts the disk of the deleted package, unless another package has got that disk since.
 fn mount_unless_reused<'a>(env: Environment<'a>, package: &'a PackageSettings) -> Result<Mounted<'a>, WizardError> {
     let conflicts = env.host.disk_conflicts(env.paths, Storage::of(package).names());
     if let Some(conflict) = conflicts.map_err(ClusterError::from)?.into_iter().next() {
@@ -170,7 +181,7 @@ fn mount_unless_reused<'a>(env: Environment<'a>, package: &'a PackageSettings) -
     Mounted::new(env.host, env.paths, package)
 }
 
-/// After a backup was restored. A system that is no longer a master keeps collecting only its own logs.
+/// Updates the collector after a backup was restored. A system that is no longer a master keeps collecting only its own logs.
 pub(crate) fn follow_restore(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Exit, WizardError> {
     if CurrentConfig::read(env.paths)?.policy_host.is_some() {
         return follow(env, dialog, Visit::Named(&[]));
@@ -182,7 +193,7 @@ pub(crate) fn follow_restore(env: Environment<'_>, dialog: &mut dyn Dialog) -> R
     Ok(exit)
 }
 
-/// After clients were removed. A collector that does not follow keeps them, and its login there.
+/// Updates the collector after clients were removed. If the switch is off, the collector keeps them and its logins there.
 pub(crate) fn follow_removal(
     env: Environment<'_>,
     dialog: &mut dyn Dialog,
@@ -202,7 +213,8 @@ pub(crate) fn follow_removal(
     Ok(exit)
 }
 
-/// After a client was renamed. Its line has the old name as an alias only if that is not an address.
+/// Updates the collector after a client was renamed. The old name is added as an alias here, because cfrun.hosts keeps it as one only
+/// if it is not an address.
 pub(crate) fn follow_rename(
     env: Environment<'_>,
     dialog: &mut dyn Dialog,
@@ -219,7 +231,7 @@ pub(crate) fn follow_rename(
     })
 }
 
-/// Makes the collector follow if the switch is on, and names the hosts that it lacks in any case.
+/// Updates the collector if the switch is on, and in any case reports the hosts whose logs are not collected.
 pub(crate) fn follow(env: Environment<'_>, dialog: &mut dyn Dialog, visit: Visit<'_>) -> Result<Exit, WizardError> {
     follow_with(env, dialog, visit, || Ok(log_site(env.paths)?.hosts))
 }
@@ -238,6 +250,7 @@ fn follow_with(
         }
     }
 
+    // An error without a hint adds nothing about a host that the lines above have named.
     let is_named = |name: &String| coverage.missing.iter().any(|host| host.name == *name);
     for error in &errors {
         match error {
@@ -246,15 +259,19 @@ fn follow_with(
         }
     }
 
-    // Status 4 says that nothing else has failed.
-    Ok(errors
+    // The status is `Unreachable` only if nothing else has failed.
+    let other_failure = errors
         .iter()
         .map(WizardError::exit)
-        .min_by_key(|exit| *exit == Exit::Unreachable)
-        .unwrap_or(Exit::Done))
+        .find(|exit| *exit != Exit::Unreachable);
+    Ok(match other_failure {
+        Some(exit) => exit,
+        None if errors.is_empty() => Exit::Done,
+        None => Exit::Unreachable,
+    })
 }
 
-/// Does nothing unless the switch is on. Returns all that has failed.
+/// Gives the collector the `hosts` of the site, and returns all errors. Does nothing unless the switch is on.
 pub(crate) fn update(
     paths: &Paths,
     remote: &dyn ScriptRunner,
@@ -272,13 +289,10 @@ pub(crate) fn update(
 
     let mut collector = collector(paths, remote, dialog);
     let result = hosts().and_then(|hosts| {
-        // Only as a repair: behind NAT, the address from which a client connects does not lead to it.
+        // A client's last address is tried only in a repair, because behind NAT that address does not lead to the client.
         if matches!(visit, Visit::Unfinished) {
-            logins::follow_moves(
-                paths,
-                remote,
-                &Vec::from_iter(hosts.iter().map(|host| host.name.clone())),
-            );
+            let names: Vec<String> = hosts.iter().map(|host| host.name.clone()).collect();
+            logins::follow_moves(paths, remote, &names);
         }
         Ok(collector.follow(&store, &hosts, visit)?)
     });
@@ -301,8 +315,7 @@ pub(crate) fn problems(paths: &Paths) -> Result<BTreeMap<String, String>, Wizard
         return Ok(site
             .hosts
             .into_iter()
-            .map(|host| host.name)
-            .map(|name| (name, WizardError::CollectorElsewhere.to_string()))
+            .map(|host| (host.name, WizardError::CollectorElsewhere.to_string()))
             .collect());
     };
 

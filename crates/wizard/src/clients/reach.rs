@@ -1,4 +1,4 @@
-//! Proves that a push reaches clients, and says which port to open if a connection in either direction fails.
+//! Tests whether a push of cfrun reaches the clients, and says which port to open if a connection in either direction fails.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +7,10 @@ use dsau_transfer::sync;
 
 use crate::context::Environment;
 use crate::remote::first_run::FetchFailure;
-use crate::remote::push::PushFailure;
 use crate::remote::{client, fleet};
-use crate::this_node::{ClusterHost, ThisNode};
+use crate::this_node::{ClusterHost, THIS_HOST, ThisNode};
 
-/// `command`: the one for the firewall that is active on that system.
+/// Advice on opening a port. `place` names the system in the message, and `command` opens the port in the firewall that is active there.
 fn advice(port: u16, place: &str, command: Option<String>) -> String {
     match command.filter(|command| !command.is_empty()) {
         Some(command) => format!("open port {port}/tcp on {place}: {command}"),
@@ -22,7 +21,7 @@ fn advice(port: u16, place: &str, command: Option<String>) -> String {
     }
 }
 
-/// A clause for each of these clients that a push cannot reach.
+/// Tries a push to these clients. Returns the problem of each one that it cannot reach, as a clause of a message.
 pub(crate) fn push_problems(env: Environment<'_>, names: &[String]) -> BTreeMap<String, String> {
     let failures = env.host.try_push(env.paths, names);
     let port_of = |name: &String| failures.get(name)?.closed_port;
@@ -32,32 +31,33 @@ pub(crate) fn push_problems(env: Environment<'_>, names: &[String]) -> BTreeMap<
         .cloned()
         .collect();
     let mut commands = BTreeMap::new();
-    fleet::named(env.remote, &closed).each(
+    fleet::named(env.remote, &closed).run_and_store(
         |member| {
-            Ok(client::firewall(
-                &member.host.name,
-                port_of(&member.host.name).unwrap_or_default(),
-            ))
+            let port = port_of(&member.host.name).unwrap_or_default();
+            Ok(client::firewall(&member.host.name, port))
         },
-        |member, command| drop(commands.insert(member.host.name.clone(), command)),
+        |member, command| {
+            commands.insert(member.host.name.clone(), command);
+        },
     );
 
-    let problem = |(name, failure): (String, PushFailure)| {
-        let advice = failure
-            .closed_port
-            .map(|port| advice(port, "it", commands.remove(&name)));
-        let advice = advice.map(|advice| format!("; {advice}")).unwrap_or_default();
-        (name, format!("a push cannot reach it: {}{advice}", failure.why))
-    };
-    failures.into_iter().map(problem).collect()
+    let mut problems = BTreeMap::new();
+    for (name, failure) in failures {
+        let mut problem = format!("a push cannot reach it: {}", failure.why);
+        if let Some(port) = failure.closed_port {
+            problem = format!("{problem}; {}", advice(port, "it", commands.remove(&name)));
+        }
+        problems.insert(name, problem);
+    }
+    problems
 }
 
-/// A clause for a client whose agent has given this reason.
+/// The problem of a client that cannot fetch from the master, as a clause of a message.
 pub(crate) fn fetch_problem(paths: &Paths, host: &dyn ClusterHost, failure: &FetchFailure) -> String {
     let mut problem = format!("it cannot fetch from the master: {}", failure.why);
     if failure.is_unreachable {
         let port = sync::port();
-        let command = client::firewall("", port).run(&ThisNode::new(host, paths));
+        let command = client::firewall(THIS_HOST, port).run(&ThisNode::new(host, paths));
         problem = format!("{problem}; {}", advice(port, "the master", command.ok()));
     }
     problem

@@ -1,4 +1,4 @@
-//! The stored reports of clients that leave.
+//! The reports of runs that the master has stored for clients which are being removed or renamed.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -12,6 +12,7 @@ use crate::error::WizardError;
 use crate::names::{NameService, ResolvedHost};
 use crate::site::current_config::CurrentConfig;
 
+/// The archives of reports that exist: one among the master's records, and one in the state directory of this system.
 fn archives(paths: &Paths) -> Vec<Archive> {
     let dirs = Master::find(paths)
         .map(|master| master.records().to_path_buf())
@@ -36,8 +37,9 @@ pub(crate) fn reported_addresses(
         .filter(|stored| same_host(&stored.name, name))
         .filter_map(|stored| stored.address.parse().ok())
         .collect();
-    let clients = site.clients.iter().flat_map(|client| names.addresses(client));
-    for used in clients.chain(master.addresses.iter().copied()) {
+    let mut in_use = master.addresses.clone();
+    in_use.extend(site.clients.iter().flat_map(|client| names.addresses(client)));
+    for used in in_use {
         addresses.remove(&used);
     }
     addresses.into_iter().collect()
@@ -47,8 +49,9 @@ pub(crate) fn reported_addresses(
 pub(crate) fn retire_reports(paths: &Paths, names: &[String]) -> Result<(), WizardError> {
     for archive in archives(paths) {
         for name in names {
-            let retired = archive.retire(name);
-            retired.map_err(WizardError::io(format!("cannot remove the reports of {name}")))?;
+            archive
+                .retire(name)
+                .map_err(WizardError::io(format!("cannot remove the reports of {name}")))?;
         }
     }
     Ok(())

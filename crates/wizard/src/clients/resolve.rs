@@ -31,6 +31,7 @@ impl AddressOwners {
         )
     }
 
+    /// Records the host as the owner of its addresses. Fails, and records none, if one of them has an owner.
     fn take(&mut self, host: &ResolvedHost) -> Result<(), WizardError> {
         for address in &host.addresses {
             if let Some(owner) = self.0.get(address) {
@@ -64,7 +65,8 @@ pub(crate) fn free_host<'a>(
     Ok(host)
 }
 
-/// With roaming, a name that only ssh_config(5) knows is enough: cfrun finds the host by the addresses of its key.
+/// Finds the addresses of a client. With roaming, where the master knows clients by their keys, a name that only ssh_config(5) knows is
+/// enough: cfrun finds the host by the addresses of its key.
 pub(super) fn resolve_client(env: Environment<'_>, name: &str) -> Result<ResolvedHost, NameError> {
     if let Some(address) = logins::moved_to(env.paths, name) {
         let name = name.to_string();
@@ -84,8 +86,10 @@ pub(super) fn resolve_client(env: Environment<'_>, name: &str) -> Result<Resolve
     found
 }
 
-/// The listed client that `name` is the address of, or else `name`. The name service and the client's last connection must agree,
-/// because addresses are reused. A user or port that was typed with the address passes to the client.
+/// If `name` is the address of one of `clients`, returns the name of that client; otherwise returns `name`.
+///
+/// Addresses are reused, so this fails unless the name service and the client's last connection agree. An ssh user or port that was
+/// typed with the address is used for the client from now on.
 pub(crate) fn listed_name(env: Environment<'_>, clients: &[String], name: &str) -> Result<String, NameError> {
     let Ok(address) = name.parse::<IpAddr>().map(|address| address.to_canonical()) else {
         return Ok(name.to_string());
@@ -97,11 +101,13 @@ pub(crate) fn listed_name(env: Environment<'_>, clients: &[String], name: &str) 
     let mut found = Vec::new();
     let mut is_certain = true;
     for client in clients {
-        let host = resolve_client(env, client).ok().filter(|_| names::is_name(client));
-        let addresses = host.map(|host| host.addresses).unwrap_or_default();
-        let last = Location::read(env.paths, client).map(|location| location.address);
-        if addresses.contains(&address) || last == Some(address) {
-            is_certain &= last.is_none_or(|last| addresses.contains(&last));
+        let addresses = match resolve_client(env, client) {
+            Ok(host) if names::is_name(client) => host.addresses,
+            _ => Vec::new(),
+        };
+        let last_address = Location::read(env.paths, client).map(|location| location.address);
+        if addresses.contains(&address) || last_address == Some(address) {
+            is_certain &= last_address.is_none_or(|last_address| addresses.contains(&last_address));
             found.push(client.clone());
         }
     }
@@ -122,7 +128,7 @@ pub(crate) fn listed_name(env: Environment<'_>, clients: &[String], name: &str) 
     }
 }
 
-/// As [`client_host`], but no machine is listed both by a name and by an address.
+/// As [`client_host`], but refuses to list a machine both by a name and by an address. `known`: the clients that are listed already.
 fn host_to_add(
     env: Environment<'_>,
     name: &str,
@@ -133,20 +139,20 @@ fn host_to_add(
     let host = client_host(env, &listed, master)?;
     // A new machine at the address of a scrapped client must not get that client's files and secrets.
     if listed != name && names::is_name(&listed) {
-        let own = client::host_name(&host.name).run(env.remote);
-        if !own.is_ok_and(|own| HostName::new(&own).is_alike(&host.name)) {
+        let reported_name = client::host_name(&host.name).run(env.remote);
+        if !reported_name.is_ok_and(|reported| HostName::new(&reported).is_alike(&host.name)) {
             let address = name.to_string();
             let clients = vec![listed];
             return Err(NameError::MaybeClient { address, clients }.into());
         }
     }
 
-    let is_there = |client: &&String| {
+    let is_address_of_host = |client: &&String| {
         client.parse().is_ok_and(|address| host.addresses.contains(&address))
             && logins::moved_to(env.paths, client).is_none()
     };
     if !known.contains(&host.name)
-        && let Some(client) = known.iter().find(is_there).cloned()
+        && let Some(client) = known.iter().find(is_address_of_host).cloned()
     {
         return Err(NameError::ListedByAddress {
             name: host.name,
@@ -157,11 +163,11 @@ fn host_to_add(
     Ok(host)
 }
 
-/// The names that are worth recording.
-pub(crate) fn without_refused(env: Environment<'_>, names: &[String], lost: &[String]) -> Vec<String> {
+/// The names that are worth recording as answers: all except those in `unusable` that will not work on a later attempt either.
+pub(crate) fn without_refused(env: Environment<'_>, names: &[String], unusable: &[String]) -> Vec<String> {
     names
         .iter()
-        .filter(|name| !lost.contains(name) || may_resolve(env, name))
+        .filter(|name| !unusable.contains(name) || may_resolve(env, name))
         .cloned()
         .collect()
 }
@@ -185,7 +191,7 @@ pub(crate) fn client_host(
         return Err(WizardError::ClusterMember(host.name));
     }
 
-    // One that is listed already must still get new keys.
+    // A client with the master's short name is refused, unless it is listed already: then it must still get new keys.
     if host.is_mistakable_for(master) && !CurrentConfig::read(env.paths)?.clients.contains(&host.name) {
         let client = host.name;
         let master = master.name.clone();
@@ -203,33 +209,35 @@ pub(crate) fn resolve_all(
     known: &[String],
 ) -> Result<(Vec<Member>, Vec<String>), WizardError> {
     let mut members: Vec<Member> = Vec::new();
-    let mut lost = Vec::new();
+    let mut unusable = Vec::new();
     let mut taken = AddressOwners::of(master);
     for name in wanted {
         let found = host_to_add(env, name, master, known).and_then(|host| {
-            let twice = members.iter().any(|member| member.host.name == host.name);
-            if !twice {
-                taken.take(&host)?;
+            let is_repeated = members.iter().any(|member| member.host.name == host.name);
+            if is_repeated {
+                return Ok(None);
             }
-            Ok((host, twice))
+            taken.take(&host)?;
+            Ok(Some(host))
         });
         match found {
-            Ok((_, true)) => {}
-            Ok((host, false)) => {
-                let known = known.contains(&host.name);
-                members.push(Member::new(host, known));
+            Ok(None) => {}
+            Ok(Some(host)) => {
+                let was_managed = known.contains(&host.name);
+                members.push(Member::new(host, was_managed));
             }
             // Administrators may list the master in cfrun.hosts, so that cfrun reaches it too. It is not a client.
             Err(WizardError::MasterItself(own) | WizardError::ClusterMember(own)) if known.contains(&own) => {}
             Err(error) => {
-                lost.push(name.clone());
+                unusable.push(name.clone());
                 dialog.say(&format!("The client {name} could not be configured: {error}."))?;
             }
         }
     }
-    Ok((members, lost))
+    Ok((members, unusable))
 }
 
+/// Whether a name is valid but unknown to the name service, so that it may resolve later.
 pub(super) fn may_resolve(env: Environment<'_>, name: &str) -> bool {
     matches!(resolve_client(env, name), Err(NameError::Unknown(_)))
 }

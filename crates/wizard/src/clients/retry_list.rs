@@ -1,4 +1,6 @@
-//! The list of clients that could not be configured.
+//! The list of clients that could not be configured, which `csync_wizard --retry` tries again.
+//!
+//! The list has the format of an answer file. Comments in it keep the options with which each client was to be added.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -23,7 +25,7 @@ use crate::site::answers::{Action, Answers};
 use crate::site::local;
 use crate::site::package_settings::PackageSettings;
 
-/// The list, an answer file.
+/// The file name of the list.
 const FILE: &str = "csync_wizard_retry.txt";
 
 /// Begins a comment with the name of a client and its [`RetryOptions`].
@@ -52,10 +54,10 @@ fn read_list(file: &Path) -> Result<Vec<(Host, RetryOptions)>, WizardError> {
         .filter_map(|line| line.to_str().ok()?.strip_prefix(OPTIONS)?.split_once(' '))
         .collect();
     let with_options = |host: Host| {
-        let own = options
+        let parsed = options
             .get(&*host.name)
             .and_then(|json| serde_json::from_str(json).ok());
-        (host, own.unwrap_or_default())
+        (host, parsed.unwrap_or_default())
     };
     Ok(clients
         .filter_map(|client| logins::parse(&client))
@@ -63,7 +65,8 @@ fn read_list(file: &Path) -> Result<Vec<(Host, RetryOptions)>, WizardError> {
         .collect())
 }
 
-/// The list of a single master, and that on the package's file system if the package runs here. Only the last is written.
+/// The files that may hold a list: one on this system, and one on the file system of the cluster package if the master runs here as
+/// that package. All are read, but only the last one is written.
 fn retry_files(paths: &Paths) -> Vec<PathBuf> {
     let mut files = vec![paths.wizard_answers().with_file_name(FILE)];
     if paths.master().is_symlink()
@@ -88,6 +91,7 @@ pub(crate) fn stored_retries(paths: &Paths) -> Result<Vec<Host>, WizardError> {
     Ok(clients)
 }
 
+/// The names of the listed clients.
 pub(crate) fn load_retries(paths: &Paths) -> Result<Vec<String>, WizardError> {
     Ok(stored_retries(paths)?.into_iter().map(|client| client.name).collect())
 }
@@ -101,24 +105,27 @@ pub(crate) fn retry_options(paths: &Paths) -> BTreeMap<String, RetryOptions> {
         .collect()
 }
 
-/// `failed`: the clients that failed in this run, with its options. `given`: the options of clients that have none yet; its
-/// `no_run` also counts for the others.
+/// Writes the list anew, with `clients` in it.
+///
+/// A client in `failed` has failed in this run, and gets the options in that map and the login of this run. The others keep their
+/// options, or get those in `defaults` if they have none. A `no_run` in `defaults` applies in either case.
 fn store_retries(
     paths: &Paths,
     remote: &dyn ScriptRunner,
     clients: &[String],
     failed: &BTreeMap<String, RetryOptions>,
-    given: BTreeMap<String, RetryOptions>,
+    defaults: BTreeMap<String, RetryOptions>,
 ) -> Result<(), WizardError> {
     let mut options = retry_options(paths);
-    for (name, given) in given {
-        let no_run = given.no_run;
-        options.entry(name).or_insert(given).no_run |= no_run;
+    for (name, default) in defaults {
+        let no_run = default.no_run;
+        let entry = options.entry(name).or_insert(default);
+        entry.no_run |= no_run;
     }
     options.extend(failed.clone());
 
     let stored = stored_retries(paths)?;
-    // Root is named too: it may replace the user in cfrun.hosts.
+    // The user root is written too, because it may have to replace another user that cfrun.hosts has for the client.
     let login = |name: &String| {
         let old = stored.iter().find(|client| client.name == *name);
         let new = Host {
@@ -151,6 +158,7 @@ fn store_retries(
         }
         local::write(&file, text.as_bytes(), 0o600)?;
     }
+    // The files that were not written are out of date.
     files.iter().try_for_each(|file| local::remove(file))
 }
 
@@ -166,65 +174,75 @@ pub(crate) fn take_over_retries(env: Environment<'_>, tree: &Path) -> Result<(),
         .iter()
         .map(|(client, _)| logins::take_login(env.names, env.remote, &client.to_string()))
         .collect();
-    list_retries(
-        env.paths,
-        env.remote,
-        names
-            .into_iter()
-            .zip(clients.into_iter().map(|(_, options)| options))
-            .collect(),
-    )?;
+    let options = clients.into_iter().map(|(_, options)| options);
+    list_retries(env.paths, env.remote, names.into_iter().zip(options).collect())?;
     local::remove(&file)
 }
 
-/// Those of the listed clients that are one of `names`, in any spelling or by address. A name without a domain that does not resolve
-/// matches a full one only if that does not resolve either, or if `is_certain`. It never matches several.
-fn spellings(env: Environment<'_>, listed: &[String], names: &[String], is_certain: bool) -> Vec<String> {
+/// How readily a listed name is taken for the same host as another name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Matching {
+    /// A shared address counts only if one of the names is an address: a new machine, or a new name, can have the address of a client
+    /// that is being removed.
+    Strict,
+    /// A shared address always counts, and a listed short name that does not resolve also matches a full name that does.
+    Loose,
+}
+
+/// The entries of `listed` that mean the same host as one of `names`, under any spelling or by address. One of `names` that does not
+/// resolve, and is the short name of several entries, matches none of them.
+fn matching_entries(env: Environment<'_>, listed: &[String], names: &[String], matching: Matching) -> Vec<String> {
     if listed.is_empty() || names.is_empty() {
         return Vec::new();
     }
 
+    let is_loose = matching == Matching::Loose;
     let resolve = |name: &String| (name.to_ascii_lowercase(), resolve_client(env, name).ok());
     let names: Vec<_> = names.iter().map(resolve).collect();
     let is_named = |entry: &&String| {
-        let (name, host) = resolve(entry);
-        names.iter().any(|(other, other_host)| match (&host, other_host) {
-            _ if name == *other => true,
-            (Some(one), Some(two)) => {
-                // A new machine, or a new name, can have the address of a client that is being removed.
-                let by_address = is_certain || [&name, other].iter().any(|name| name.parse::<IpAddr>().is_ok());
-                one.name == two.name || (by_address && one.addresses.iter().any(|own| two.addresses.contains(own)))
+        let (entry, entry_host) = resolve(entry);
+        names.iter().any(|(name, named_host)| match (&entry_host, named_host) {
+            _ if entry == *name => true,
+            (Some(entry_host), Some(named_host)) => {
+                let address_counts = is_loose || [&entry, name].iter().any(|text| text.parse::<IpAddr>().is_ok());
+                let shares_address = entry_host
+                    .addresses
+                    .iter()
+                    .any(|address| named_host.addresses.contains(address));
+                entry_host.name == named_host.name || (address_counts && shares_address)
             }
-            (None, Some(_)) => is_certain && name == HostName::new(other).short(),
-            (_, None) if HostName::new(&name).short() == other => refuse_ambiguous(other, listed).is_ok(),
-            (Some(one), None) => HostName::new(&one.name).is_alike(other),
-            (None, None) => name == HostName::new(other).short(),
+            (None, Some(_)) => is_loose && entry == HostName::new(name).short(),
+            (_, None) if HostName::new(&entry).short() == name => refuse_ambiguous(name, listed).is_ok(),
+            (Some(entry_host), None) => HostName::new(&entry_host.name).is_alike(name),
+            (None, None) => entry == HostName::new(name).short(),
         })
     };
     listed.iter().filter(is_named).cloned().collect()
 }
 
-/// Updates the list after a run. `lost`: names that could not be used; only those that may yet resolve are listed.
+/// Updates the list after a run. `unusable`: names that could not be used; only those that may yet resolve are listed.
 pub(crate) fn record_failed(
     env: Environment<'_>,
     dialog: &mut dyn Dialog,
     options: &Options,
     master: &ResolvedHost,
     fleet: &Fleet<'_>,
-    lost: &[String],
+    unusable: &[String],
 ) -> Result<(), WizardError> {
     let done = fleet.succeeded_names();
-    let (lost, refused): (Vec<String>, Vec<String>) =
-        lost.iter().cloned().partition(|name| resolve::may_resolve(env, name));
+    let (unresolved, refused): (Vec<String>, Vec<String>) = unusable
+        .iter()
+        .cloned()
+        .partition(|name| resolve::may_resolve(env, name));
     let failed: Vec<String> = fleet
         .failed()
         .map(|(member, _)| member.host.name.clone())
-        .chain(lost.iter().cloned())
+        .chain(unresolved.iter().cloned())
         .collect();
 
     let mut clients = load_retries(env.paths)?;
     // A client has one entry, with the name and the options of its last attempt.
-    let mut outdated = spellings(env, &clients, &[&done[..], &failed].concat(), true);
+    let mut outdated = matching_entries(env, &clients, &[&done[..], &failed].concat(), Matching::Loose);
     outdated.retain(|name| !failed.contains(name));
     clients.retain(|name| !outdated.contains(name) && *name != master.name && !refused.contains(name));
     for name in &failed {
@@ -243,7 +261,7 @@ pub(crate) fn record_failed(
     if !failed.is_empty() {
         dialog.say(&format!("\n{}", text::remaining(done.len(), done.len() + failed.len())))?;
     }
-    if !lost.is_empty() {
+    if !unresolved.is_empty() {
         dialog.say(text::MISSPELLED)?;
     }
     Ok(())
@@ -256,15 +274,15 @@ pub(crate) fn drop_retries(
     names: &[String],
 ) -> Result<bool, WizardError> {
     let mut clients = load_retries(env.paths)?;
-    let found = spellings(env, &clients, names, false);
+    let found = matching_entries(env, &clients, names, Matching::Strict);
     clients.retain(|name| !found.contains(name));
     let dropped = !found.is_empty();
     if dropped {
         store_retries(env.paths, env.remote, &clients, &BTreeMap::new(), BTreeMap::new())?;
     }
 
-    // The removed machine under another name, or its successor.
-    for name in spellings(env, &clients, names, true) {
+    // An entry that matches only loosely is the removed machine under another name, or its successor.
+    for name in matching_entries(env, &clients, names, Matching::Loose) {
         add_retries(env.paths, env.remote, std::slice::from_ref(&name), true)?;
         dialog.say(&format!(
             "{name} may be the same system, and is still listed for --retry, which will not apply the policy there."
@@ -291,6 +309,7 @@ pub(crate) fn add_retries(
     )
 }
 
+/// Adds clients to the list, each with the options that it gets if it has none yet.
 fn list_retries(
     paths: &Paths,
     remote: &dyn ScriptRunner,

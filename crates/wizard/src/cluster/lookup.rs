@@ -1,4 +1,4 @@
-//! Looks up this system's cluster, the names of its members, and its package.
+//! Looks up this system's cluster, the names of its members, and the package `csync`, as which a highly available master runs.
 
 use std::net::IpAddr;
 
@@ -18,7 +18,7 @@ pub(crate) fn own_cluster(paths: &Paths, names: &dyn NameService) -> Result<Opti
     Ok(Cluster::find(paths, names)?)
 }
 
-/// The error if this system has no files of a master: it is not one, or the package runs on another member or nowhere.
+/// Explains why this system lacks the files of a master: it is no master, or the package runs on another member or nowhere.
 pub(crate) fn not_master(env: Environment<'_>) -> WizardError {
     let Ok(Some(cluster)) = own_cluster(env.paths, env.names) else {
         return WizardError::NotMaster;
@@ -32,7 +32,7 @@ pub(crate) fn not_master(env: Environment<'_>) -> WizardError {
     }
 }
 
-/// The deleted package that was the master of this cluster. This system still has its package files, and is still its client.
+/// The settings of a deleted package that was the master of this cluster, if this system still has its files and is still its client.
 pub(crate) fn ended_package(paths: &Paths, names: &dyn NameService) -> Result<Option<PackageSettings>, WizardError> {
     if own_cluster(paths, names)?.is_some_and(|cluster| cluster.has_package())
         || paths.master().join("inputs/update.conf").exists()
@@ -53,40 +53,44 @@ pub(crate) fn member_names(paths: &Paths, resolver: &dyn NameService) -> Result<
     let Some(cluster) = own_cluster(paths, resolver)? else {
         return Ok(Vec::new());
     };
-    let names = cluster.node_names();
-    names
+    cluster
+        .node_names()
         .map(|name| Ok(names::find_qualified(resolver, name, name == cluster.here)?.name))
         .collect()
 }
 
-/// The master under the package's name: the one that is wanted, the one that its address has, or `csync` in the domain of
-/// this system.
+/// The master that runs as the package at `address`. Its name is `wanted`, or without that the name of the address. If this gives no
+/// fully qualified name, it is `csync` in the domain of this system.
 pub(crate) fn package_host(
     paths: &Paths,
     names: &dyn NameService,
     address: IpAddr,
     wanted: Option<&str>,
 ) -> Result<ResolvedHost, WizardError> {
-    let full = |name: String| {
+    let qualified = |name: String| {
         let name = names
             .canonical(&name)
-            .filter(|full| HostName::new(full).domain().is_some())
+            .filter(|qualified| HostName::new(qualified).domain().is_some())
             .unwrap_or(name);
-        Some(name.trim_end_matches('.').to_ascii_lowercase())
-            .filter(|name| HostName::new(name).domain().is_some() && names::is_name(name))
+        let name = name.trim_end_matches('.').to_ascii_lowercase();
+        let is_qualified = HostName::new(&name).domain().is_some() && names::is_name(&name);
+        is_qualified.then_some(name)
     };
 
-    let known = wanted.map(String::from).or_else(|| names.name_of(address));
-    let name = match known.and_then(full) {
+    let candidate = wanted.map(String::from).or_else(|| names.name_of(address));
+    let name = match candidate.and_then(qualified) {
         Some(name) => name,
         None => {
             let own = names::find_qualified(names, &own_name(names)?, true)?;
             format!("{PACKAGE}.{}", own.domain())
         }
     };
+
+    // The name must not resolve to another address. The exception is a line in /etc/hosts that the wizard has written for an earlier
+    // package, because the wizard corrects that line.
     let found = names.addresses(&name);
-    if let Some(there) = found.first().copied() && !found.contains(&address)
-        // The wizard corrects its own line in /etc/hosts, which a package with another address has left.
+    if let Some(there) = found.first().copied()
+        && !found.contains(&address)
         && !local::is_own_hosts_line(paths, &name, there)
     {
         return Err(ClusterError::OtherAddress { name, there, address }.into());

@@ -1,4 +1,4 @@
-//! The cluster that this system is a member of.
+//! The cluster that this system is a member of. "The package" is `csync`, the service as which the master moves between the members.
 
 use std::net::IpAddr;
 
@@ -43,21 +43,15 @@ pub(crate) enum PackageState {
 impl Cluster {
     /// `None`: this system is not configured in a cluster.
     pub fn find(paths: &Paths, names: &dyn NameService) -> Result<Option<Self>, ClusterError> {
-        let wrong = |why: String| ClusterError::Configuration(why);
-        let applied =
-            Applied::read(&paths.at("/etc/cmcluster/cmclconfig")).map_err(|error| wrong(error.to_string()))?;
+        let applied = Applied::read(&paths.at("/etc/cmcluster/cmclconfig"))
+            .map_err(|error| ClusterError::Configuration(error.to_string()))?;
         let Some(applied) = applied else {
             return Ok(None);
         };
 
         let Configuration { cluster, packages } = Configuration::read(&applied).map_err(|problems| {
-            wrong(
-                problems
-                    .into_iter()
-                    .next()
-                    .map(|problem| problem.message)
-                    .unwrap_or_default(),
-            )
+            let first = problems.into_iter().next().map(|problem| problem.message);
+            ClusterError::Configuration(first.unwrap_or_default())
         })?;
 
         let own = names.own().unwrap_or_default();
@@ -114,8 +108,8 @@ impl Cluster {
         self.node_named(names, name) == Some(self.here.as_str())
     }
 
-    /// The member that a name means. Its short name in another domain means it only if that has one of its addresses, or the key
-    /// that the members of a master share.
+    /// The member that a name means. A member's short name in another domain means that member only if the host has one of the member's
+    /// addresses, or has the key that all members of a master share.
     fn node_named(&self, names: &dyn NameService, name: &str) -> Option<&str> {
         let name = HostName::new(name);
         let node = self
@@ -188,10 +182,10 @@ impl Cluster {
 
     /// Checks that all members are up, and that the package can be made or runs here.
     pub(crate) fn ready(&self, host: &dyn ClusterHost) -> Result<PackageState, ClusterError> {
-        self.judge(&self.state(host)?)
+        self.ready_in(&self.state(host)?)
     }
 
-    fn judge(&self, state: &EngineState) -> Result<PackageState, ClusterError> {
+    fn ready_in(&self, state: &EngineState) -> Result<PackageState, ClusterError> {
         match self.package_in(state) {
             // This comes first: if the package runs elsewhere, the wizard must run there, whether or not all members are up.
             PackageState::On(node) => return Err(ClusterError::RunsOn(node)),
@@ -199,12 +193,12 @@ impl Cluster {
             PackageState::Absent | PackageState::Here => {}
         }
         self.all_up_in(state)?;
-        match self.has_package() {
-            true => Ok(PackageState::Here),
-            false if self.packages.len() >= self.config.max_packages as usize => {
-                Err(ClusterError::Full(self.config.max_packages))
-            }
-            false => Ok(PackageState::Absent),
+        if self.has_package() {
+            Ok(PackageState::Here)
+        } else if self.packages.len() >= self.config.max_packages as usize {
+            Err(ClusterError::Full(self.config.max_packages))
+        } else {
+            Ok(PackageState::Absent)
         }
     }
 
@@ -232,16 +226,21 @@ impl Cluster {
 
     /// Checks that nobody has the address.
     pub(crate) fn check_free(&self, host: &dyn ClusterHost, ip: IpAddr) -> Result<(), ClusterError> {
-        let in_use = |by: String| Err(ClusterError::AddressInUse { address: ip, by });
-        let has = |node: &&Node| node.addresses().any(|(_, address)| address.ip.value == ip);
-        if let Some(node) = self.config.nodes.iter().find(has) {
-            return in_use(node.name.to_string());
+        let has_address = |node: &&Node| node.addresses().any(|(_, address)| address.ip.value == ip);
+        let member = self
+            .config
+            .nodes
+            .iter()
+            .find(has_address)
+            .map(|node| node.name.to_string());
+        match member.or_else(|| host.owner_of(ip)) {
+            Some(by) => Err(ClusterError::AddressInUse { address: ip, by }),
+            None => Ok(()),
         }
-        host.owner_of(ip).map_or(Ok(()), in_use)
     }
 }
 
-/// A master that runs as the package, with the addresses of all members: any of them can run `cfrun`, and all have the same key.
+/// If the master runs as the package, adds the addresses of all members to it: any of them can run `cfrun`, and all have the same key.
 pub(crate) fn master_with_nodes(paths: &Paths, names: &dyn NameService, mut master: ResolvedHost) -> ResolvedHost {
     let package = PackageSettings::installed(paths).filter(|package| master.addresses.contains(&package.address));
     if package.is_some()
@@ -304,21 +303,24 @@ mod tests {
     #[test]
     fn package_needs_all_members_and_room() {
         let all = ["n1", "n2"];
-        let judge = |packages: &[&str], state| cluster(packages).judge(&state);
-        assert_eq!(judge(&["a"], state(&all, None)).unwrap(), PackageState::Absent);
-        let error = judge(&[], state(&["n1"], None)).unwrap_err();
+        let ready_in = |packages: &[&str], state| cluster(packages).ready_in(&state);
+        assert_eq!(ready_in(&["a"], state(&all, None)).unwrap(), PackageState::Absent);
+        let error = ready_in(&[], state(&["n1"], None)).unwrap_err();
         assert!(matches!(error, ClusterError::NodesDown(nodes) if nodes == ["n2"]));
         assert!(matches!(
-            judge(&["a", "b"], state(&all, None)),
+            ready_in(&["a", "b"], state(&all, None)),
             Err(ClusterError::Full(2))
         ));
-        assert_eq!(judge(&[PACKAGE], state(&all, Some("n1"))).unwrap(), PackageState::Here);
+        assert_eq!(
+            ready_in(&[PACKAGE], state(&all, Some("n1"))).unwrap(),
+            PackageState::Here
+        );
         assert!(matches!(
-            judge(&[PACKAGE], state(&all, Some("n2"))),
+            ready_in(&[PACKAGE], state(&all, Some("n2"))),
             Err(ClusterError::RunsOn(_))
         ));
         assert!(matches!(
-            judge(&[PACKAGE], state(&all, None)),
+            ready_in(&[PACKAGE], state(&all, None)),
             Err(ClusterError::Halted)
         ));
     }

@@ -1,4 +1,6 @@
-//! The steps on the other members. Any failure there ends the run: the package could not move to that member.
+//! The steps that prepare the members of a cluster to run the master as the package `csync`.
+//!
+//! Any failure on a member ends the wizard's run, because the package could not move to that member.
 
 use dsau_cluster::package::disks::Name;
 use dsau_setup::remote::ScriptRunner;
@@ -10,7 +12,7 @@ use crate::remote::fleet::{Fleet, Member};
 use crate::remote::scripts;
 use crate::site::package_settings::{PackageFiles, PackageSettings};
 
-/// What the administrator has said about the storage; empty: not asked yet.
+/// The administrator's answers about the package's storage. A field is empty until it has been asked for.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Storage {
     pub group: String,
@@ -37,8 +39,28 @@ impl Storage {
     }
 }
 
-/// Checks that a member can run the package. `what`: `group`, `device`, `mount`, `type` or `all`.
-pub(super) fn check(node: &str, what: &str, storage: &Storage) -> ClientStep<()> {
+/// The part of a [`Storage`] that is checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StoragePart {
+    /// Only the login and the installation of dsau are checked.
+    Nothing,
+    Group,
+    Device,
+    MountPoint,
+    FsType,
+    All,
+}
+
+/// Checks that a member can run the package with this storage.
+pub(super) fn check(node: &str, part: StoragePart, storage: &Storage) -> ClientStep<()> {
+    let what = match part {
+        StoragePart::Nothing => "nothing",
+        StoragePart::Group => "group",
+        StoragePart::Device => "device",
+        StoragePart::MountPoint => "mount",
+        StoragePart::FsType => "type",
+        StoragePart::All => "all",
+    };
     let Storage {
         group,
         device,
@@ -49,7 +71,7 @@ pub(super) fn check(node: &str, what: &str, storage: &Storage) -> ClientStep<()>
     client::node_step("checking the storage", node, scripts::CHECK_STORAGE, args, &[])
 }
 
-/// Stores the package files.
+/// Stores the package's configuration file and control script on a member. `is_here`: the member is this system.
 pub(crate) fn store(node: &str, is_here: bool, package: &PackageSettings, files: &PackageFiles) -> ClientStep<()> {
     let args = vec![
         package.mount_point.clone(),
@@ -61,7 +83,7 @@ pub(crate) fn store(node: &str, is_here: bool, package: &PackageSettings, files:
     client::node_step("storing the package files", node, scripts::STORE_PACKAGE, args, &both)
 }
 
-/// Takes keys and package files back.
+/// Restores the keys and the package files that a member had before the run with the ID `run`.
 pub(crate) fn restore(node: &str, run: &str, package: &PackageSettings) -> ClientStep<()> {
     let args = vec![run.to_string(), package.mount_point.clone()];
     client::node_step("restoring the previous state", node, scripts::RESTORE_MEMBER, args, &[])
@@ -72,7 +94,7 @@ pub(crate) fn nodes(remote: &dyn ScriptRunner, others: Vec<ResolvedHost>) -> Fle
     Fleet::new(remote, others.into_iter().map(|host| Member::new(host, true)).collect())
 }
 
-/// The first failure.
+/// Fails if a step has failed on any of the members. The error is taken out of the first such member.
 pub(crate) fn all_done(nodes: &mut Fleet<'_>) -> Result<(), ClusterError> {
     let failed = nodes.members.iter_mut().find_map(|member| {
         let source = member.fault.take()?;

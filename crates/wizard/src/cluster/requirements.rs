@@ -1,11 +1,11 @@
-//! What the cluster and its members must fulfil before a change.
+//! What the cluster and its members must fulfil before a change. "The package" is `csync`, as which a highly available master runs.
 
 use dsau_base::sys::Paths;
 use dsau_master::Master;
 
 use super::lookup::{self, own_cluster};
 use super::membership::Cluster;
-use super::node_step::{self, Storage};
+use super::node_step::{self, Storage, StoragePart};
 use crate::context::Environment;
 use crate::error::{ClusterError, WizardError};
 use crate::names::NameService;
@@ -14,22 +14,23 @@ use crate::remote::fleet;
 use crate::site::current_config::followed_master;
 use crate::this_node::ThisNode;
 
-/// Checks on all members what was said about the storage: see [`node_step::check`].
+/// Checks a part of the answers about the storage on all members.
 pub(crate) fn check_storage(
     env: Environment<'_>,
     cluster: &Cluster,
-    what: &str,
+    part: StoragePart,
     storage: &Storage,
 ) -> Result<(), ClusterError> {
     let this = ThisNode::new(env.host, env.paths);
-    let checked = node_step::check(&cluster.here, what, storage).run(&this);
-    checked.map_err(|source| ClusterError::node(&cluster.here, source))?;
+    node_step::check(&cluster.here, part, storage)
+        .run(&this)
+        .map_err(|source| ClusterError::node(&cluster.here, source))?;
     let mut nodes = node_step::nodes(env.remote, cluster.others());
-    nodes.all(|node| node_step::check(&node.host.name, what, storage));
+    nodes.run(|node| node_step::check(&node.host.name, part, storage));
     node_step::all_done(&mut nodes)?;
 
-    // The wizard mounts the disk before cmapplyconf sees it.
-    if ["group", "device", "all"].contains(&what) {
+    // cmapplyconf would find a conflict too late: the wizard mounts the disk before it applies the package.
+    if matches!(part, StoragePart::Group | StoragePart::Device | StoragePart::All) {
         let conflicts = env.host.disk_conflicts(env.paths, storage.names())?;
         if let Some(conflict) = conflicts.into_iter().next() {
             return Err(conflict.into());
@@ -96,7 +97,7 @@ pub(crate) fn require_of_members(env: Environment<'_>, check: fn(&str) -> Client
     let mut others = lookup::member_names(env.paths, env.names)?;
     others.retain(|name| !lookup::is_own(env.paths, env.names, name));
     let mut members = fleet::named(env.remote, &others);
-    members.all(|member| check(&member.host.name));
+    members.run(|member| check(&member.host.name));
     Ok(node_step::all_done(&mut members)?)
 }
 

@@ -16,14 +16,14 @@ use crate::site::staging;
 /// Gives the other members the keys, the policy and the package files of this one.
 pub(crate) fn share_with_nodes(paths: &Paths, nodes: &mut Fleet<'_>) -> Result<(), WizardError> {
     let archive = member_files(paths)?;
-    nodes.each(
+    nodes.run_and_store(
         |node| Ok(client::receive(&node.host.name, archive.clone())),
         |node, rc| node.rc = rc,
     );
     Ok(node_step::all_done(nodes)?)
 }
 
-/// Gives a new key of the master to the members, too. One that fails is named: it cannot become the master until it has the key.
+/// Gives the master's new key to the other members. A member that fails is reported: it cannot become the master until it has the key.
 pub(crate) fn renew_member_keys(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<(), WizardError> {
     let Some(cluster) = own_cluster(env.paths, env.names)? else {
         return Ok(());
@@ -31,11 +31,11 @@ pub(crate) fn renew_member_keys(env: Environment<'_>, dialog: &mut dyn Dialog) -
 
     let mut nodes = node_step::nodes(env.remote, cluster.others());
     let archive = member_files(env.paths)?;
-    nodes.each(
+    nodes.run_and_store(
         |node| Ok(client::receive(&node.host.name, archive.clone())),
         |node, rc| node.rc = rc,
     );
-    nodes.all(|node| client::start(&node.host.name));
+    nodes.run(|node| client::start(&node.host.name));
     for (node, fault) in nodes.failed() {
         let name = &node.host.name;
         dialog.note(&package_text::member_without_keys(name, &fault.to_string()));
@@ -46,7 +46,10 @@ pub(crate) fn renew_member_keys(env: Environment<'_>, dialog: &mut dyn Dialog) -
 /// What all members have alike: keys, policy and the files of the package, as a bundle.
 pub fn member_files(paths: &Paths) -> Result<Vec<u8>, WizardError> {
     // With staging, this node's copy is a revision; the working tree may hold a draft.
-    let policy = staging::staged_master(paths).map_or_else(|| paths.master(), |_| paths.work());
+    let policy = match staging::staged_master(paths) {
+        Some(_) => paths.work(),
+        None => paths.master(),
+    };
     let work = paths.work();
     let package = paths.at("/etc/cmcluster");
     let is_excluded = |name: &[u8]| name.starts_with(b".") || name.starts_with(b"next.") || name.ends_with(b".old");

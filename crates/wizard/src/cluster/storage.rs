@@ -1,4 +1,4 @@
-//! The package's file system, while the package does not run.
+//! Mounts the file system of the package `csync` on this member while the package does not run, so that the wizard can use its files.
 
 use std::path::PathBuf;
 
@@ -16,53 +16,55 @@ pub(crate) struct Mounted<'a> {
     paths: &'a Paths,
     package: &'a PackageSettings,
     mounted: bool,
+    /// Whether unmounting has been tried, so that `drop` does not repeat it.
     ended: bool,
 }
 
 impl<'a> Mounted<'a> {
-    /// Mounts it at its mount point. No member may have it mounted.
+    /// Mounts the file system at its mount point. No member may have it mounted.
     pub fn new(host: &'a dyn ClusterHost, paths: &'a Paths, package: &'a PackageSettings) -> Result<Self, WizardError> {
-        let mut place = Mounted {
+        let mut file_system = Mounted {
             host,
             paths,
             package,
             mounted: false,
             ended: false,
         };
-        place.activate(true)?;
+        file_system.activate(true)?;
 
         let point = paths.at(&package.mount_point);
         std::fs::create_dir_all(&point).map_err(WizardError::io(format!("cannot create {}", point.display())))?;
         let mut args = vec!["-t", package.fs_type.as_str()];
         args.extend(package.mount_options.split_whitespace());
         args.extend([package.device.as_str(), package.mount_point.as_str()]);
-        place.run("mount", &args)?;
-        place.mounted = true;
-        Ok(place)
+        file_system.run("mount", &args)?;
+        file_system.mounted = true;
+        Ok(file_system)
     }
 
     /// Unmounts what a killed wizard has left mounted.
     pub fn end_leftover(host: &'a dyn ClusterHost, paths: &'a Paths, package: &'a PackageSettings) {
-        let left = Mounted {
+        let leftover = Mounted {
             host,
             paths,
             package,
             mounted: true,
             ended: false,
         };
-        if let Err(error) = left.end() {
+        if let Err(error) = leftover.end() {
             ::log::debug!("nothing was left mounted: {error}");
         }
     }
 
-    /// Unmounts it.
+    /// Unmounts the file system and deactivates its device.
     pub fn end(mut self) -> Result<(), WizardError> {
         self.unmount()
     }
 
     fn unmount(&mut self) -> Result<(), WizardError> {
         self.ended = true;
-        if std::mem::take(&mut self.mounted) {
+        if self.mounted {
+            self.mounted = false;
             self.run("umount", &[&self.package.mount_point])?;
         }
         self.activate(false)
@@ -114,6 +116,7 @@ pub(crate) fn master_place(paths: &Paths, package: &PackageSettings) -> PathBuf 
     paths.at(&package.mount_point).join("dsau/cfengine_master")
 }
 
+/// The master whose files are on the package's file system.
 pub(crate) fn on_package(paths: &Paths, package: &PackageSettings) -> Master {
     Master::on_package(paths, &paths.at(&package.mount_point))
 }

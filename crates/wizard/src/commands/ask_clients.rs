@@ -13,8 +13,8 @@ use crate::names::{NameService, ResolvedHost};
 use crate::remote::fleet::{Fleet, Member};
 use crate::remote::{client, logins};
 
-/// Asks for a client, or for several as `client[1-3]`, until one is valid; none for an empty answer. `taken`: clients
-/// named before.
+/// Asks for a client, or for several as `client[1-3]`, until at least one can be used. An empty answer gives an empty list.
+/// `taken`: the clients that were named before.
 pub(super) fn ask_clients(
     env: Environment<'_>,
     dialog: &mut dyn Dialog,
@@ -51,8 +51,8 @@ pub(super) fn ask_clients(
     }
 }
 
-/// The hosts that can be clients. Offers csshsetup(1) for those that refuse root's login, and reports the others. Each comes
-/// with the name that was typed.
+/// Returns the hosts that can be clients. Offers csshsetup(1) for those that refuse root's login, and reports the others. `named` has
+/// each host with the name that was typed for it.
 fn reachable(
     resolver: &dyn NameService,
     remote: &dyn ScriptRunner,
@@ -62,13 +62,13 @@ fn reachable(
     let (names, hosts): (Vec<String>, Vec<ResolvedHost>) = named.into_iter().unzip();
     let members = hosts.into_iter().map(|host| Member::new(host, false)).collect();
     let mut fleet = Fleet::new(remote, members);
-    fleet.all(|member| client::probe(&member.host.name));
+    fleet.run(|member| client::probe(&member.host.name));
     let locked = fleet.without_login();
     if !locked.is_empty() && remote.can_set_up_logins() {
         dialog.say(&format!("Root cannot log in over ssh yet: {}", locked.join(", ")))?;
         if dialog.ask_yes(&question::LOGIN)? {
             fleet.set_up_logins(&locked);
-            fleet.all(|member| client::probe(&member.host.name));
+            fleet.run(|member| client::probe(&member.host.name));
         }
     }
 

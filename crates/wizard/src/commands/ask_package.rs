@@ -1,4 +1,4 @@
-//! The dialog about the package.
+//! The dialog about the package `csync`: the storage and the address with which the master moves between the members of a cluster.
 
 use std::net::IpAddr;
 
@@ -6,7 +6,7 @@ use dsau_setup::dialog::{Dialog, Question};
 
 use crate::cluster::lookup;
 use crate::cluster::membership::{Cluster, PackageState};
-use crate::cluster::node_step::Storage;
+use crate::cluster::node_step::{Storage, StoragePart};
 use crate::cluster::requirements::{self, refuse_beside_package, refuse_over_subnets};
 use crate::context::Environment;
 use crate::dialog::prompt::Prompt;
@@ -52,38 +52,31 @@ pub(super) fn ask_package(
         return Ok(Some((package, host)));
     }
 
-    requirements::check_storage(env, &cluster, "nothing", &Storage::default())?;
+    ask_new_package(env, dialog, &cluster).map(Some)
+}
+
+/// Asks for the settings of a new package. Returns them, and the master under the package's name.
+fn ask_new_package(
+    env: Environment<'_>,
+    dialog: &mut dyn Dialog,
+    cluster: &Cluster,
+) -> Result<(PackageSettings, ResolvedHost), WizardError> {
     let mut storage = Storage::default();
-    storage.group = ask_storage(
-        env,
-        dialog,
-        &cluster,
-        "group",
-        &storage,
-        &package_question::VOLUME_GROUP,
-    )?;
-
-    storage.device = ask_storage(
-        env,
-        dialog,
-        &cluster,
-        "device",
-        &storage,
-        &package_question::LOGICAL_VOLUME,
-    )?;
-    storage.mount_point = ask_storage(env, dialog, &cluster, "mount", &storage, &package_question::FILE_SYSTEM)?;
-
+    requirements::check_storage(env, cluster, StoragePart::Nothing, &storage)?;
+    for part in [StoragePart::Group, StoragePart::Device, StoragePart::MountPoint] {
+        ask_storage(env, dialog, cluster, part, &mut storage)?;
+    }
     let mount_options = ask_field(
         dialog,
         &package_question::MOUNT_OPTIONS,
         &package_settings::MOUNT_OPTIONS,
     )?;
-    storage.fs_type = ask_storage(env, dialog, &cluster, "type", &storage, &package_question::FS_TYPE)?;
+    ask_storage(env, dialog, cluster, StoragePart::FsType, &mut storage)?;
 
-    let (address, host) = ask_address(env, dialog, &cluster)?;
-    let subnet = ask_subnet(env.host, dialog, &cluster, address)?;
+    let (address, host) = ask_address(env, dialog, cluster)?;
+    let subnet = ask_subnet(env.host, dialog, cluster, address)?;
     let package = PackageSettings {
-        volume_group: Some(storage.group).filter(|group| !group.is_empty()),
+        volume_group: (!storage.group.is_empty()).then_some(storage.group),
         device: storage.device,
         mount_point: storage.mount_point,
         mount_options,
@@ -91,7 +84,7 @@ pub(super) fn ask_package(
         address,
         subnet,
     };
-    Ok(Some((package, host)))
+    Ok((package, host))
 }
 
 fn ask_field(dialog: &mut dyn Dialog, question: &Question, field: &Field) -> Result<String, WizardError> {
@@ -104,28 +97,43 @@ fn ask_field(dialog: &mut dyn Dialog, question: &Question, field: &Field) -> Res
     }
 }
 
-/// Asks until all members have what the answer names. `what`: see [`crate::cluster::node_step::check`].
+/// Asks for one part of `storage` until the answer passes the check on all members.
 fn ask_storage(
     env: Environment<'_>,
     dialog: &mut dyn Dialog,
     cluster: &Cluster,
-    what: &str,
-    before: &Storage,
-    question: &Question,
-) -> Result<String, WizardError> {
+    part: StoragePart,
+    storage: &mut Storage,
+) -> Result<(), WizardError> {
     loop {
-        let mut storage = before.clone();
-        let (place, field) = match what {
-            "group" => (&mut storage.group, &package_settings::VOLUME_GROUP),
-            "device" => (&mut storage.device, &package_settings::LOGICAL_VOLUME),
-            "mount" => (&mut storage.mount_point, &package_settings::FILE_SYSTEM),
-            _ => (&mut storage.fs_type, &package_settings::FS_TYPE),
+        let (answer, question, field) = match part {
+            StoragePart::Group => (
+                &mut storage.group,
+                &package_question::VOLUME_GROUP,
+                &package_settings::VOLUME_GROUP,
+            ),
+            StoragePart::Device => (
+                &mut storage.device,
+                &package_question::LOGICAL_VOLUME,
+                &package_settings::LOGICAL_VOLUME,
+            ),
+            StoragePart::MountPoint => (
+                &mut storage.mount_point,
+                &package_question::FILE_SYSTEM,
+                &package_settings::FILE_SYSTEM,
+            ),
+            StoragePart::FsType => (
+                &mut storage.fs_type,
+                &package_question::FS_TYPE,
+                &package_settings::FS_TYPE,
+            ),
+            // These have no question of their own.
+            StoragePart::Nothing | StoragePart::All => return Ok(()),
         };
-        let value = ask_field(dialog, question, field)?;
-        place.clone_from(&value);
+        *answer = ask_field(dialog, question, field)?;
 
-        match requirements::check_storage(env, cluster, what, &storage) {
-            Ok(()) => return Ok(value),
+        match requirements::check_storage(env, cluster, part, storage) {
+            Ok(()) => return Ok(()),
             Err(ClusterError::Node {
                 node,
                 source: ClientError::Step { why, .. },
@@ -136,7 +144,7 @@ fn ask_storage(
     }
 }
 
-/// The address, and the master under the name that goes with it.
+/// Asks until the answer is a free address in a subnet of the cluster, or a name of one. Also returns the master under that name.
 fn ask_address(
     env: Environment<'_>,
     dialog: &mut dyn Dialog,
@@ -157,11 +165,11 @@ fn ask_address(
             continue;
         };
 
-        let named = cluster
+        let checked = cluster
             .subnet_of(env.host, address)
             .and_then(|_| cluster.check_free(env.host, address))
             .map_err(WizardError::from);
-        match named.and_then(|()| lookup::package_host(env.paths, env.names, address, name.as_deref())) {
+        match checked.and_then(|()| lookup::package_host(env.paths, env.names, address, name.as_deref())) {
             Ok(host) => return Ok((address, host)),
             Err(error) => {
                 dialog.say(&format!("{error}."))?;
@@ -190,12 +198,10 @@ fn ask_subnet(
             return Ok(subnet.to_string());
         }
 
-        dialog.say(&format!(
-            "{}.",
-            ClusterError::OtherSubnet {
-                address,
-                subnet: answer
-            }
-        ))?;
+        let error = ClusterError::OtherSubnet {
+            address,
+            subnet: answer,
+        };
+        dialog.say(&format!("{error}."))?;
     }
 }

@@ -8,13 +8,13 @@ use dsau_base::diag::Exit;
 use dsau_base::sys::Paths;
 use dsau_transfer::keys::KeyStore;
 
-use crate::clients::health::{self, digest, evaluate, unreachable_client};
+use crate::clients::health::{self, ClientHealth, digest, evaluate, unreachable_client};
 use crate::clients::logs;
 use crate::cluster::lookup::{self, own_cluster};
 use crate::context::Wizard;
-use crate::error::{ClientError, WizardError, first_failure};
+use crate::error::{ClientError, WizardError};
 use crate::names::{NameService, ResolvedHost};
-use crate::remote::fleet::{self, Fleet};
+use crate::remote::fleet::{self, Member};
 use crate::remote::{client, logins};
 use crate::role;
 use crate::site::current_config::CurrentConfig;
@@ -25,7 +25,7 @@ use crate::this_node::ThisNode;
 impl Wizard<'_> {
     /// Checks all clients. `json`: prints one object per line.
     pub fn check(&mut self, json: bool) -> Result<Exit, WizardError> {
-        let (site, master) = role::managed(self.env())?;
+        let (site, master) = role::require_master(self.env())?;
         logins::load_logins(self.paths, self.names, self.remote);
         logins::follow_moves(self.paths, self.remote, &site.clients);
         let is_package = package_of(self.paths, &master).is_some();
@@ -33,14 +33,19 @@ impl Wizard<'_> {
         let store = KeyStore::at(self.paths.ppkeys());
         let mut here = health::master_state(self.paths, &store)?;
         let this = ThisNode::new(self.host, self.paths);
-        let mut results = Vec::new();
-        let own_fleet = Fleet::new(&this, fleet::named(self.remote, std::slice::from_ref(&own)).members);
 
-        for mut fleet in [own_fleet, fleet::named(self.remote, &others)] {
+        // This system runs the script directly, and the others over ssh.
+        let mut results = Vec::new();
+        for mut fleet in [
+            fleet::named(&this, std::slice::from_ref(&own)),
+            fleet::named(self.remote, &others),
+        ] {
             let mut outputs = BTreeMap::new();
-            fleet.each(
+            fleet.run_and_store(
                 |member| Ok(client::collect_facts(&member.host.name, &master)),
-                |member, output| drop(outputs.insert(member.host.name.clone(), output)),
+                |member, output| {
+                    outputs.insert(member.host.name.clone(), output);
+                },
             );
             for member in fleet.members {
                 results.push((outputs.remove(&member.host.name), member));
@@ -51,14 +56,8 @@ impl Wizard<'_> {
         // In a cluster the package has a cfservd of its own.
         let is_down = site.running.is_none() && !is_package;
         let is_staged = staging::staged_master(self.paths).is_some();
-        let mut all = Vec::new();
-        let width = others
-            .iter()
-            .chain(is_package.then_some(&own))
-            .map(String::len)
-            .max()
-            .unwrap_or(0);
 
+        let mut all = Vec::new();
         for (output, member) in &results {
             let name = &member.host.name;
             let mut health = match (&member.fault, output) {
@@ -76,7 +75,7 @@ impl Wizard<'_> {
                 }
                 (fault, _) => unreachable_client(name, fault.as_ref()),
             };
-            // A single master is not a client, and is listed only if it fails a promise.
+            // A master on a single machine is not a client, and is listed only if a rule has failed in its last run.
             if *name == own && !is_package && health.failed.unwrap_or(0) == 0 {
                 continue;
             }
@@ -92,6 +91,21 @@ impl Wizard<'_> {
 
         let checked = all.iter_mut().map(|(health, _)| health).collect();
         health::check_connections(self.env(), checked, &here, is_down);
+
+        let mut width = others.iter().map(String::len).max().unwrap_or(0);
+        if is_package {
+            width = width.max(own.len());
+        }
+        self.report_health(all, json, width)
+    }
+
+    /// Adds the problems of log collection, and prints a line for each host with its name padded to `width`. Returns the exit status.
+    fn report_health(
+        &mut self,
+        all: Vec<(ClientHealth, &Member)>,
+        json: bool,
+        width: usize,
+    ) -> Result<Exit, WizardError> {
         let mut exit = Exit::Done;
         let uncollected = logs::problems(self.paths)?;
         for (mut health, member) in all {
@@ -100,20 +114,20 @@ impl Wizard<'_> {
                 health.trouble.push(format!("its logs are not collected: {problem}"));
             }
 
-            let status = match (&health.ok, &member.fault) {
-                (true, _) => Exit::Done,
-                (false, Some(ClientError::Unreachable(_))) => Exit::Unreachable,
-                (false, _) => Exit::Failed,
-            };
-            exit = match (exit, status) {
-                (Exit::Failed, _) | (_, Exit::Failed) => Exit::Failed,
-                (a, b) => first_failure(a, b),
-            };
-            self.dialog.line(&if json {
+            // The status is `Unreachable` only if nothing else has failed.
+            if !health.ok && exit != Exit::Failed {
+                exit = match member.fault {
+                    Some(ClientError::Unreachable(_)) => Exit::Unreachable,
+                    _ => Exit::Failed,
+                };
+            }
+
+            let line = if json {
                 serde_json::to_string(&health).unwrap_or_default()
             } else {
                 health.line(width)
-            })?;
+            };
+            self.dialog.line(&line)?;
         }
         Ok(exit)
     }

@@ -25,22 +25,23 @@ use crate::site::local;
 use crate::transaction::record::record;
 
 impl Wizard<'_> {
-    /// Runs the menu until choice 9 or the end of input, and returns the worst status. An error of one choice is reported,
+    /// Runs the menu until choice 9 or the end of input, and returns the status of the first failure. An error of one choice is reported,
     /// and the menu continues.
     pub fn menu(&mut self) -> Result<Exit, WizardError> {
         let _lock = local::lock(self.paths)?;
-        let mut worst = Exit::Done;
-        match run_menu(self, &mut worst) {
-            Ok(()) | Err(WizardError::Dialog(DialogError::EndOfInput)) => Ok(worst),
+        let mut status = Exit::Done;
+        match run_menu(self, &mut status) {
+            Ok(()) | Err(WizardError::Dialog(DialogError::EndOfInput)) => Ok(status),
             Err(other) => Err(other),
         }
     }
 }
 
-fn run_menu(wizard: &mut Wizard<'_>, worst: &mut Exit) -> Result<(), WizardError> {
+/// Keeps the exit status in `status`, so that it outlasts the error that ends the dialog.
+fn run_menu(wizard: &mut Wizard<'_>, status: &mut Exit) -> Result<(), WizardError> {
     let own = own_name(wizard.names)?;
     wizard.dialog.say(&text::querying(&own))?;
-    *worst = recover(wizard)?;
+    *status = recover(wizard)?;
     wizard.dialog.say(&format!("\n{}", text::INTRODUCTION))?;
     if let Some(cluster) = own_cluster(wizard.paths, wizard.names)?
         && let Err(error) = refuse_over_subnets(wizard.env(), &cluster)
@@ -69,17 +70,18 @@ fn run_menu(wizard: &mut Wizard<'_>, worst: &mut Exit) -> Result<(), WizardError
         };
 
         match done {
-            Ok(exit) => *worst = first_failure(*worst, exit),
+            Ok(exit) => *status = first_failure(*status, exit),
             Err(WizardError::Dialog(stop)) => return Err(stop.into()),
             Err(error) => {
                 wizard.dialog.report_error(&error)?;
-                *worst = first_failure(*worst, error.exit());
+                *status = first_failure(*status, error.exit());
             }
         }
         wizard.dialog.pause()?;
     }
 }
 
+/// Choice 5: shows the configuration. On a member that does not run the master's package, the error says where it runs.
 fn display(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Exit, WizardError> {
     let site = CurrentConfig::read(env.paths)?;
     if site.policy_host.is_none()
@@ -93,7 +95,7 @@ fn display(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Exit, Wizard
 }
 
 fn ask_add(wizard: &mut Wizard<'_>) -> Result<Exit, WizardError> {
-    let (_, master) = role::managed(wizard.env())?;
+    let (_, master) = role::require_master(wizard.env())?;
     wizard.dialog.say(&format!("\n{}\n", text::ADD))?;
     let hosts = ask_clients(wizard.env(), wizard.dialog, &master, &[])?;
     if hosts.is_empty() {
@@ -103,19 +105,17 @@ fn ask_add(wizard: &mut Wizard<'_>) -> Result<Exit, WizardError> {
     }
 }
 
-/// Asks the questions. `None`: the administrator cancelled.
+/// Asks the questions of choice 1, which sets up a master. `None`: the administrator has cancelled.
 fn ask_master(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Option<Answers>, WizardError> {
     require_owner(env)?;
     role::refuse_on_client(env)?;
-    let package = ask_package(env, dialog)?;
-    if package.is_none() {
-        let own = own_name(env.names)?;
-        dialog.say(&format!("\n{}\n", text::configured_on(&own)))?;
-    }
-
-    let (package, master) = match package {
+    let (package, master) = match ask_package(env, dialog)? {
         Some((package, master)) => (Some(package), master),
-        None => (None, role::own_master(env.paths, env.names, None)?),
+        None => {
+            let own = own_name(env.names)?;
+            dialog.say(&format!("\n{}\n", text::configured_on(&own)))?;
+            (None, role::own_master(env.paths, env.names, None)?)
+        }
     };
     local::check_writable(env.paths)?;
 
@@ -156,9 +156,9 @@ fn ask_master(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Option<An
     }))
 }
 
-/// Asks for confirmation.
+/// Choice 4: replaces all keys, after a confirmation.
 fn ask_keys(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Exit, WizardError> {
-    role::managed(env)?;
+    role::require_master(env)?;
     dialog.say(&format!("\n{}\n", text::KEYS))?;
     if dialog.ask_yes(&question::NEW_KEYS)? {
         rekey::new_keys(env, dialog)
@@ -168,7 +168,7 @@ fn ask_keys(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Exit, Wizar
 }
 
 fn ask_remove(wizard: &mut Wizard<'_>) -> Result<Exit, WizardError> {
-    let (site, master) = role::managed(wizard.env())?;
+    let (site, master) = role::require_master(wizard.env())?;
     wizard.dialog.say(&format!("\n{}\n", text::REMOVE))?;
     loop {
         let answer = wizard.dialog.ask(&question::REMOVE)?;
@@ -180,13 +180,17 @@ fn ask_remove(wizard: &mut Wizard<'_>) -> Result<Exit, WizardError> {
             continue;
         }
 
-        match managed_name(&site, &resolve::listed_name(wizard.env(), &site.clients, &answer)?) {
-            Some(name) => return remove::remove(wizard, &[name], IfUnreachable::Ask),
-            None if retry_list::drop_retries(wizard.env(), wizard.dialog, std::slice::from_ref(&answer))? => {
-                wizard.dialog.say(&text::not_retried(&answer))?;
-                return record(wizard.env(), &master).map(|()| Exit::Done);
-            }
-            None => wizard.dialog.say(&format!("{answer} is not a managed client."))?,
+        let listed = resolve::listed_name(wizard.env(), &site.clients, &answer)?;
+        if let Some(name) = managed_name(&site, &listed) {
+            return remove::remove(wizard, &[name], IfUnreachable::Ask);
         }
+
+        let was_waiting = retry_list::drop_retries(wizard.env(), wizard.dialog, std::slice::from_ref(&answer))?;
+        if was_waiting {
+            wizard.dialog.say(&text::not_retried(&answer))?;
+            record(wizard.env(), &master)?;
+            return Ok(Exit::Done);
+        }
+        wizard.dialog.say(&format!("{answer} is not a managed client."))?;
     }
 }

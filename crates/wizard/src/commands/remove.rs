@@ -1,4 +1,6 @@
-//! `--remove`.
+//! `csync_wizard --remove`.
+//!
+//! A name can mean a managed client, a client that was removed before but could not be cleaned, or one that waits for `--retry`.
 
 use dsau_base::diag::Exit;
 use dsau_logs::setup::Visit;
@@ -21,8 +23,9 @@ impl Wizard<'_> {
     /// changed if a name is unknown.
     pub fn remove_clients(&mut self, names: &[String]) -> Result<Exit, WizardError> {
         let _lock = local::lock(self.paths)?;
-        let before = recover(self)?;
-        let (site, master) = role::managed(self.env())?;
+        let recovery_exit = recover(self)?;
+        let (site, master) = role::require_master(self.env())?;
+
         let uncleaned = departure::uncleaned(self.env());
         let waiting = retry_list::load_retries(self.paths)?;
         let names: Vec<String> = names
@@ -42,7 +45,7 @@ impl Wizard<'_> {
 
         let (managed, others): (Vec<_>, Vec<_>) =
             names.into_iter().partition(|name| managed_name(&site, name).is_some());
-        let removed: Vec<_> = others.iter().filter_map(|name| find_name(&uncleaned, name)).collect();
+        let to_clean: Vec<_> = others.iter().filter_map(|name| find_name(&uncleaned, name)).collect();
         let find_waiting = |name: String| find_name(&waiting, &name).ok_or(WizardError::NotClient(name));
         let never_added = others
             .into_iter()
@@ -50,22 +53,21 @@ impl Wizard<'_> {
             .map(find_waiting)
             .collect::<Result<Vec<_>, _>>()?;
 
-        let mut exit = before;
+        let mut exit = recovery_exit;
         if !managed.is_empty() {
-            exit = first_failure(remove::remove(self, &managed, IfUnreachable::Remove)?, before);
+            exit = first_failure(remove::remove(self, &managed, IfUnreachable::Remove)?, recovery_exit);
         }
-        if !removed.is_empty() {
-            let mut fleet = fleet::named(self.remote, &removed);
+        if !to_clean.is_empty() {
+            let mut fleet = fleet::named(self.remote, &to_clean);
             departure::unconfigure(self.paths, self.names, self.dialog, &master, &mut fleet)?;
             departure::report_removed(self.env(), self.dialog, &fleet)?;
             exit = first_failure(fleet.exit(), exit);
-            exit = first_failure(
-                exit,
-                logs::follow(self.env(), self.dialog, Visit::Named(&fleet.succeeded_names()))?,
-            );
+            let log_exit = logs::follow(self.env(), self.dialog, Visit::Named(&fleet.succeeded_names()))?;
+            exit = first_failure(exit, log_exit);
         }
 
-        if retry_list::drop_retries(self.env(), self.dialog, &never_added)? {
+        let was_waiting = retry_list::drop_retries(self.env(), self.dialog, &never_added)?;
+        if was_waiting {
             for name in &never_added {
                 self.dialog.say(&text::not_retried(name))?;
             }

@@ -20,15 +20,17 @@ use crate::site::{local, staging};
 use crate::transaction::record::record;
 
 impl Wizard<'_> {
-    /// No client is contacted. Repeating it completes an interrupted run, or follows a line that was edited by hand.
+    /// Renames a client without contacting it. The command can be repeated: that completes an interrupted rename, or moves the key after
+    /// the name in cfrun.hosts was edited by hand.
     pub fn rename(&mut self, old: &str, new: &str) -> Result<Exit, WizardError> {
         let _lock = local::lock(self.paths)?;
-        let before = recover(self)?;
-        let (site, master) = role::managed(self.env())?;
+        let recovery_exit = recover(self)?;
+        let (site, master) = role::require_master(self.env())?;
         let mut trust = Trust::read(self.paths);
         refuse_ambiguous(old, site.hosts())?;
 
-        // After an interrupted run, an address that was a name still has its key.
+        // `listed` is the old name in cfrun.hosts, if it is still there. An address that a key is stored under is taken as a name: after
+        // an interrupted rename, it must not be looked up as the address of the client under its new name.
         let listed = if trust.has_name(old) {
             managed_name(&site, old)
         } else {
@@ -38,12 +40,11 @@ impl Wizard<'_> {
             .clone()
             .or_else(|| trust.name_like(old).filter(|name| !site.clients.contains(name)))
             .ok_or_else(|| WizardError::NotClient(old.into()))?;
-        resolve::client_host(self.env(), &old, &master)
-            .map(drop)
-            .or_else(|error| match error {
-                WizardError::MasterItself(_) | WizardError::ClusterMember(_) => Err(error),
-                _ => Ok(()),
-            })?;
+        if let Err(error @ (WizardError::MasterItself(_) | WizardError::ClusterMember(_))) =
+            resolve::client_host(self.env(), &old, &master)
+        {
+            return Err(error);
+        }
 
         let resolved = resolve::client_host(self.env(), new, &master);
         let is_unresolved = resolved.is_err();
@@ -52,12 +53,13 @@ impl Wizard<'_> {
             Ok(host) if host.name != old => host.name,
             Err(error @ (WizardError::MasterItself(_) | WizardError::ClusterMember(_))) => return Err(error),
             Err(error @ WizardError::Name(NameError::LikeMaster { .. })) => return Err(error),
-            // A key by name is found at its last address.
+            // The new name need not resolve if the key is stored by name, because the client is then found at its last address.
             Err(error) if !trust.has_name(&old) => return Err(error),
             _ if is_name(new) => new.to_ascii_lowercase(),
             _ => return Err(NameError::Form(new.into()).into()),
         };
 
+        // Exactly one of the two names must be listed: the old one, or the new one if the command is repeated.
         let others: Vec<_> = site.clients.iter().filter(|client| **client != old).cloned().collect();
         let meant = resolve::listed_name(self.env(), &others, &new)?;
         let taken = site.clients.iter().find(|client| **client == meant);
@@ -66,24 +68,27 @@ impl Wizard<'_> {
             (None, None) => return Err(WizardError::NotClient(old)),
             _ => {}
         }
-        trust.copy_name(&old, &new)?;
 
+        trust.copy_name(&old, &new)?;
         if listed.is_some() {
             let file = self.paths.master().join("inputs/cfrun.hosts");
             let bytes = fs::read(&file).map_err(WizardError::io(format!("cannot read {}", file.display())))?;
             let mut hosts = CfrunHostsFile::from_bytes(&bytes);
-            if !hosts.rename(&old, &new, old.parse::<IpAddr>().is_err()) {
-                trust.unname(&new)?;
+            let keeps_alias = old.parse::<IpAddr>().is_err();
+            let was_found = hosts.rename(&old, &new, keeps_alias);
+            if !was_found {
+                trust.remove_name(&new)?;
                 return Err(WizardError::NotClient(old));
             }
             write_policy_file(self.paths, "cfrun.hosts", &hosts.to_bytes())?;
         }
 
-        trust.unname(&old)?;
+        trust.remove_name(&old)?;
         policy::update_domains(self.paths, &master)?;
         staging::renew_hosts(self.paths, std::slice::from_ref(&new))?;
         record(self.env(), &master)?;
         reports::retire_reports(self.paths, std::slice::from_ref(&old))?;
+
         self.dialog.say(&format!(
             "The client {old} is now listed as {new}. 'cfrun --preview {new}' shows what that changes."
         ))?;
@@ -93,9 +98,7 @@ impl Wizard<'_> {
             ));
         }
 
-        Ok(first_failure(
-            before,
-            logs::follow_rename(self.env(), self.dialog, &old, &new)?,
-        ))
+        let log_exit = logs::follow_rename(self.env(), self.dialog, &old, &new)?;
+        Ok(first_failure(recovery_exit, log_exit))
     }
 }

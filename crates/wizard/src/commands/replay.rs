@@ -1,4 +1,4 @@
-//! `-f`, and clients on the command line.
+//! Runs the wizard without questions, with answers from a file (`-f`) or from the clients on the command line.
 
 use dsau_base::diag::Exit;
 use dsau_setup::dialog::fold;
@@ -19,12 +19,12 @@ impl Wizard<'_> {
         let _lock = local::lock(self.paths)?;
         let own = own_name(self.names)?;
         self.dialog.detail(&fold(&text::querying(&own)))?;
-        let before = recover(self)?;
+        let recovery_exit = recover(self)?;
         require_owner(self.env())?;
         self.dialog.detail("")?;
         if answers.action == Action::Master && answers.package.is_none() {
             self.dialog.detail(&fold(&text::configured_on(&own)))?;
         }
-        Ok(first_failure(dispatch::execute(self, answers)?, before))
+        Ok(first_failure(dispatch::execute(self, answers)?, recovery_exit))
     }
 }

@@ -20,14 +20,16 @@ impl Wizard<'_> {
     /// Configures the clients that failed in earlier runs, and repairs the collection of logs.
     pub fn retry(&mut self) -> Result<Exit, WizardError> {
         let _lock = local::lock(self.paths)?;
-        let before = recover(self)?;
+        let recovery_exit = recover(self)?;
         require_owner(self.env())?;
-        let take = |client: &Host| logins::take_login(self.names, self.remote, &client.to_string());
-        let clients: Vec<String> = retry_list::stored_retries(self.paths)?.iter().map(take).collect();
+
+        let use_login = |client: &Host| logins::take_login(self.names, self.remote, &client.to_string());
+        let clients: Vec<String> = retry_list::stored_retries(self.paths)?.iter().map(use_login).collect();
         if clients.is_empty() {
             self.dialog.say("All requested clients are configured.")?;
         }
 
+        // Clients that were to be added with the same options are added together.
         let mut stored = retry_list::retry_options(self.paths);
         let mut groups = BTreeMap::<_, Vec<String>>::new();
         for name in clients {
@@ -37,12 +39,12 @@ impl Wizard<'_> {
                 .push(name);
         }
 
-        let given = self.options.clone();
-        let mut exit = before;
+        let command_line = self.options.clone();
+        let mut exit = recovery_exit;
         for (stored, clients) in groups {
-            self.options = given.clone();
+            self.options = command_line.clone();
             self.options.no_run |= stored.no_run;
-            if stored.install && !given.install {
+            if stored.install && !command_line.install {
                 self.options.packages = stored
                     .packages
                     .iter()

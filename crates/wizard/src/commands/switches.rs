@@ -1,6 +1,10 @@
 //! `--examples`, `--enable` and `--disable`.
+//!
+//! These switch the examples, which are named blocks of rules in the policy file cf.main, and four features that are not in cf.main:
+//! staging, secrets, roaming and clog. `strict` is an example, but depends on staging.
 
 use dsau_base::diag::Exit;
+use dsau_base::sys::Paths;
 use dsau_setup::dialog::Dialog;
 
 use crate::clients::logs;
@@ -19,8 +23,11 @@ impl Wizard<'_> {
     pub fn examples(&mut self) -> Result<Exit, WizardError> {
         require_owner(self.env())?;
         let text = examples::main_policy(self.paths)?;
-        let all = examples::parse(&text);
-        let mut all: Vec<_> = all.iter().map(|found| (found.name, found.about, found.is_on)).collect();
+        // Each row has a name, a description, and whether it is on.
+        let mut all: Vec<_> = examples::parse(&text)
+            .iter()
+            .map(|found| (found.name, found.about, found.is_on))
+            .collect();
         all.push((staging::NAME, staging::ABOUT, staging::is_wanted(self.paths)));
         all.push((secrets::NAME, secrets::ABOUT, secrets::is_enabled(self.paths)));
         all.push((roaming::NAME, roaming::ABOUT, trust::is_roaming(self.paths)));
@@ -39,17 +46,17 @@ impl Wizard<'_> {
         let _lock = local::lock(self.paths)?;
         require_owner(self.env())?;
         role::refuse_on_client(self.env())?;
-        let (staging, examples): (Vec<_>, Vec<_>) = names.iter().cloned().partition(|name| name == staging::NAME);
-        let (roaming, examples): (Vec<_>, Vec<_>) = examples.into_iter().partition(|name| name == roaming::NAME);
-        let (secrets, examples): (Vec<_>, Vec<_>) = examples.into_iter().partition(|name| name == secrets::NAME);
-        let (clog, examples): (Vec<_>, Vec<_>) = examples.into_iter().partition(|name| name == clog::NAME);
-        if !on && !secrets.is_empty() {
+
+        let is_named = |feature: &str| names.iter().any(|name| name == feature);
+        let mut examples = names.to_vec();
+        examples.retain(|name| ![staging::NAME, roaming::NAME, secrets::NAME, clog::NAME].contains(&name.as_str()));
+        if !on && is_named(secrets::NAME) {
             return Err(WizardError::CannotDisableSecrets);
         }
 
-        let switches_strict = examples.iter().any(|name| name == strict::NAME);
+        let switches_strict = is_named(strict::NAME);
         if on && switches_strict {
-            if staging.is_empty() && !staging::is_wanted(self.paths) {
+            if !is_named(staging::NAME) && !staging::is_wanted(self.paths) {
                 return Err(WizardError::StrictNeedsStaging);
             }
             require_strict_support(self.env())?;
@@ -62,39 +69,25 @@ impl Wizard<'_> {
                 });
             }
         }
-
-        if !on && !staging.is_empty() && !switches_strict && strict::is_enabled(self.paths) {
+        if !on && is_named(staging::NAME) && !switches_strict && strict::is_enabled(self.paths) {
             return Err(WizardError::StrictNeedsStaging);
         }
+
         if !examples.is_empty() {
             examples::edit_examples(self.paths, self.dialog, &examples, on)?;
             let has_policy = self.paths.master().join("inputs/cfagent.conf").exists();
             if switches_strict && has_policy && strict::is_enabled(self.paths) != on {
                 return Err(WizardError::StrictSettingIgnored);
             }
-            if staging::targets(self.paths).is_some_and(|targets| targets.has_checkouts()) {
-                let file = self.paths.master().join("inputs/cf.main");
-                self.dialog.line(&format!(
-"The hosts get their revisions from checkouts, so this has no effect until you copy the change of {}, \
- with the files that it names, into your repository.", file.display()))?;
-            } else if staging::staged_master(self.paths).is_some() {
-                self.dialog
-                    .line("With staging enabled, this takes effect on the next push: run cfrun.")?;
-            } else if on
-                && examples.iter().any(|name| name == "schedule" || name == "cron")
-                && CurrentConfig::read(self.paths).is_ok_and(|site| !site.clients.is_empty())
-            {
-                self.dialog
-                    .line("Existing clients start their schedule with the next push: run cfrun.")?;
-            }
+            explain_when_effective(self.paths, self.dialog, &examples, on)?;
         }
 
-        if !roaming.is_empty() {
+        if is_named(roaming::NAME) {
             roaming::switch_roaming(self.paths, self.names, self.dialog, on)?;
         }
 
-        // Last, so that the first revision has the examples.
-        if !staging.is_empty() {
+        // Staging comes after the examples, so that the first revision has them.
+        if is_named(staging::NAME) {
             if on
                 && CurrentConfig::read(self.paths)?.policy_host.is_some()
                 && staging::find_master(self.paths)?.is_package()
@@ -104,10 +97,10 @@ impl Wizard<'_> {
             staging::switch_staging(self.paths, self.dialog, on)?;
         }
 
-        if !secrets.is_empty() {
+        if is_named(secrets::NAME) {
             enable_secrets(self.env(), self.dialog)?;
         }
-        if !clog.is_empty() {
+        if is_named(clog::NAME) {
             if on {
                 return logs::enable(self.env(), self.dialog);
             }
@@ -117,6 +110,30 @@ impl Wizard<'_> {
     }
 }
 
+/// Tells the administrator what else must happen before examples that were switched take effect.
+fn explain_when_effective(
+    paths: &Paths,
+    dialog: &mut dyn Dialog,
+    examples: &[String],
+    on: bool,
+) -> Result<(), WizardError> {
+    if staging::targets(paths).is_some_and(|targets| targets.has_checkouts()) {
+        let file = paths.master().join("inputs/cf.main");
+        dialog.line(&format!(
+            "The hosts get their revisions from checkouts, so this has no effect until you copy the change of {}, \
+             with the files that it names, into your repository.",
+            file.display()
+        ))?;
+    } else if staging::staged_master(paths).is_some() {
+        dialog.line("With staging enabled, this takes effect on the next push: run cfrun.")?;
+    } else if on
+        && examples.iter().any(|name| name == "schedule" || name == "cron")
+        && CurrentConfig::read(paths).is_ok_and(|site| !site.clients.is_empty())
+    {
+        dialog.line("Existing clients start their schedule with the next push: run cfrun.")?;
+    }
+    Ok(())
+}
 fn enable_secrets(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<(), WizardError> {
     if !staging::is_wanted(env.paths) {
         return Err(WizardError::SecretsNeedStaging);

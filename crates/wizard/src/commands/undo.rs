@@ -24,7 +24,7 @@ use crate::role;
 use crate::site::current_config::{CurrentConfig, value};
 use crate::site::trust::{self, KEY_PREFIX, Trust};
 use crate::site::{examples, local, roaming, staging};
-use crate::this_node::ThisNode;
+use crate::this_node::{THIS_HOST, ThisNode};
 use crate::transaction::commit::transact;
 use crate::transaction::journal::Journal;
 
@@ -38,15 +38,13 @@ impl Wizard<'_> {
         let backups = Backups::at(self.paths.backups());
         let failed = || WizardError::io(format!("cannot read {}", backups.dir().display()));
         for version in backups.versions().map_err(failed())? {
-            let made = backups.created(version.as_deref()).map_err(failed())?;
-            let made = local_time(made);
-            let saved = backups.read(version.as_deref());
-            let files = match saved {
+            let created = local_time(backups.created(version.as_deref()).map_err(failed())?);
+            let files = match backups.read(version.as_deref()) {
                 Ok(saved) => format!("{} files", saved.iter().filter(|saved| saved.content.is_some()).count()),
                 Err(error) => format!("unusable: {error}"),
             };
             let name = version.as_deref().unwrap_or(NEWEST);
-            self.dialog.line(&format!("{name:<20} {made}  {files}"))?;
+            self.dialog.line(&format!("{name:<20} {created}  {files}"))?;
         }
         Ok(Exit::Done)
     }
@@ -54,9 +52,10 @@ impl Wizard<'_> {
     /// Restores a backup; `None`: the newest. After an error everything is as before.
     pub fn undo(&mut self, version: Option<&str>) -> Result<Exit, WizardError> {
         let _lock = local::lock(self.paths)?;
-        let before = recover(self)?;
+        let recovery_exit = recover(self)?;
         require_owner(self.env())?;
         refuse_beside_package(self.paths, self.names, "restoring a backup")?;
+
         let version = version.filter(|name| *name != NEWEST);
         let backups = Backups::at(self.paths.backups());
         let known = backups
@@ -71,77 +70,94 @@ impl Wizard<'_> {
             .read(version)
             .map_err(WizardError::io("the backup cannot be used"))?;
         let site = CurrentConfig::read(self.paths)?;
-        let then = clients_in_backup(&saved)?;
+        let saved_clients = clients_in_backup(&saved)?;
+        // The clients that the restored list of hosts drops and brings back.
         let without = |all: &[String], some: &[String]| -> Vec<String> {
             all.iter().filter(|name| !some.contains(name)).cloned().collect()
         };
-        let left = without(&site.clients, &then);
-        let back = without(&then, &site.clients);
+        let leaving = without(&site.clients, &saved_clients);
+        let returning = without(&saved_clients, &site.clients);
         refuse_other_master(self.paths, self.names, &saved)?;
 
-        let made = backups
+        let created = backups
             .created(version)
             .map_err(WizardError::io("the backup cannot be used"))?;
-        for line in consequences(&local_time(made), &saved, &left, &back) {
+        for line in consequences(&local_time(created), &saved, &leaving, &returning) {
             self.dialog.say(&line)?;
         }
 
         // Without a terminal there is nobody to ask, and the option itself is the confirmation.
         if self.dialog.is_answered() && !self.dialog.ask_yes(&question::UNDO)? {
             self.dialog.say("Nothing was changed.")?;
-            return Ok(before);
+            return Ok(recovery_exit);
         }
-        logins::follow_moves(self.paths, self.remote, &left);
 
-        // The question for sudo's password must come while Control-C still works.
-        let mut with_sudo = left.clone();
-        with_sudo.retain(|name| self.remote.login(name).user.is_some());
-        let mut asked = fleet::named(self.remote, &with_sudo);
-        asked.all(|member| client::probe(&member.host.name));
-        if let Some((member, fault)) = asked.failed().find(|(_, fault)| fault.is_sudo()) {
-            let name = &member.host.name;
-            self.dialog
-                .say(&format!("{name} cannot be configured: {fault}. Nothing was changed."))?;
+        logins::follow_moves(self.paths, self.remote, &leaving);
+        if !self.confirm_sudo(&leaving)? {
             return Ok(Exit::Failed);
         }
 
-        let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
-        let journal = Journal::new(None, left.clone(), site.running.is_some());
+        let deferred_signals = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
+        let journal = Journal::new(None, leaving.clone(), site.running.is_some());
         let mut keys: Vec<_> = saved
             .iter()
             .filter_map(|saved| saved.name.strip_prefix(KEY_PREFIX)?.parse().ok())
             .collect();
-        let mut fleet = fleet::named(self.remote, &left);
+        let mut fleet = fleet::named(self.remote, &leaving);
         for member in &mut fleet.members {
             member.host.addresses = self.names.addresses(&member.host.name);
         }
         keys.extend(addresses(&fleet));
 
         let env = self.env();
-        let done = transact(env, self.dialog, &self.options, &journal, &keys, true, |dialog| {
-            put_back(env, dialog, &saved, &site, &mut fleet)
-        });
-        hold.release();
+        let stops_server = true;
+        let done = transact(
+            env,
+            self.dialog,
+            &self.options,
+            &journal,
+            &keys,
+            stops_server,
+            |dialog| put_back(env, dialog, &saved, &site, &mut fleet),
+        );
+        deferred_signals.release();
         if let Err(error) = done {
-            if matches!(error, WizardError::RolledBack(_)) && !left.is_empty() {
-                let _ = add_again(self, &left);
+            if matches!(error, WizardError::RolledBack(_)) && !leaving.is_empty() {
+                // The rollback has restored the files; this configures the dropped clients again.
+                let _ = add_again(self, &leaving);
             }
             return Err(error);
         }
 
-        retry_list::drop_retries(self.env(), self.dialog, &left)?;
-        // They may never have had the policy.
-        retry_list::add_retries(self.paths, self.remote, &back, true)?;
-        reports::retire_reports(self.paths, &left)?;
-        for line in report(&fleet, &back) {
+        retry_list::drop_retries(self.env(), self.dialog, &leaving)?;
+        // The returning clients may never have had the policy, so their retry does not apply it.
+        retry_list::add_retries(self.paths, self.remote, &returning, true)?;
+        reports::retire_reports(self.paths, &leaving)?;
+        for line in report(&fleet, &returning) {
             self.dialog.say(&line)?;
         }
         if staging::staged_master(self.paths).is_some() {
             self.dialog
                 .say("With staging enabled, clients keep their policy until the next push: run cfrun.")?;
         }
-        let collected = logs::follow_restore(self.env(), self.dialog)?;
-        Ok(first_failure(first_failure(fleet.exit(), collected), before))
+        let log_exit = logs::follow_restore(self.env(), self.dialog)?;
+        Ok(first_failure(first_failure(fleet.exit(), log_exit), recovery_exit))
+    }
+
+    /// Tries sudo on those clients that need it, so that its password is asked for while Control-C still works. Reports the first client
+    /// on which sudo fails, and returns whether it has failed on none.
+    fn confirm_sudo(&mut self, clients: &[String]) -> Result<bool, WizardError> {
+        let mut with_sudo = clients.to_vec();
+        with_sudo.retain(|name| self.remote.login(name).user.is_some());
+        let mut fleet = fleet::named(self.remote, &with_sudo);
+        fleet.run(|member| client::probe(&member.host.name));
+        if let Some((member, fault)) = fleet.failed().find(|(_, fault)| fault.is_sudo()) {
+            let name = &member.host.name;
+            self.dialog
+                .say(&format!("{name} cannot be configured: {fault}. Nothing was changed."))?;
+            return Ok(false);
+        }
+        Ok(true)
     }
 }
 
@@ -183,7 +199,8 @@ fn put_back(
         departure::unconfigure(env.paths, env.names, dialog, &master, fleet)?;
     }
 
-    let (mut trust, was_roaming) = (Trust::read(env.paths), trust::is_roaming(env.paths));
+    let mut trust = Trust::read(env.paths);
+    let was_roaming = trust::is_roaming(env.paths);
     let own = env.names.interfaces();
     for member in &fleet.members {
         // The master may be listed too.
@@ -195,8 +212,8 @@ fn put_back(
     let needed = trust.needed_files(&site.clients);
     for saved in saved {
         // Keys may have been renewed since the backup: current ones stay, and only unknown ones are removed.
-        let key = saved.name.starts_with(KEY_PREFIX);
-        if key && saved.content.is_some() && saved.path.exists() || needed.contains(&saved.path) {
+        let is_current_key = saved.name.starts_with(KEY_PREFIX) && saved.content.is_some() && saved.path.exists();
+        if is_current_key || needed.contains(&saved.path) {
             continue;
         }
         saved.put_back().map_err(WizardError::io("cannot restore a file"))?;
@@ -208,12 +225,12 @@ fn put_back(
     }
     if CurrentConfig::read(env.paths)?.policy_host.is_none() {
         examples::remove_prepared(env.paths)?;
-        if let Err(error) = client::stop_schedule("").run(&ThisNode::new(env.host, env.paths)) {
+        if let Err(error) = client::stop_schedule(THIS_HOST).run(&ThisNode::new(env.host, env.paths)) {
             dialog.note(&format!("On this system, {error}."));
         }
     }
 
-    // Without policy files this is no master: the directory would make cfservd take it for one.
+    // An empty policy directory is removed, because it would make cfservd take this system for a master.
     if std::fs::remove_dir(env.paths.master().join("inputs")).is_ok() {
         dialog.note("This system is no longer a master.");
     }
@@ -226,22 +243,22 @@ fn put_back(
     local::service(env.paths, verb)
 }
 
-fn local_time(at: std::time::SystemTime) -> String {
-    let at = jiff::Timestamp::try_from(at).map(|at| at.to_zoned(jiff::tz::TimeZone::system()));
-    at.map(|at| at.strftime("%Y-%m-%d %H:%M:%S").to_string())
+fn local_time(time: std::time::SystemTime) -> String {
+    let time = jiff::Timestamp::try_from(time).map(|time| time.to_zoned(jiff::tz::TimeZone::system()));
+    time.map(|time| time.strftime("%Y-%m-%d %H:%M:%S").to_string())
         .unwrap_or_default()
 }
 
-/// What follows from a backup, before it is put back.
-fn consequences(made: &str, saved: &[SavedFile], left: &[String], back: &[String]) -> Vec<String> {
-    let mut lines = vec![format!("The backup was made on {made}. Once it is restored,")];
+/// The lines that tell the administrator what restoring a backup will change.
+fn consequences(created: &str, saved: &[SavedFile], leaving: &[String], returning: &[String]) -> Vec<String> {
+    let mut lines = vec![format!("The backup was made on {created}. Once it is restored,")];
     let is_master = saved
         .iter()
         .any(|saved| saved.name == "update.conf" && saved.content.is_some());
     if !is_master {
         lines.push("  this system is no longer a master,".to_string());
     }
-    for (clients, what) in [(left, "no longer managed"), (back, "managed again")] {
+    for (clients, what) in [(leaving, "no longer managed"), (returning, "managed again")] {
         match clients {
             [] => {}
             [one] => lines.push(format!("  the client {one} is {what},")),
@@ -269,7 +286,7 @@ fn clients_in_backup(saved: &[SavedFile]) -> Result<Vec<String>, WizardError> {
 }
 
 /// The report: what changed, and for which clients.
-fn report(fleet: &Fleet<'_>, back: &[String]) -> Vec<String> {
+fn report(fleet: &Fleet<'_>, returning: &[String]) -> Vec<String> {
     let mut lines = vec![
         "The configuration files have been restored from the backup.".to_string(),
         "The files that were replaced have been saved as the newest backup: 'csync_wizard --undo' restores them."
@@ -285,7 +302,7 @@ fn report(fleet: &Fleet<'_>, back: &[String]) -> Vec<String> {
             "The client {name} is no longer managed, but could not be unconfigured: {fault}."
         ));
     }
-    for name in back {
+    for name in returning {
         lines.push(format!(
             "The client {name} is managed again; 'csync_wizard --retry' configures it."
         ));

@@ -14,7 +14,7 @@ use nix::unistd::Pid;
 
 use crate::site::clog::PACKAGE_DIR;
 
-/// Time between two looks at the host list.
+/// The time between two checks of whether there are hosts to collect from.
 const INTERVAL: Duration = Duration::from_secs(1);
 const RESTART_DELAY: Duration = Duration::from_secs(10);
 /// How long clogd may take to end. It counts towards SERVICE_HALT_TIMEOUT in csync.conf, and a kill loses nothing.
@@ -24,6 +24,7 @@ const HALT_TIMEOUT: Duration = Duration::from_secs(2);
 pub fn with_collector<T>(paths: &Paths, mount: &Path, serve: impl FnOnce() -> T) -> T {
     let store = Store::at(mount.join(PACKAGE_DIR));
     let stop = AtomicBool::new(false);
+    // Waits for at most `time`, and returns whether `serve` has ended.
     let halts_within = |time| wait::until(time, Duration::from_millis(100), || stop.load(Ordering::Relaxed));
     thread::scope(|scope| {
         scope.spawn(|| {
@@ -45,8 +46,7 @@ pub fn with_collector<T>(paths: &Paths, mount: &Path, serve: impl FnOnce() -> T)
 
 /// Runs clogd until it is no longer needed.
 fn collect(paths: &Paths, store: &Store, halts_within: &dyn Fn(Duration) -> bool) -> io::Result<()> {
-    let mut command = Command::new(paths.opt().join("sbin/clogd"));
-    let mut clogd = command
+    let mut clogd = Command::new(paths.opt().join("sbin/clogd"))
         .arg("--directory")
         .arg(store.dir())
         .stdin(Stdio::null())

@@ -1,4 +1,5 @@
-//! Members that joined without the master's key or the files of the package, such as a node that was installed anew.
+//! Completes cluster members that have joined without the master's key or the files of the package `csync`, such as a node that was
+//! installed anew. Without them, a member cannot become the master.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -14,7 +15,7 @@ use dsau_transfer::keys::KeyStore;
 
 use crate::remote::client;
 
-/// Time between two looks at the members.
+/// The time between two checks of the members.
 const INTERVAL: Duration = Duration::from_secs(20);
 /// A member that could not be completed is tried again after this time.
 const RETRY: Duration = Duration::from_secs(600);
@@ -22,7 +23,7 @@ const RETRY: Duration = Duration::from_secs(600);
 /// The state of a member that is up: whether it has the master's key and the files of the package.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Member {
-    /// It was not up at the last look. cmapplyconf(8) may be configuring it.
+    /// The member was not up at the previous check. It is left alone until the next one, because cmapplyconf(8) may be configuring it.
     New,
     Complete,
     Failed(Instant),
@@ -34,20 +35,24 @@ pub(super) fn start(paths: Paths) {
         let mut members = BTreeMap::new();
         loop {
             thread::sleep(INTERVAL);
-            look(&paths, &mut members);
+            check_members(&paths, &mut members);
         }
     });
 }
 
-fn look(paths: &Paths, members: &mut BTreeMap<String, Member>) {
+fn check_members(paths: &Paths, members: &mut BTreeMap<String, Member>) {
     let Ok(state) = Engine::new(&LocalRunner).state() else {
         return;
     };
 
     let own = kernel_host_name();
     let own = HostName::new(&own).short();
-    let up = state.nodes.iter().filter(|node| node.online && node.name != own);
-    let up: Vec<String> = up.map(|node| node.name.clone()).collect();
+    let up: Vec<String> = state
+        .nodes
+        .iter()
+        .filter(|node| node.online && node.name != own)
+        .map(|node| node.name.clone())
+        .collect();
     for node in due(members, &up, Instant::now()) {
         let done = complete(paths, &node);
         let state = if done {
@@ -59,7 +64,7 @@ fn look(paths: &Paths, members: &mut BTreeMap<String, Member>) {
     }
 }
 
-/// The members to look at now. Those that are not up are forgotten.
+/// Returns the members that are due to be completed. Members that have just come up are recorded, and those that are down are forgotten.
 fn due(members: &mut BTreeMap<String, Member>, up: &[String], now: Instant) -> Vec<String> {
     members.retain(|node, _| up.contains(node));
     let mut due = Vec::new();
@@ -76,7 +81,7 @@ fn due(members: &mut BTreeMap<String, Member>, up: &[String], now: Instant) -> V
     due
 }
 
-/// Whether a member has what it needs, if necessary from csync_dispatcher(1).
+/// Runs csync_dispatcher(1) for a member that lacks the key or the files. Returns whether the member has them afterwards.
 #[expect(
     clippy::disallowed_methods,
     reason = "the dispatcher limits each of its steps, and rolls back if one fails"
@@ -97,7 +102,7 @@ fn complete(paths: &Paths, node: &str) -> bool {
     }
 
     let program = paths.opt().join("bin/csync_dispatcher");
-    // It writes its errors to the system log.
+    // The dispatcher writes its errors to the system log.
     let status = Command::new(program).args(["MEMBER_ADDED:", node]).status();
     status.is_ok_and(|status| status.success())
 }

@@ -1,4 +1,7 @@
-//! What a member needs on its own disks to be the master. Everything else is on the package's file system.
+//! What a member of the cluster needs on its own disks to be the master. Everything else is on the file system of the package `csync`.
+//!
+//! The member that runs the package lists what the site uses of it ([`needs`]). Each member then compares that list with what it has
+//! itself ([`shortfalls`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -21,24 +24,33 @@ const CRONTABS: [&str; 3] = [
     "/var/spool/cron/tabs/root",
     "/var/spool/cron/root",
 ];
+/// The control script of the package.
 const SCRIPT: &str = "/etc/cmcluster/csync/csync";
+/// The account that collects the logs.
 const COLLECTOR: &str = "clogd";
+/// The group that the example `viewers` of cf.main sets up, and its rule for sudo.
 const VIEWERS: &str = "dsau-viewers";
 const VIEWER_RULE: &str = "/etc/sudoers.d/dsau-viewers";
 
+/// Something that a member must have, with the same value as the master.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 enum Item {
+    /// The master's key.
     Key,
+    /// The control script of the package.
     Script,
     /// cfservd is configured, and not masked.
     Server,
     RunningServer,
+    /// cfexecd runs as a daemon, from a timer or from cron.
     Schedule,
     Program(String),
-    /// That of somebody who has pushed.
+    /// The account of a user who has pushed.
     Account(String),
+    /// This user is in the group [`VIEWERS`].
     Viewer(String),
     ViewerRule,
+    /// The setting that puts the collected logs on the package's file system.
     LogDirectory,
     LogAccount,
 }
@@ -54,7 +66,7 @@ enum Amount {
 pub struct Need {
     /// An [`Item`] or an [`Amount`], which an older member may not know.
     item: serde_json::Value,
-    /// What the master has of it.
+    /// The item's value on the master: see [`Item::value`].
     value: String,
 }
 
@@ -63,7 +75,7 @@ pub struct Need {
 pub struct Shortfall {
     pub what: String,
     pub hint: String,
-    /// Clients would not be served.
+    /// Whether clients would not be served if this member became the master.
     pub is_fatal: bool,
 }
 
@@ -84,19 +96,20 @@ pub fn needs(paths: &Paths) -> Vec<Need> {
         .map(|push| push.user.clone())
         .filter(|user| user != "root")
         .collect();
-    let programs: [(bool, &[&str]); 4] = [
-        (secrets::is_enabled(&master), &["age"]),
-        (master.has_downloads(), &["curl", "git", "gzip", "xz", "zstd", "bzip2"]),
-        (
-            pushes.iter().any(|push| !push.commit.is_empty()),
-            &["git", "git-lfs", "git-crypt"],
-        ),
-        (!viewers.is_empty() || !users.is_empty(), &["sudo"]),
-    ];
-    let programs = programs
-        .iter()
-        .filter(|(is_used, _)| *is_used)
-        .flat_map(|(_, names)| names.iter().map(ToString::to_string));
+
+    let mut programs = Vec::new();
+    if secrets::is_enabled(&master) {
+        programs.push("age");
+    }
+    if master.has_downloads() {
+        programs.extend(["curl", "git", "gzip", "xz", "zstd", "bzip2"]);
+    }
+    if pushes.iter().any(|push| !push.commit.is_empty()) {
+        programs.extend(["git", "git-lfs", "git-crypt"]);
+    }
+    if !viewers.is_empty() || !users.is_empty() {
+        programs.push("sudo");
+    }
 
     let mut items = BTreeSet::from([
         Item::Key,
@@ -107,14 +120,28 @@ pub fn needs(paths: &Paths) -> Vec<Need> {
         Item::ViewerRule,
         Item::LogDirectory,
     ]);
-    items.extend(Item::LogDirectory.value(paths).map(|_| Item::LogAccount));
-    items.extend(programs.chain(alert_programs(paths)).map(Item::Program));
+    if Item::LogDirectory.value(paths).is_some() {
+        items.insert(Item::LogAccount);
+    }
+    items.extend(
+        programs
+            .into_iter()
+            .map(String::from)
+            .chain(alert_programs(paths))
+            .map(Item::Program),
+    );
     items.extend(users.into_iter().map(Item::Account));
     items.extend(viewers.into_iter().map(Item::Viewer));
 
+    // An item that the master lacks itself is no need, unless it is essential.
     let need = |item: Item| {
+        let value = match item.value(paths) {
+            Some(value) => value,
+            None if item.is_essential() => String::new(),
+            None => return None,
+        };
         Some(Need {
-            value: item.value(paths).or_else(|| item.is_essential().then(String::new))?,
+            value,
             item: serde_json::to_value(item).ok()?,
         })
     };
@@ -163,6 +190,7 @@ pub fn is_serving(paths: &Paths) -> bool {
     Item::RunningServer.value(paths).is_some()
 }
 
+/// The trimmed lines of a file, without empty lines and comments.
 fn active_lines(file: &Path) -> Vec<String> {
     let text = fs::read(file).unwrap_or_default();
     String::from_utf8_lossy(&text)
@@ -173,7 +201,7 @@ fn active_lines(file: &Path) -> Vec<String> {
         .collect()
 }
 
-/// From the text of the policy, because loading it would run its commands.
+/// The programs that send alerts. They are found in the text of the policy, because loading the policy would run its commands.
 fn alert_programs(paths: &Paths) -> Vec<String> {
     let commands = ["FleetAlertCommand", "FleetHeartbeatCommand"];
     let program = |line: String| match commands.iter().find_map(|name| line.split_once(name)) {
@@ -202,11 +230,12 @@ fn setting(paths: &Paths, file: &str, name: &str) -> Option<String> {
 }
 
 impl Item {
+    /// Whether a master cannot serve its clients without this item.
     fn is_essential(&self) -> bool {
         matches!(self, Item::Key | Item::Server) || *self == Item::Program("age".into())
     }
 
-    /// `None` if this node lacks it; empty if it only has to exist.
+    /// The value of the item on this node: `None` if the node lacks it, and an empty string for an item that only has to exist.
     fn value(&self, paths: &Paths) -> Option<String> {
         let exists = match self {
             Item::Key => return Some(KeyStore::at(paths.ppkeys()).load_local().ok()?.public().pem()),
@@ -220,7 +249,7 @@ impl Item {
             }
             Item::LogAccount => User::from_name(COLLECTOR).is_ok_and(|user| user.is_some()),
             Item::Server => {
-                // A link to /dev/null is empty, too.
+                // A unit is masked by an empty file or by a link to /dev/null, which has the length 0 too.
                 let is_masked = |top: &&str| {
                     paths
                         .at(top)
@@ -247,7 +276,7 @@ impl Item {
                 .filter_map(|dir| paths.at(dir).join(name).metadata().ok())
                 .any(|file| file.is_file() && file.permissions().mode() & 0o100 != 0),
             Item::Account(name) => User::from_name(name).is_ok_and(|user| user.is_some()),
-            Item::Viewer(name) => Group::from_name(VIEWERS).ok()??.mem.contains(name),
+            Item::Viewer(name) => matches!(Group::from_name(VIEWERS), Ok(Some(group)) if group.mem.contains(name)),
             Item::ViewerRule => {
                 paths.at(VIEWER_RULE).exists() && Group::from_name(VIEWERS).is_ok_and(|group| group.is_some())
             }

@@ -1,4 +1,4 @@
-//! Whether cfservd is alive. Any answer shows that it is, and a loaded server gets time for one.
+//! Probes whether the cfservd of this node is alive. Any answer shows that it is, and an overloaded server gets more time to answer.
 
 use std::fs;
 use std::net::{IpAddr, SocketAddr, TcpStream};
@@ -21,9 +21,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a server may go without an answer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Patience {
-    /// If it cannot be working on one: nothing listens, it has another key, or it is stopped by a signal.
+    /// The limit if the server cannot be working on an answer: nothing listens, it has another key, or it is stopped by a signal.
     pub absent: Duration,
-    /// If it accepts connections, and is silent or drops them. That is also what overload looks like.
+    /// The limit if the server accepts connections, but is silent or drops them. That is also what overload looks like.
     pub silent: Duration,
 }
 
@@ -31,7 +31,7 @@ pub(super) struct Patience {
 #[derive(Debug)]
 pub(super) enum Liveness {
     Alive,
-    /// With the reason.
+    /// The patience has ended. The text is the last reason why there was no answer.
     Dead(String),
     /// The caller has ended the wait.
     Cancelled,
@@ -95,7 +95,8 @@ impl Probe {
             };
 
             if is_absent {
-                if absent_since.get_or_insert_with(Instant::now).elapsed() >= patience.absent {
+                let since = absent_since.get_or_insert_with(Instant::now);
+                if since.elapsed() >= patience.absent {
                     return Liveness::Dead(why);
                 }
             } else if began.elapsed() >= patience.silent {
@@ -127,7 +128,7 @@ impl Probe {
         })
     }
 
-    /// The kernel lets a connection time out while the queue of the listener is full.
+    /// Whether a server may be listening. A time-out counts, because that is what the kernel does while the listener's queue is full.
     fn may_be_listening(&self) -> bool {
         match TcpStream::connect_timeout(&self.address, CONNECT_TIMEOUT) {
             Ok(_) => true,

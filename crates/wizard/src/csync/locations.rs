@@ -1,5 +1,6 @@
-//! A copy of the last addresses and the machines of clients on the package's file system, so that the next master can push to those
-//! that have moved, and can tell their clones from them.
+//! cfservd records the last address of each client, and the machine that uses its key. This module keeps a copy of those records on the
+//! file system of the cluster package `csync`. After a failover, the next master can then push to clients that have moved, and can tell
+//! a client from its clone.
 
 use std::fs;
 use std::io;
@@ -17,12 +18,14 @@ fn directories(paths: &Paths, mount: &Path) -> [(PathBuf, PathBuf); 2] {
     ]
 }
 
+/// Replaces the records of this node by the copy on the file system at `mount`.
 pub(super) fn take_over(paths: &Paths, mount: &Path) -> io::Result<()> {
     directories(paths, mount)
         .iter()
         .try_for_each(|(local, copy)| mirror(copy, local))
 }
 
+/// Replaces the copy on the file system at `mount` by the records of this node.
 pub(super) fn publish(paths: &Paths, mount: &Path) -> io::Result<()> {
     directories(paths, mount)
         .iter()
@@ -37,11 +40,12 @@ fn mirror(from: &Path, to: &Path) -> io::Result<()> {
     private_dir(to)?;
     for entry in fs::read_dir(from)? {
         let name = entry?.file_name();
-        // It may be a temporary file, or gone by now.
-        let bytes = fs::read(from.join(&name))
-            .ok()
-            .filter(|_| !name.as_encoded_bytes().starts_with(b"."));
-        if let Some(bytes) = bytes.filter(|bytes| fs::read(to.join(&name)).ok().as_ref() != Some(bytes)) {
+        // The file may be gone by now.
+        let Ok(bytes) = fs::read(from.join(&name)) else {
+            continue;
+        };
+        let is_temporary = name.as_encoded_bytes().starts_with(b".");
+        if !is_temporary && !fs::read(to.join(&name)).is_ok_and(|old| old == bytes) {
             sys::replace(&to.join(&name), &bytes, 0o600)?;
         }
     }

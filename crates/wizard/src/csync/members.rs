@@ -1,4 +1,5 @@
-//! Members that come and go while the package `csync` runs here.
+//! Configures members that are added to the master's cluster or deleted from it, for csync_dispatcher(1). This code runs on the master,
+//! which is the member that runs the package `csync`.
 
 use std::net::IpAddr;
 
@@ -6,19 +7,20 @@ use dsau_base::sys::Paths;
 use dsau_logs::setup::Visit;
 use dsau_setup::dialog::ReplayDialog;
 use dsau_setup::remote::ScriptRunner;
-use dsau_transfer::keys::{KeyStore, PublicKey};
+use dsau_transfer::keys::KeyStore;
 
 use crate::clients::logs;
 use crate::cluster::{membership, shared_files};
 use crate::error::{ClientError, WizardError};
 use crate::names::{self, NameService, ResolvedHost};
-use crate::remote::{client, logins};
+use crate::remote::client::{self, ClientStep};
+use crate::remote::logins;
 use crate::site::{clog, files, local, policy, staging, strict};
 
 /// Why a member is not, or not wholly, configured.
 #[derive(Debug, thiserror::Error)]
 pub enum MemberError {
-    /// Its key cannot be stored without an address.
+    /// The member's key cannot be stored without an address.
     #[error("cannot resolve {0}")]
     NoAddress(String),
     /// A step on a member.
@@ -46,11 +48,11 @@ impl MemberError {
 
 /// The members of the cluster, seen from the one that runs the package.
 pub struct Members<'a> {
-    /// Of this node.
+    /// The paths of this node.
     pub paths: &'a Paths,
     /// Finds the addresses of members.
     pub names: &'a dyn NameService,
-    /// Runs scripts on them.
+    /// Runs scripts on members.
     pub remote: &'a dyn ScriptRunner,
     /// The other members that are up. One that is down gets the keys when it runs the package: see `trusted_keys`.
     pub others: Vec<String>,
@@ -67,6 +69,7 @@ impl Members<'_> {
         errors
     }
 
+    /// An error that ends the configuration is returned, and the others are added to `errors`.
     fn configure(&self, host: &str, errors: &mut Vec<MemberError>) -> Result<(), MemberError> {
         let at_host = |source| MemberError::Member {
             member: host.to_string(),
@@ -75,7 +78,7 @@ impl Members<'_> {
         let member = self.resolve(host)?;
         client::probe(host).run(self.remote).map_err(at_host)?;
         if staging::staged_master(self.paths).is_some() {
-            // Without the package files it cannot become the master.
+            // A member that cannot serve revisions gets no package files, so that it cannot become the master.
             client::supports_staging(host).run(self.remote).map_err(at_host)?;
         }
         if strict::is_enabled(self.paths) {
@@ -85,23 +88,29 @@ impl Members<'_> {
         let store = KeyStore::at(self.paths.ppkeys());
         let key = store.load_local().map_err(WizardError::from)?.public();
         local::trust(&store, &member.addresses, &key)?;
-        errors.extend(self.trust_elsewhere(&member, &key));
+        // The other members must trust the new one too, which gets the same key as they have.
+        errors.extend(self.run_on_others(&member.name, |other| client::trust(other, &member, &key)));
         if let Some(master) = membership::package_master(self.paths, self.names) {
-            // Its name may be in /etc/hosts only.
-            let prepared = client::prepare(host, "member", &master, &key).run(self.remote);
-            prepared.map_err(at_host)?;
+            // The master's name may be in /etc/hosts only, so the member needs a line for it.
+            client::prepare(host, "member", &master, &key)
+                .run(self.remote)
+                .map_err(at_host)?;
         }
 
         let files = shared_files::member_files(self.paths)?;
         let rc = client::receive(host, files).run(self.remote).map_err(at_host)?;
-        // The policy that is handed over must be that of the last change.
-        errors.extend(local::run_agent(self.paths).err().map(MemberError::from));
+
+        // The agent runs here first, because the policy that is handed over must be that of the last change.
+        if let Err(error) = local::run_agent(self.paths) {
+            errors.push(error.into());
+        }
         let read = |name| staging::served_policy(self.paths, None, name);
         let update = read("update.conf")?;
         let server = read("cfservd.conf")?;
         self.list(host, true)?;
 
-        let (_, warning) = client::set_up(host, &self.listed_name(host), [&update, &server], &rc, false)
+        let no_run = false;
+        let (_, warning) = client::set_up(host, &self.listed_name(host), [&update, &server], &rc, no_run)
             .and_then(|step| step.run(self.remote))
             .map_err(at_host)?;
         errors.extend(warning.map(at_host));
@@ -155,30 +164,24 @@ impl Members<'_> {
             },
             Err(error) => return vec![error],
         };
-        let here = local::distrust(&store, &member.addresses)
-            .err()
-            .map(MemberError::from)
-            .into_iter()
-            .chain(self.list(host, false).err());
 
-        let there = self.others.iter().filter(|other| *other != host).filter_map(|other| {
-            let done = client::distrust(other, &member).run(self.remote);
-            done.err().map(|source| MemberError::Member {
-                member: other.clone(),
-                source,
-            })
-        });
-        here.chain(there).chain(self.follow_with_logs(host)).collect()
+        let mut errors = Vec::new();
+        if let Err(error) = local::distrust(&store, &member.addresses) {
+            errors.push(error.into());
+        }
+        errors.extend(self.list(host, false).err());
+        errors.extend(self.run_on_others(host, |other| client::distrust(other, &member)));
+        errors.extend(self.follow_with_logs(host));
+        errors
     }
 
-    /// Has the other members trust the new one, which has the same key as they.
-    fn trust_elsewhere(&self, member: &ResolvedHost, key: &PublicKey) -> Vec<MemberError> {
+    /// Runs a step on each of the other members that are up, apart from `except`. Returns the failures.
+    fn run_on_others(&self, except: &str, step: impl Fn(&str) -> ClientStep<()>) -> Vec<MemberError> {
         self.others
             .iter()
-            .filter(|other| **other != member.name)
+            .filter(|other| *other != except)
             .filter_map(|other| {
-                let done = client::trust(other, member, key).run(self.remote);
-                done.err().map(|source| MemberError::Member {
+                step(other).run(self.remote).err().map(|source| MemberError::Member {
                     member: other.clone(),
                     source,
                 })

@@ -1,4 +1,4 @@
-//! Whether this node has room for what it writes when it becomes the master.
+//! Whether this node of a cluster has the disk space for what it writes when it takes over as the master.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,13 +11,14 @@ use dsau_transfer::keys::{Location, Machine};
 use nix::sys::statvfs::{FsFlags, statvfs};
 use serde::{Deserialize, Serialize};
 
-/// For the link to the master's files, the log and the state of the package, the history, and the first reports of clients.
+/// The room that a new master needs on its own disks for the link to the master's files, the log and the state of the package, the
+/// history, and the first reports of clients.
 const RESERVE: Room = Room {
     bytes: 1 << 20,
     files: 64,
 };
 
-/// On the file system of the package: for a revision, reports, and the record of the alert that names the shortage.
+/// The room that the package's file system needs for a revision, reports, and the record of the alert that names the shortage.
 const PACKAGE_RESERVE: Room = Room {
     bytes: 4 << 20,
     files: 64,
@@ -64,7 +65,7 @@ impl Room {
         }
     }
 
-    /// Why the file system of `dir` cannot take this much.
+    /// Why the file system of `dir` cannot take this much, as the end of a sentence about it; `None` if it can.
     #[allow(clippy::useless_conversion, reason = "the types are 32 bits wide on some systems")]
     fn obstacle(self, dir: &Path) -> Option<String> {
         let stat = match statvfs(dir) {
@@ -108,6 +109,7 @@ pub(super) fn shortages(paths: &Paths, master: Room) -> Vec<String> {
         .map(|dir| (dir, growth))
         .chain(others.map(|dir| (dir, RESERVE)));
 
+    // Each file system is reported once.
     let mut devices = BTreeSet::new();
     let mut shortages = Vec::new();
     for (dir, needed) in directories {

@@ -1,4 +1,5 @@
-//! The service of the package `csync`: gives `cfservd` the master's files and watches it.
+//! The service of the cluster package `csync`, which makes the node that runs it the master: it gives `cfservd` the master's files from
+//! the package's file system, and watches it. Every node runs cfservd all the time, as any client does.
 
 use std::fs;
 use std::io;
@@ -33,20 +34,21 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// How often new trusted keys are copied in each [`INTERVAL`]. If this node fails, the next master lacks those added since then.
 const KEY_CHECKS: u32 = 10;
 /// How long cfservd may take to listen after a start.
-const START: Duration = Duration::from_secs(10);
+const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a cfservd that may be overloaded has for an answer. A restart would only add the retries of all clients to its load.
-const SILENCE: Duration = Duration::from_secs(60);
-/// A port that is closed for a moment means that somebody else is restarting cfservd.
+const MAX_SILENCE: Duration = Duration::from_secs(60);
+/// The patience with a running cfservd. A port that is closed for a moment means that somebody else is restarting it.
 const RUNNING: Patience = Patience {
     absent: Duration::from_secs(1),
-    silent: SILENCE,
+    silent: MAX_SILENCE,
 };
+/// The patience with a cfservd that this service has just restarted.
 const RESTARTED: Patience = Patience {
-    absent: START,
-    silent: SILENCE,
+    absent: START_TIMEOUT,
+    silent: MAX_SILENCE,
 };
 /// How long a transfer may go on when the package halts. SERVICE_HALT_TIMEOUT in csync.conf must be longer.
-const RELEASE: Duration = Duration::from_secs(3);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why this node cannot be the master.
 #[derive(Debug, thiserror::Error)]
@@ -96,7 +98,7 @@ impl<'a> MasterService<'a> {
         }
     }
 
-    /// Serves until `stop` says so, or until cfservd cannot be kept alive. cfservd goes on as that of a client.
+    /// Serves until `stop` says so, or until cfservd cannot be kept alive. Afterwards cfservd keeps running, as it does on any client.
     pub fn run(mut self, stop: &Receiver<()>) -> Result<(), ServiceError> {
         let served = self.start().and_then(|()| {
             if self.await_address(stop) {
@@ -116,7 +118,7 @@ impl<'a> MasterService<'a> {
             return Err(ServiceError::NoPolicy(inputs));
         }
 
-        let io = |what: &'static str| WizardError::io(what);
+        // The previous master has recorded the key that clients trust for the package's address.
         let store = KeyStore::at(self.paths.ppkeys());
         let key = store.load_local()?.public();
         let name = store.trusted_file(USER, self.address)?;
@@ -124,19 +126,20 @@ impl<'a> MasterService<'a> {
         let known = self
             .keys
             .get(&name)
-            .map_err(io("cannot read the keys of the previous master"))?;
+            .map_err(WizardError::io("cannot read the keys of the previous master"))?;
         if known.is_some_and(|known| known != key.pem().as_bytes()) {
             return Err(ServiceError::OtherKey(self.address));
         }
+
         self.keys
             .take_over()
-            .map_err(io("cannot import the keys of the previous master"))?;
+            .map_err(WizardError::io("cannot import the keys of the previous master"))?;
         local::trust(&store, &[self.address], &key)?;
         if let Err(error) = locations::take_over(self.paths, &self.mount) {
             ::log::warn!("cannot import the addresses of clients: {error}");
         }
 
-        // Before the link, through which cfservd serves the master's files.
+        // The access rules must be in place before the link, through which cfservd serves the master's files.
         self.install_server_policy()?;
         self.link()?;
         self.reload();
@@ -172,12 +175,12 @@ impl<'a> MasterService<'a> {
         Ok(())
     }
 
-    /// Policy and tools know the master's files under one path, on every kind of master.
+    /// Links the master's files to the one path under which the policy and the tools know them on every kind of master.
     fn link(&self) -> Result<(), ServiceError> {
         let link = self.paths.master();
         let failed = |error| WizardError::io(format!("cannot create the link {}", link.display()))(error);
         match fs::symlink_metadata(&link) {
-            // A power cut has left it.
+            // A power cut has left the right link behind.
             Ok(_) if fs::read_link(&link).is_ok_and(|target| target == self.files) => return Ok(()),
             Ok(found) if found.is_symlink() => fs::remove_file(&link).map_err(failed)?,
             Ok(_) => {
@@ -212,9 +215,10 @@ impl<'a> MasterService<'a> {
         let Ok(mount) = self.mount.canonicalize() else {
             return;
         };
-        if !wait::until(RELEASE, Duration::from_millis(100), || !local::uses("cfservd", &mount))
-            && let Err(error) = local::service(self.paths, "restart")
-        {
+        let is_released = wait::until(RELEASE_TIMEOUT, Duration::from_millis(100), || {
+            !local::uses("cfservd", &mount)
+        });
+        if !is_released && let Err(error) = local::service(self.paths, "restart") {
             ::log::warn!("{error}");
         }
     }
@@ -227,10 +231,10 @@ impl<'a> MasterService<'a> {
         }
     }
 
-    /// Waits for the address, which the control script adds once the files are served. If it does not appear, the first check of cfservd
-    /// fails. False: the package halts.
+    /// Waits for the package's address, which the control script adds once the files are served. If it does not appear, the first check of
+    /// cfservd fails. Returns false if the package is halted meanwhile.
     fn await_address(&self, stop: &Receiver<()>) -> bool {
-        let end = Instant::now() + START;
+        let end = Instant::now() + START_TIMEOUT;
         while !address::is_here(self.address).unwrap_or(true) && Instant::now() < end {
             if halts_within(stop, Duration::from_millis(50)) {
                 return false;
@@ -239,13 +243,14 @@ impl<'a> MasterService<'a> {
         true
     }
 
+    /// Until the package halts, checks cfservd and copies to the package's file system what the next master will need.
     fn watch(&mut self, stop: &Receiver<()>) -> Result<(), ServiceError> {
         completion::start(self.paths.clone());
         let master = Master::on_package(self.paths, &self.mount);
-        let adopting = master.clone();
-        // In a thread: it may wait for a push, or copy the whole tree.
+        let importer = master.clone();
+        // The history is imported in a thread, because that may wait for a push, or copy the whole tree.
         thread::spawn(move || {
-            if let Err(error) = adopting.take_over() {
+            if let Err(error) = importer.take_over() {
                 ::log::warn!("cannot import this node's history: {error}");
             }
         });
@@ -273,7 +278,7 @@ impl<'a> MasterService<'a> {
         }
     }
 
-    /// cfservd stores reports on this node, because it cannot write to the package's file system.
+    /// Copies the reports and addresses of clients to the package's file system, to which cfservd itself cannot write.
     fn publish_reports(&self, master: &Master) {
         let own = kernel_host_name();
         let node = HostName::new(&own).short();
@@ -294,7 +299,7 @@ impl<'a> MasterService<'a> {
         })
     }
 
-    /// Restarts a cfservd that does not answer.
+    /// Restarts a cfservd that does not answer. Returns `Break` if the package is halted meanwhile.
     fn check(&mut self, stop: &Receiver<()>) -> Result<ControlFlow<()>, ServiceError> {
         let address = self.address;
         let mut liveness = self.await_answer(RUNNING, stop);
@@ -312,7 +317,7 @@ impl<'a> MasterService<'a> {
     }
 }
 
-/// Waits for the halt of the package, at most for `time`.
+/// Waits at most `time` for the halt of the package, and returns whether it has come.
 fn halts_within(stop: &Receiver<()>, time: Duration) -> bool {
     stop.recv_timeout(time) != Err(RecvTimeoutError::Timeout)
 }

@@ -1,8 +1,8 @@
 //! A copy of the trusted keys on the package's file system, so that a member that was down while clients came or went knows
 //! them when it becomes the master.
 //!
-//! The node that runs the package writes the copy, and for every name in it the copy counts. A key that was removed there leaves a `.removed` file, because a missing
-//! copy alone must not lock a client out.
+//! The node that runs the package writes the copy. When another node takes over, each key in the copy replaces its local one. A key that
+//! was removed leaves a `.removed` file in the copy, because a missing file alone must not lock a client out.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -16,20 +16,20 @@ use dsau_setup::backup::private_dir;
 
 /// The end of the name of a key that was removed.
 const REMOVED: &str = ".removed";
-/// Written when the copy is made from a single master, with a name for this package. Until a member has taken over under that name,
-/// a key that the copy lacks is left over from an earlier package.
+/// A file in the copy with a unique ID, written when a single master becomes the package. If a member takes over and has not seen that
+/// ID yet, then its keys that the copy lacks are left over from an earlier package.
 const ORIGIN: &str = ".origin";
 /// Larger files are no keys.
 const MAX_KEY_FILE: u64 = 64 * 1024;
 
-/// The size and the time of the last change of each file.
+/// For each file: its size, and the seconds and nanoseconds of its last change.
 type Stamps = BTreeMap<OsString, (u64, i64, i64)>;
 
 /// The copy, and the directory that it is a copy of.
 pub(crate) struct TrustedKeys {
     local: PathBuf,
     shared: PathBuf,
-    /// Has the content of [`ORIGIN`] as this member has last seen it.
+    /// A local file with the content of [`ORIGIN`] as this member has last seen it.
     seen_origin: PathBuf,
     /// The local files before the last [`TrustedKeys::publish`].
     published: Option<Stamps>,
@@ -65,17 +65,18 @@ impl TrustedKeys {
         }
 
         let origin = self.get(ORIGIN)?;
-        let is_first = origin.is_some() && origin != read(&self.seen_origin)?;
+        let is_new_origin = origin.is_some() && origin != read(&self.seen_origin)?;
         for name in local.keys().filter(|name| !shared.contains_key(*name)) {
-            if is_first || self.shared.join(format!("{name}{REMOVED}")).exists() {
+            if is_new_origin || self.shared.join(format!("{name}{REMOVED}")).exists() {
                 ::log::info!("removing the key {name}, which the last master did not trust");
                 fs::remove_file(self.local.join(name))?;
             }
         }
 
-        origin
-            .filter(|_| is_first)
-            .map_or(Ok(()), |origin| sys::replace(&self.seen_origin, &origin, 0o600))
+        if is_new_origin && let Some(origin) = origin {
+            sys::replace(&self.seen_origin, &origin, 0o600)?;
+        }
+        Ok(())
     }
 
     /// Makes the local keys the only ones that any member trusts.
@@ -88,12 +89,12 @@ impl TrustedKeys {
 
     /// Makes the copy equal to the local keys, if they have changed.
     pub fn publish(&mut self) -> io::Result<()> {
-        let changed = stamps(&self.local)?;
-        if changed == self.published {
+        let current_stamps = stamps(&self.local)?;
+        if current_stamps == self.published {
             return Ok(());
         }
-        private_dir(&self.shared)?;
 
+        private_dir(&self.shared)?;
         let local = keys(&self.local)?;
         let shared = keys(&self.shared)?;
         for (name, own) in &local {
@@ -107,7 +108,7 @@ impl TrustedKeys {
             sys::replace(&self.shared.join(format!("{name}{REMOVED}")), copy, 0o600)?;
             remove(&self.shared.join(name))?;
         }
-        self.published = changed;
+        self.published = current_stamps;
         Ok(())
     }
 }
@@ -130,7 +131,7 @@ fn keys(dir: &Path) -> io::Result<BTreeMap<String, Vec<u8>>> {
     Ok(found)
 }
 
-/// A file that is not there is none.
+/// Reads a key file; `None` if it does not exist.
 fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     let file = match fs::File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -141,7 +142,7 @@ fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     Ok(Some(bytes))
 }
 
-/// The time of the directory would not do: cp(1) and scp(1) write in place.
+/// Stamps each file in `dir`. The time of the directory would not show all changes, because cp(1) and scp(1) write in place.
 fn stamps(dir: &Path) -> io::Result<Option<Stamps>> {
     let stamp = |entry: fs::DirEntry| {
         let meta = entry.metadata().ok()?;

@@ -12,7 +12,7 @@ pub(crate) trait Prompt: Dialog {
         }
     }
 
-    /// As [`Prompt::note`], for what a brief dialog leaves out.
+    /// Shows a text as [`Prompt::note`] does, unless the dialog is brief.
     fn progress(&mut self, text: &str) {
         if !self.is_brief() {
             self.note(text);

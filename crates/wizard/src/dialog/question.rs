@@ -1,4 +1,6 @@
-//! The questions. Prompts that the manual of HP shows are quoted from it; see `share/doc/deviations.md`.
+//! The questions of the wizard. Prompts that the manual of HP's csync_wizard shows are quoted from it; see `share/doc/deviations.md`.
+//!
+//! Each comment says where the question is asked; the choices are those of [`super::text::MENU`].
 
 use dsau_setup::dialog::Question;
 
@@ -61,7 +63,7 @@ pub const STOP: Question = Question {
            cron or cfexecd starts cfagent here, disable it temporarily.",
 };
 
-/// `--undo`, after what follows from it.
+/// `--undo`, after the list of what the backup will change.
 pub const UNDO: Question = Question {
     prompt: "Restore these files? [N]:",
     default: "N",

@@ -1,7 +1,7 @@
 //! Screens and progress lines.
 //!
 //! They quote the manual of HP's csync_wizard. `share/doc/deviations.md`, "Screens of the wizard", lists the differences and
-//! the texts that are our own.
+//! the texts that are our own. A comment such as "Choice 2" says where a text is shown; the choices are those of [`MENU`].
 
 pub fn querying(host: &str) -> String {
     format!("Querying the system {host} for current status, one moment...")
@@ -171,10 +171,10 @@ pub fn interrupted(doing: &str, elsewhere: Option<&str>) -> String {
     format!("\nThe last run of this wizard{place} was interrupted while it {doing}.")
 }
 
-/// After its rollback.
+/// After an interrupted run was rolled back.
 pub const TAKEN_BACK: &str = "Its changes have been rolled back.";
 
-/// The same for a run without a journal.
+/// After an interrupted run without a journal was rolled back.
 pub const FILES_TAKEN_BACK: &str = "\nThe last run of this wizard was interrupted. Its changes to the configuration files of this \
                                     system have been rolled back.";
 

@@ -16,9 +16,9 @@ use crate::site::answers::{Action, Answers};
 use crate::site::package_settings::package_of;
 use crate::site::staging;
 
-/// Adds clients. A master whose tree was restored on a new installation is set up first, or they could not fetch anything.
+/// Adds clients. A master whose tree was restored on a new installation is set up first, or the clients could not fetch anything.
 pub(crate) fn add_or_set_up(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exit, WizardError> {
-    let (site, master) = role::managed(wizard.env())?;
+    let (site, master) = role::require_master(wizard.env())?;
     if site.at_boot || site.running.is_some() || package_of(wizard.paths, &master).is_some() {
         return add(wizard, names);
     }
@@ -35,7 +35,7 @@ pub(crate) fn add_or_set_up(wizard: &mut Wizard<'_>, names: &[String]) -> Result
 
 /// Adds clients, or configures existing ones again. A client that fails is reported and left out.
 pub(crate) fn add(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exit, WizardError> {
-    let (run, lost) = configure_clients(wizard, names)?;
+    let (run, unusable) = configure_clients(wizard, names)?;
     let fleet = &run.clients;
     for line in fleet.report() {
         wizard.dialog.say(&line)?;
@@ -56,24 +56,29 @@ pub(crate) fn add(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exit, Wiz
         }
     }
 
-    retry_list::record_failed(wizard.env(), wizard.dialog, &wizard.options, &run.master, fleet, &lost)?;
+    retry_list::record_failed(
+        wizard.env(),
+        wizard.dialog,
+        &wizard.options,
+        &run.master,
+        fleet,
+        &unusable,
+    )?;
     summary::report_first_runs(wizard, &run)?;
-    let collected = logs::follow(wizard.env(), wizard.dialog, Visit::Named(&fleet.succeeded_names()))?;
+    let log_exit = logs::follow(wizard.env(), wizard.dialog, Visit::Named(&fleet.succeeded_names()))?;
     summary::show_next_step(wizard, &run)?;
-    Ok(first_failure(
-        fleet.exit(),
-        if lost.is_empty() { collected } else { Exit::Failed },
-    ))
+    let other_exit = if unusable.is_empty() { log_exit } else { Exit::Failed };
+    Ok(first_failure(fleet.exit(), other_exit))
 }
 
 /// Resumes management after a removal was rolled back.
 ///
 /// Only a client whose schedule was stopped runs the policy, which starts it again. Others may be waiting for a push.
 pub(crate) fn add_again(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exit, WizardError> {
-    let (_, master) = role::managed(wizard.env())?;
+    let (_, master) = role::require_master(wizard.env())?;
     let mut fleet = fleet::named(wizard.remote, names);
     let mut own = departure::own_clients(wizard.paths, wizard.names, wizard.dialog, &master, &mut fleet)?;
-    // The addition reports them, and records them for a retry.
+    // The clients that could not be asked are added too: `add` reports them, and records them for a retry.
     own.extend(fleet.failed().map(|(member, _)| (member.host.name.clone(), false)));
 
     let no_run = wizard.options.no_run;
@@ -81,12 +86,14 @@ pub(crate) fn add_again(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exi
     for was_scheduled in [true, false] {
         let names: Vec<String> = own
             .iter()
-            .filter(|(_, its)| **its == was_scheduled)
+            .filter(|(_, had_schedule)| **had_schedule == was_scheduled)
             .map(|(name, _)| name.clone())
             .collect();
-        if let (Ok(before), false) = (&exit, names.is_empty()) {
+        if let Ok(earlier) = exit
+            && !names.is_empty()
+        {
             wizard.options.no_run = no_run || !was_scheduled;
-            exit = add(wizard, &names).map(|added| first_failure(added, *before));
+            exit = add(wizard, &names).map(|added| first_failure(added, earlier));
         }
     }
     wizard.options.no_run = no_run;

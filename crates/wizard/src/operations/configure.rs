@@ -18,8 +18,8 @@ pub(super) fn configure_clients<'w>(
     wizard: &mut Wizard<'w>,
     names: &[String],
 ) -> Result<(Run<'w>, Vec<String>), WizardError> {
-    let (site, master) = role::managed(wizard.env())?;
-    let (members, lost) = resolve::resolve_all(wizard.env(), wizard.dialog, names, &master, &site.clients)?;
+    let (site, master) = role::require_master(wizard.env())?;
+    let (members, unusable) = resolve::resolve_all(wizard.env(), wizard.dialog, names, &master, &site.clients)?;
     let mut fleet = Fleet::new(wizard.remote, members);
     install::probe_clients(wizard.env(), wizard.dialog, &wizard.options, &mut fleet)?;
     let mut run = Run {
@@ -29,24 +29,24 @@ pub(super) fn configure_clients<'w>(
         clients: fleet,
         nodes: Fleet::new(wizard.remote, Vec::new()),
         members: Vec::new(),
-        made: Vec::new(),
-        agent: None,
+        policy_files: Vec::new(),
+        own_first_run: None,
     };
 
     if run.clients.succeeded().next().is_some() {
-        let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
+        let deferred_signals = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
         wizard.dialog.detail("")?;
-        let asked = Answers {
+        let run_answers = Answers {
             action: Action::Add,
             policy_host: Some(run.master.name.clone()),
-            clients: resolve::without_refused(wizard.env(), names, &lost),
+            clients: resolve::without_refused(wizard.env(), names, &unusable),
             package: None,
         };
         let is_running = run.site.running.is_some();
-        run.journal = Journal::new(Some(asked), run.clients.succeeded_names(), is_running);
+        run.journal = Journal::new(Some(run_answers), run.clients.succeeded_names(), is_running);
         journal_copy::name_members(wizard.paths, wizard.names, &mut run.journal)?;
         set_up_run(wizard.env(), wizard.dialog, &wizard.options, &mut run)?;
-        hold.release();
+        deferred_signals.release();
     }
-    Ok((run, lost))
+    Ok((run, unusable))
 }

@@ -1,4 +1,4 @@
-//! Starts the operation that answers ask for, here or on the member that runs the package.
+//! Starts the operation that a set of answers asks for, here or on the cluster member that runs the master's package.
 
 use dsau_base::diag::Exit;
 use dsau_setup::dialog::Dialog;
@@ -28,8 +28,8 @@ fn execute_on(
     dialog.note(&format!("The package csync is running on {node}: continuing there."));
     let answers = answers::with_logins(names, remote, answers.clone());
     let done = client::replay(node, answers.to_text().as_bytes(), options.no_run).run(remote);
-    let (said, exit) = done.map_err(|source| ClusterError::node(node, source))?;
-    dialog.say(&said)?;
+    let (output, exit) = done.map_err(|source| ClusterError::node(node, source))?;
+    dialog.say(&output)?;
     Ok(exit)
 }
 

@@ -1,4 +1,4 @@
-//! Prepares the run that sets up a master, on this system alone or as a package.
+//! Prepares the run that sets up a master: on this system alone, or as the package `csync` that moves between the members of a cluster.
 
 use std::fs;
 
@@ -10,7 +10,7 @@ use dsau_transfer::keys::KeyStore;
 use crate::clients::{install, resolve, retry_list};
 use crate::cluster::lookup::{self, own_cluster};
 use crate::cluster::membership::PackageState;
-use crate::cluster::node_step::{self, Storage};
+use crate::cluster::node_step::{self, Storage, StoragePart};
 use crate::cluster::requirements::{self, refuse_beside_package, refuse_over_subnets, require_staging_support};
 use crate::cluster::storage::{Mounted, copy_records, master_place, on_package};
 use crate::context::{Environment, Wizard};
@@ -38,8 +38,8 @@ pub(super) fn plan_package<'w>(
 ) -> Result<(Run<'w>, Vec<String>), WizardError> {
     let cluster = own_cluster(wizard.paths, wizard.names)?.ok_or(ClusterError::NotMember)?;
     refuse_over_subnets(wizard.env(), &cluster)?;
-    let new = cluster.ready(wizard.host)? == PackageState::Absent;
-    if new {
+    let is_new = cluster.ready(wizard.host)? == PackageState::Absent;
+    if is_new {
         let subnet = cluster.subnet_of(wizard.host, package.address)?;
         if package.subnet != subnet.to_string() && package.subnet != subnet.network().to_string() {
             return Err(ClusterError::OtherSubnet {
@@ -63,38 +63,32 @@ pub(super) fn plan_package<'w>(
 
     let site = CurrentConfig::read(wizard.paths)?;
     // If a standalone master becomes a package, it keeps its clients.
-    let mut wanted: Vec<String> = answers.clients.clone();
-    wanted.extend(
-        site.clients
-            .iter()
-            .filter(|old| !answers.clients.contains(old))
-            .cloned(),
-    );
+    let mut wanted = with_existing_clients(answers, &site);
     wanted.retain(|name| !cluster.has(wizard.names, name));
 
-    let (clients, lost) = resolve::resolve_all(wizard.env(), wizard.dialog, &wanted, &master, &site.clients)?;
+    let (clients, unusable) = resolve::resolve_all(wizard.env(), wizard.dialog, &wanted, &master, &site.clients)?;
     let mut clients = Fleet::new(wizard.remote, clients);
     install::probe_clients(wizard.env(), wizard.dialog, &wizard.options, &mut clients)?;
-    if new {
-        requirements::check_storage(wizard.env(), &cluster, "all", &Storage::of(package))?;
+    if is_new {
+        requirements::check_storage(wizard.env(), &cluster, StoragePart::All, &Storage::of(package))?;
     }
 
     let mut nodes = node_step::nodes(wizard.remote, cluster.others());
-    nodes.all(|node| client::probe(&node.host.name));
+    nodes.run(|node| client::probe(&node.host.name));
     node_step::all_done(&mut nodes)?;
     if staging::is_wanted(wizard.paths) {
         require_staging_support(wizard.env())?;
     }
 
     let members = lookup::member_names(wizard.paths, wizard.names)?;
-    let asked = Answers {
+    let run_answers = Answers {
         action: Action::Master,
         policy_host: Some(master.name.clone()),
-        clients: resolve::without_refused(wizard.env(), &wanted, &lost),
+        clients: resolve::without_refused(wizard.env(), &wanted, &unusable),
         package: Some(package.clone()),
     };
-    let mut journal = Journal::new(Some(asked), clients.succeeded_names(), site.running.is_some());
-    journal.new_package = new;
+    let mut journal = Journal::new(Some(run_answers), clients.succeeded_names(), site.running.is_some());
+    journal.new_package = is_new;
     journal_copy::name_members(wizard.paths, wizard.names, &mut journal)?;
 
     let run = Run {
@@ -104,14 +98,20 @@ pub(super) fn plan_package<'w>(
         clients,
         nodes,
         members,
-        made: Vec::new(),
-        agent: None,
+        policy_files: Vec::new(),
+        own_first_run: None,
     };
-    Ok((run, lost))
+    Ok((run, unusable))
 }
 
-/// The policy that a package of this cluster has left on its file system when it was deleted, for a master on a single
-/// machine. Done once: from then on the files are those of this system.
+/// The clients in the answers, followed by those of the site that the answers do not name.
+fn with_existing_clients(answers: &Answers, site: &CurrentConfig) -> Vec<String> {
+    let others = site.clients.iter().filter(|client| !answers.clients.contains(client));
+    answers.clients.iter().chain(others).cloned().collect()
+}
+
+/// If a package of this cluster was the master and has been deleted, imports the policy, keys and records from its file system. This
+/// happens once: from then on the files are those of this system.
 fn take_over_package(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<(), WizardError> {
     let Some(package) = lookup::ended_package(env.paths, env.names)? else {
         return Ok(());
@@ -130,7 +130,7 @@ fn take_over_package(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<()
             retry_list::take_over_retries(env, &master_place(paths, &package))?;
             let keys = TrustedKeys::on_package(paths, &paths.at(&package.mount_point)).take_over();
             keys.map_err(WizardError::io("cannot take over the trusted keys"))?;
-            // Last: once the tree is here, the takeover is not repeated.
+            // The tree comes last, because the takeover is not repeated once the tree is here.
             local::replace_tree(paths, &master_place(paths, &package), &master)?;
             logins::load_logins(env.paths, env.names, env.remote);
             mounted.end()
@@ -147,7 +147,8 @@ fn take_over_package(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<()
     }
 }
 
-/// A master trusts its own key at each address that it has had, so these are the addresses that its clients may know.
+/// Whether the master has lost an address that its clients may know, or that cannot be ruled out. A master trusts its own key at each
+/// address that it has had.
 fn has_left_an_address(paths: &Paths, master: &ResolvedHost) -> bool {
     let store = KeyStore::at(paths.ppkeys());
     let Ok(own) = store.load_local().map(|key| key.public()) else {
@@ -176,40 +177,36 @@ pub(super) fn plan_single<'w>(
     local::check_writable(wizard.paths)?;
     take_over_package(wizard.env(), wizard.dialog)?;
     let site = CurrentConfig::read(wizard.paths)?;
-    let mut wanted = answers.clients.clone();
 
     // If the master has a new name or address, or gets a new key, all its clients must be configured again.
     let has_key = wizard.paths.ppkeys().join("localhost.priv").exists();
-    if site
+    let has_changed = site
         .policy_host
         .as_ref()
-        .is_some_and(|old| *old != master.name || !has_key || has_left_an_address(wizard.paths, &master))
-    {
-        wanted.extend(
-            site.clients
-                .iter()
-                .filter(|old| !answers.clients.contains(old))
-                .cloned(),
-        );
-    }
+        .is_some_and(|old| *old != master.name || !has_key || has_left_an_address(wizard.paths, &master));
+    let wanted = if has_changed {
+        with_existing_clients(answers, &site)
+    } else {
+        answers.clients.clone()
+    };
 
-    let (members, lost) = resolve::resolve_all(wizard.env(), wizard.dialog, &wanted, &master, &site.clients)?;
+    let (members, unusable) = resolve::resolve_all(wizard.env(), wizard.dialog, &wanted, &master, &site.clients)?;
     let mut clients = Fleet::new(wizard.remote, members);
     install::probe_clients(wizard.env(), wizard.dialog, &wizard.options, &mut clients)?;
-    let asked = Answers {
+    let run_answers = Answers {
         policy_host: Some(master.name.clone()),
-        clients: resolve::without_refused(wizard.env(), &answers.clients, &lost),
+        clients: resolve::without_refused(wizard.env(), &answers.clients, &unusable),
         ..answers.clone()
     };
     let run = Run {
-        journal: Journal::new(Some(asked), clients.succeeded_names(), site.running.is_some()),
+        journal: Journal::new(Some(run_answers), clients.succeeded_names(), site.running.is_some()),
         master,
         site,
         clients,
         nodes: Fleet::new(wizard.remote, Vec::new()),
         members: Vec::new(),
-        made: Vec::new(),
-        agent: None,
+        policy_files: Vec::new(),
+        own_first_run: None,
     };
-    Ok((run, lost))
+    Ok((run, unusable))
 }

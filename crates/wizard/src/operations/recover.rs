@@ -13,9 +13,9 @@ use crate::dialog::{question, text};
 use crate::error::WizardError;
 use crate::remote::logins;
 use crate::site::answers::Action;
-use crate::transaction::journal::{Interrupted, Journal};
+use crate::transaction::journal::{Journal, OpenRun};
 use crate::transaction::journal_copy;
-use crate::transaction::rollback::{self, TAKE_BACK, roll_back};
+use crate::transaction::rollback::{self, ROLLBACK_FAILED, roll_back};
 
 /// Finishes or rolls back an interrupted run. Without an answer it is rolled back.
 pub(crate) fn recover(wizard: &mut Wizard<'_>) -> Result<Exit, WizardError> {
@@ -29,26 +29,21 @@ pub(crate) fn recover(wizard: &mut Wizard<'_>) -> Result<Exit, WizardError> {
         logins::take_login(wizard.names, wizard.remote, client);
     }
     wizard.options.no_run |= journal.no_run;
-    if journal.run.is_empty() {
+    if journal.run_id.is_empty() {
         // There are saved files and no journal: nothing else is known of the run.
         rollback::restore_files(wizard.env(), wizard.dialog, &run)?;
-        run.backups.finish().map_err(WizardError::io(TAKE_BACK))?;
+        run.backups.finish().map_err(WizardError::io(ROLLBACK_FAILED))?;
         wizard.dialog.say(text::FILES_TAKEN_BACK)?;
         return Ok(Exit::Done);
     }
 
-    if journal
-        .answers
-        .as_ref()
-        .is_some_and(|answers| answers.action == Action::Keys)
-    {
+    if journal.action() == Some(Action::Keys) {
         return recover_keys(wizard.env(), wizard.dialog, &run);
     }
-    wizard.dialog.note(&text::interrupted(
-        journal.doing(),
-        run.is_copy.then_some(journal.origin.as_deref()).flatten(),
-    ));
 
+    let elsewhere = if run.is_copy { journal.origin.as_deref() } else { None };
+    wizard.dialog.note(&text::interrupted(journal.doing(), elsewhere));
+    // If the dialog ends at this question, the run is rolled back before that error is returned.
     let finish = match journal.answers {
         Some(_) => wizard.dialog.ask_yes(&question::FINISH),
         None => Ok(false),
@@ -57,7 +52,8 @@ pub(crate) fn recover(wizard: &mut Wizard<'_>) -> Result<Exit, WizardError> {
         journal_copy::can_finish(wizard.env(), journal)?;
     }
 
-    let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
+    let deferred_signals = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
+    // To finish a run means to roll it back and repeat it.
     roll_back(wizard.env(), wizard.dialog, &run)?;
     let mut exit = Exit::Done;
     match (&journal.answers, &finish) {
@@ -71,21 +67,22 @@ pub(crate) fn recover(wizard: &mut Wizard<'_>) -> Result<Exit, WizardError> {
                 done => done?,
             };
         }
-        (answers, _) => {
+        _ => {
             wizard.dialog.note(text::TAKEN_BACK);
             // Clients that were being removed are in the files again and need their configuration.
-            let leaving = answers.as_ref().is_none_or(|answers| answers.action == Action::Remove);
+            let leaving = matches!(journal.action(), None | Some(Action::Remove));
             if leaving && !journal.touched.is_empty() {
                 exit = add_again(wizard, &journal.touched)?;
             }
         }
     }
-    hold.release();
-    finish.map(|_| exit)
+    deferred_signals.release();
+    finish?;
+    Ok(exit)
 }
 
 /// The run that was interrupted on this system, or on another member of its cluster.
-fn interrupted(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Option<Interrupted>, WizardError> {
+fn interrupted(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Option<OpenRun>, WizardError> {
     let backups = Backups::at(env.paths.backups());
     let unfinished = backups.unfinished();
     let journal = match Journal::load(env.paths)? {
@@ -93,29 +90,29 @@ fn interrupted(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Option<I
         None if unfinished => Journal::default(),
         None => return journal_copy::interrupted_elsewhere(env),
     };
-    let run = Interrupted {
+    let run = OpenRun {
         journal,
         backups,
         is_copy: false,
     };
-    let has_files = run
-        .journal
-        .answers
-        .as_ref()
-        .is_none_or(|answers| answers.action != Action::Keys);
+
+    // A change of keys is the only run that saves no files.
+    let has_files = run.journal.action() != Some(Action::Keys);
     if has_files && !unfinished {
         // The run was interrupted before its first change or after its last one.
         journal_copy::end_run(env, &run)?;
         return Ok(None);
     }
 
-    // New keys that no system uses yet concern no other member.
+    // Another member may have recovered the run. That cannot be the case for new keys that no system uses yet, because only this member
+    // knows of them.
     if (has_files || run.journal.switching) && journal_copy::was_recovered(env.remote, &run.journal) {
         if has_files {
             journal_copy::restore_this_member(env, dialog, &run)?;
         } else {
             // The master gives this member the new keys.
-            rekey::discard_next_key(env.paths).and_then(|()| journal_copy::end_run(env, &run))?;
+            rekey::discard_next_key(env.paths)?;
+            journal_copy::end_run(env, &run)?;
         }
         return Ok(None);
     }
@@ -123,7 +120,7 @@ fn interrupted(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Option<I
 }
 
 /// New keys that no system uses yet are removed or created again. If one system uses them, all others switch too.
-fn recover_keys(env: Environment<'_>, dialog: &mut dyn Dialog, run: &Interrupted) -> Result<Exit, WizardError> {
+fn recover_keys(env: Environment<'_>, dialog: &mut dyn Dialog, run: &OpenRun) -> Result<Exit, WizardError> {
     let journal = &run.journal;
     if journal.switching {
         dialog.note(text::KEYS_GO_ON);
@@ -133,11 +130,10 @@ fn recover_keys(env: Environment<'_>, dialog: &mut dyn Dialog, run: &Interrupted
 
     let finish = dialog.ask_yes(&question::FINISH);
     rekey::drop_next_keys(env.paths, env.remote, &journal.touched)?;
-    match finish {
-        Ok(true) => rekey::new_keys(env, dialog),
-        other => {
-            dialog.note(text::TAKEN_BACK);
-            other.map(|_| Exit::Done)
-        }
+    if matches!(finish, Ok(true)) {
+        return rekey::new_keys(env, dialog);
     }
+    dialog.note(text::TAKEN_BACK);
+    finish?;
+    Ok(Exit::Done)
 }

@@ -1,7 +1,7 @@
 //! Choice 4 of the menu: new keys for the master and all clients.
 //!
-//! All systems create their next key pair first. Only if every one succeeds, all switch to it. Each client does that in one step. One
-//! that is lost meanwhile is named and left to `--retry`, which exchanges keys over ssh.
+//! All systems first create their next key pair, beside the current one. Only if every system succeeds do they all switch to it, each
+//! client in one step. A client that becomes unreachable meanwhile is reported and left to `--retry`, which exchanges keys over ssh.
 
 use std::fs;
 use std::io;
@@ -31,11 +31,11 @@ use crate::site::package_settings::package_of;
 use crate::site::trust::Trust;
 use crate::site::{local, staging};
 use crate::transaction::commit::log_change;
-use crate::transaction::journal::{Interrupted, Journal};
+use crate::transaction::journal::{Journal, OpenRun};
 use crate::transaction::journal_copy;
 
 pub(crate) fn new_keys(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Exit, WizardError> {
-    let (site, master) = role::managed(env)?;
+    let (site, master) = role::require_master(env)?;
     let list = env.paths.master().join("inputs/cfrun.hosts");
     if !list.exists() {
         return Err(WizardError::NoClientList(list));
@@ -45,32 +45,32 @@ pub(crate) fn new_keys(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<
         require_members(env)?;
     }
 
-    let (members, lost) = resolve::resolve_all(env, dialog, &site.clients, &master, &site.clients)?;
+    let (members, unusable) = resolve::resolve_all(env, dialog, &site.clients, &master, &site.clients)?;
     let mut fleet = Fleet::new(env.remote, members);
     logins::follow_moves(env.paths, env.remote, &site.clients);
-    fleet.all(|member| client::probe(&member.host.name));
-    all_or_none(env.names, env.remote, dialog, &fleet, lost.len())?;
+    fleet.run(|member| client::probe(&member.host.name));
+    all_or_none(env.names, env.remote, dialog, &fleet, unusable.len())?;
 
-    let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
+    let deferred_signals = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
     dialog.note(&format!("\n{}", text::KEYS_MADE));
-    let asked = Answers {
+    let run_answers = Answers {
         action: Action::Keys,
         policy_host: Some(master.name.clone()),
         clients: Vec::new(),
         package: None,
     };
-    let mut journal = Journal::new(Some(asked), fleet.succeeded_names(), site.running.is_some());
+    let mut journal = Journal::new(Some(run_answers), fleet.succeeded_names(), site.running.is_some());
     journal_copy::name_members(env.paths, env.names, &mut journal)?;
     journal.store(env.paths)?;
-    fleet.all(|member| client::stage_key(&member.host.name));
+    fleet.run(|member| client::stage_key(&member.host.name));
 
     let store = KeyStore::at(env.paths.ppkeys());
-    let own = discard_next_key(env.paths).and_then(|()| Ok(KeyStore::create(&store.dir().join("next"))?));
+    let own_key = discard_next_key(env.paths).and_then(|()| Ok(KeyStore::create(&store.dir().join("next"))?));
     journal.switching = true;
     let ready = all_or_none(env.names, env.remote, dialog, &fleet, 0)
-        .and(own)
+        .and(own_key)
         .and_then(|_| journal.store(env.paths))
-        // The next master must be able to finish it.
+        // After a failover, the next master must be able to finish the switch.
         .and_then(|()| journal_copy::copy_next_keys(env.paths, env.remote, &journal));
     if let Err(error) = ready {
         drop_next_keys(env.paths, env.remote, &journal.touched)?;
@@ -79,49 +79,45 @@ pub(crate) fn new_keys(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<
     log_change(&journal);
     dialog.note(text::KEYS_SENT);
 
-    let run = Interrupted {
+    let run = OpenRun {
         journal,
         backups: Backups::at(env.paths.backups()),
         is_copy: false,
     };
     let exit = switch(env, dialog, &run, &master, &mut fleet);
-    hold.release();
+    deferred_signals.release();
     exit
 }
 
 /// Continues a run that was interrupted while systems switched to new keys.
-pub(super) fn finish_keys(
-    env: Environment<'_>,
-    dialog: &mut dyn Dialog,
-    run: &Interrupted,
-) -> Result<Exit, WizardError> {
-    let (site, master) = role::managed(env)?;
-    let (members, lost) = resolve::resolve_all(env, dialog, &run.journal.touched, &master, &site.clients)?;
+pub(super) fn finish_keys(env: Environment<'_>, dialog: &mut dyn Dialog, run: &OpenRun) -> Result<Exit, WizardError> {
+    let (site, master) = role::require_master(env)?;
+    let (members, unusable) = resolve::resolve_all(env, dialog, &run.journal.touched, &master, &site.clients)?;
     let mut fleet = Fleet::new(env.remote, members);
     logins::follow_moves(env.paths, env.remote, &site.clients);
-    let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
+    let deferred_signals = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
     if run.is_copy {
         journal_copy::take_next_keys(env.paths)?;
     }
 
     let exit = switch(env, dialog, run, &master, &mut fleet);
-    hold.release();
+    deferred_signals.release();
     match exit {
-        Ok(Exit::Done) if !lost.is_empty() => Ok(Exit::Failed),
+        Ok(Exit::Done) if !unusable.is_empty() => Ok(Exit::Failed),
         other => other,
     }
 }
 
-/// Fails if a client cannot take part, and reports each.
+/// Fails if any client cannot take part, and reports each failure. `unresolved`: the number of clients that are not even in `fleet`.
 fn all_or_none(
     names: &dyn NameService,
     remote: &dyn ScriptRunner,
     dialog: &mut dyn Dialog,
     fleet: &Fleet<'_>,
-    lost: usize,
+    unresolved: usize,
 ) -> Result<(), WizardError> {
-    let bad = fleet.failed().count() + lost;
-    if bad == 0 {
+    let not_ready = fleet.failed().count() + unresolved;
+    if not_ready == 0 {
         return Ok(());
     }
     for (member, fault) in fleet.failed() {
@@ -131,30 +127,31 @@ fn all_or_none(
             dialog.note(&hint);
         }
     }
-    Err(WizardError::ClientsNotReady(bad))
+    Err(WizardError::ClientsNotReady(not_ready))
 }
 
 /// Switches all systems that have not switched yet. If the master fails, the journal stays and the next run continues.
 fn switch(
     env: Environment<'_>,
     dialog: &mut dyn Dialog,
-    run: &Interrupted,
+    run: &OpenRun,
     master: &ResolvedHost,
     fleet: &mut Fleet<'_>,
 ) -> Result<Exit, WizardError> {
     use_next_keys(env, dialog, master, fleet).map_err(|cause| WizardError::PartialRekey(Box::new(cause)))?;
     journal_copy::end_run(env, run)?;
-    let mut lost = Vec::new();
+
+    let mut failed = Vec::new();
     for (member, fault) in fleet.failed() {
-        lost.push(member.host.name.clone());
+        failed.push(member.host.name.clone());
         let name = &member.host.name;
         dialog.note(&format!(
             "The client {name} became unreachable while its key was being changed: {fault}."
         ));
     }
 
-    if !lost.is_empty() {
-        retry_list::add_retries(env.paths, env.remote, &lost, false)?;
+    if !failed.is_empty() {
+        retry_list::add_retries(env.paths, env.remote, &failed, false)?;
         dialog.say(text::KEYS_RETRY)?;
     }
 
@@ -166,6 +163,7 @@ fn switch(
     Ok(fleet.exit())
 }
 
+/// Switches the clients and then the master to their next keys, and has the master trust the new keys of the clients.
 fn use_next_keys(
     env: Environment<'_>,
     dialog: &mut dyn Dialog,
@@ -174,7 +172,7 @@ fn use_next_keys(
 ) -> Result<(), WizardError> {
     let store = KeyStore::at(env.paths.ppkeys());
     let key = next_key(&store)?;
-    fleet.each(
+    fleet.run_and_store(
         |member| Ok(client::switch_key(&member.host.name, master, &key)),
         |member, key| member.key = Some(key),
     );
@@ -232,7 +230,7 @@ pub(super) fn discard_next_key(paths: &Paths) -> Result<(), WizardError> {
 /// Removes next key pairs that are not in use.
 pub(super) fn drop_next_keys(paths: &Paths, remote: &dyn ScriptRunner, clients: &[String]) -> Result<(), WizardError> {
     // A pair left on an unreachable client is harmless; the next change of keys replaces it.
-    fleet::named(remote, clients).all(|member| client::unstage_key(&member.host.name));
+    fleet::named(remote, clients).run(|member| client::unstage_key(&member.host.name));
     discard_next_key(paths)?;
     Journal::remove(paths).map_err(WizardError::io("cannot remove the journal"))
 }

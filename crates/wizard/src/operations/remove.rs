@@ -43,63 +43,78 @@ pub(crate) fn remove(
     names: &[String],
     unreachable: IfUnreachable,
 ) -> Result<Exit, WizardError> {
-    let (site, master) = role::managed(wizard.env())?;
+    let (site, master) = role::require_master(wizard.env())?;
     let members = leaving(wizard.paths, wizard.names, names, &site, &master)?;
     let mut fleet = Fleet::new(wizard.remote, members);
     logins::follow_moves(wizard.paths, wizard.remote, &site.clients);
-    fleet.all(|member| client::probe(&member.host.name));
+    fleet.run(|member| client::probe(&member.host.name));
 
     let mut staying = Fleet::new(wizard.remote, Vec::new());
     for member in std::mem::take(&mut fleet.members) {
         let is_removed = may_remove(wizard.paths, wizard.remote, wizard.dialog, &member, unreachable)?;
-        if is_removed { &mut fleet } else { &mut staying }.members.push(member);
+        if is_removed {
+            fleet.members.push(member);
+        } else {
+            staying.members.push(member);
+        }
     }
     if fleet.members.is_empty() {
         return Ok(staying.exit());
     }
 
-    let faulty = Vec::from_iter(fleet.failed().map(|(member, _)| member.host.name.clone()));
-    let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
-    let going: Vec<_> = fleet.members.iter().map(|member| member.host.name.clone()).collect();
-    let known_secrets = leftovers::known_secrets(wizard.paths, &going);
-    let asked = Answers {
+    let failed_before: Vec<_> = fleet.failed().map(|(member, _)| member.host.name.clone()).collect();
+    let deferred_signals = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
+    let client_names: Vec<_> = fleet.members.iter().map(|member| member.host.name.clone()).collect();
+    let known_secrets = leftovers::known_secrets(wizard.paths, &client_names);
+    let run_answers = Answers {
         action: Action::Remove,
         policy_host: Some(master.name.clone()),
-        clients: going.clone(),
+        clients: client_names.clone(),
         package: None,
     };
-    let mut journal = Journal::new(Some(asked), going.clone(), site.running.is_some());
+    let mut journal = Journal::new(Some(run_answers), client_names.clone(), site.running.is_some());
     journal_copy::name_members(wizard.paths, wizard.names, &mut journal)?;
 
     let env = wizard.env();
     let keys = addresses(&fleet);
-    let done = transact(env, wizard.dialog, &wizard.options, &journal, &keys, false, |dialog| {
-        revoke(env, dialog, &master, &fleet)?;
-        departure::unconfigure(env.paths, env.names, dialog, &master, &mut fleet)
-    });
-    hold.release();
+    let stops_server = false;
+    let done = transact(
+        env,
+        wizard.dialog,
+        &wizard.options,
+        &journal,
+        &keys,
+        stops_server,
+        |dialog| {
+            revoke(env, dialog, &master, &fleet)?;
+            departure::unconfigure(env.paths, env.names, dialog, &master, &mut fleet)
+        },
+    );
+    deferred_signals.release();
     if matches!(done, Err(WizardError::RolledBack(_))) {
         // The rollback has restored the files; this configures the clients again.
-        let _ = add_again(wizard, &going);
+        let _ = add_again(wizard, &client_names);
     }
     done?;
-    departure::report_removed(wizard.env(), wizard.dialog, &fleet)?;
-    known_secrets.iter().try_for_each(|line| wizard.dialog.line(line))?;
-    retry_list::drop_retries(wizard.env(), wizard.dialog, &going)?;
-    reports::retire_reports(wizard.paths, &going)?;
 
-    let collected = logs::follow_removal(wizard.env(), wizard.dialog, &going)?;
+    departure::report_removed(wizard.env(), wizard.dialog, &fleet)?;
+    for line in &known_secrets {
+        wizard.dialog.line(line)?;
+    }
+    retry_list::drop_retries(wizard.env(), wizard.dialog, &client_names)?;
+    reports::retire_reports(wizard.paths, &client_names)?;
+
+    let log_exit = logs::follow_removal(wizard.env(), wizard.dialog, &client_names)?;
     // A client that was gone from the start is no error.
     let has_failed = fleet.failed().any(|(member, fault)| {
-        !faulty.contains(&member.host.name)
-            || unreachable != IfUnreachable::Ask && is_still_there(wizard.remote, member, fault)
+        !failed_before.contains(&member.host.name)
+            || (unreachable != IfUnreachable::Ask && is_still_there(wizard.remote, member, fault))
     });
-    Ok(first_failure(
-        if has_failed { Exit::Failed } else { collected },
-        staying.exit(),
-    ))
+    let exit = if has_failed { Exit::Failed } else { log_exit };
+    Ok(first_failure(exit, staying.exit()))
 }
 
+/// Resolves the clients that are to be removed. Fails if a name is not that of a managed client.
 fn leaving(
     paths: &Paths,
     resolver: &dyn NameService,
@@ -129,7 +144,7 @@ fn leaving(
     Ok(members)
 }
 
-/// Whether a client that has failed is still there: user or password may be mistyped.
+/// Whether the fault of a client shows that the machine still exists: a script has failed there, or the user or password was refused.
 fn is_still_there(remote: &dyn ScriptRunner, member: &Member, fault: &ClientError) -> bool {
     match fault {
         ClientError::Unreachable(_) => fault.needs_login() && remote.user(&member.host.name).is_some(),
@@ -137,7 +152,8 @@ fn is_still_there(remote: &dyn ScriptRunner, member: &Member, fault: &ClientErro
     }
 }
 
-/// Decides about a client that cannot be cleaned. With staging it has private files to lose, so only a mistyped user or password keeps it.
+/// Whether a client is to be removed from the master, which is in question only if it has a fault and so cannot be cleaned. With staging,
+/// removal cuts a client off from its private files, so a failed script does not prevent it; a refused user or password does.
 fn may_remove(
     paths: &Paths,
     remote: &dyn ScriptRunner,
@@ -145,9 +161,10 @@ fn may_remove(
     member: &Member,
     unreachable: IfUnreachable,
 ) -> Result<bool, WizardError> {
-    let (name, Some(fault)) = (&member.host.name, &member.fault) else {
+    let Some(fault) = &member.fault else {
         return Ok(true);
     };
+    let name = &member.host.name;
 
     dialog.say(&format!("{name} cannot be configured: {fault}."))?;
     let (is_removed, advice) = match unreachable {
@@ -155,7 +172,7 @@ fn may_remove(
         IfUnreachable::Ask => (dialog.ask_yes(&question::REMOVE_HERE)?, ""),
         IfUnreachable::Remove => (
             !is_still_there(remote, member, fault)
-                || matches!(fault, ClientError::Step { .. }) && staging::staged_master(paths).is_some(),
+                || (matches!(fault, ClientError::Step { .. }) && staging::staged_master(paths).is_some()),
             " Choice 3 of the menu can remove it from the master only.",
         ),
     };
@@ -165,7 +182,7 @@ fn may_remove(
     Ok(is_removed)
 }
 
-/// Takes the keys and the lines of clients away.
+/// Removes the clients from the master: their trusted keys, and their lines in the policy files.
 fn revoke(
     env: Environment<'_>,
     dialog: &mut dyn Dialog,
@@ -184,10 +201,7 @@ fn revoke(
         trust.remove(host)?;
     }
 
-    policy::remove_from_policy(
-        env.paths,
-        master,
-        &Vec::from_iter(fleet.members.iter().map(|member| member.host.name.as_str())),
-    )?;
+    let names: Vec<&str> = fleet.members.iter().map(|member| member.host.name.as_str()).collect();
+    policy::remove_from_policy(env.paths, master, &names)?;
     record(env, master)
 }

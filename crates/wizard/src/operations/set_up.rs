@@ -20,11 +20,12 @@ use crate::transaction::run::Run;
 /// Sets up the master and its clients. An error on the master rolls everything back; a client that fails is reported and
 /// left out.
 pub(crate) fn set_up(wizard: &mut Wizard<'_>, answers: &Answers) -> Result<Exit, WizardError> {
-    let (mut run, mut lost) = match &answers.package {
+    let (mut run, mut unusable) = match &answers.package {
         Some(package) => plan_package(wizard, answers, package)?,
         None => plan_single(wizard, answers)?,
     };
-    let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
+
+    let deferred_signals = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
     wizard.dialog.progress(&match answers.package {
         Some(_) => format!("\n{}\n", text::WARNING),
         None => format!("\n{}\n\n{}\n", text::WARNING, text::STARTING),
@@ -35,18 +36,32 @@ pub(crate) fn set_up(wizard: &mut Wizard<'_>, answers: &Answers) -> Result<Exit,
         let retired = Master::single(wizard.paths).retire_records();
         retired.map_err(WizardError::io("cannot rename the records of the standalone master"))?;
     }
-    hold.release();
+    deferred_signals.release();
 
-    let inherited = configure_inherited(wizard, &mut run, &mut lost)?;
+    let inherited_exit = configure_inherited(wizard, &mut run, &mut unusable)?;
 
     let fleet = &run.clients;
     let nodes = &run.nodes;
-    let mut exit = first_failure(fleet.exit(), if lost.is_empty() { inherited } else { Exit::Failed });
+    let mut exit = first_failure(
+        fleet.exit(),
+        if unusable.is_empty() {
+            inherited_exit
+        } else {
+            Exit::Failed
+        },
+    );
     for line in fleet.report().into_iter().chain(nodes.report()) {
         wizard.dialog.say(&format!("\n{line}"))?;
     }
-    retry_list::record_failed(wizard.env(), wizard.dialog, &wizard.options, &run.master, fleet, &lost)?;
-    if let Some((_, Some(error))) = &run.agent {
+    retry_list::record_failed(
+        wizard.env(),
+        wizard.dialog,
+        &wizard.options,
+        &run.master,
+        fleet,
+        &unusable,
+    )?;
+    if let Some((_, Some(error))) = &run.own_first_run {
         wizard
             .dialog
             .say(&format!("\nThe first run of cfagent on this system failed: {error}."))?;
@@ -63,10 +78,8 @@ pub(crate) fn set_up(wizard: &mut Wizard<'_>, answers: &Answers) -> Result<Exit,
     }
 
     summary::report_first_runs(wizard, &run)?;
-    exit = first_failure(
-        exit,
-        logs::follow_set_up(wizard.env(), wizard.dialog, run.journal.new_package)?,
-    );
+    let log_exit = logs::follow_set_up(wizard.env(), wizard.dialog, run.journal.new_package)?;
+    exit = first_failure(exit, log_exit);
     summary::show_next_step(wizard, &run)?;
     Ok(first_failure(exit, nodes.exit()))
 }
@@ -76,18 +89,18 @@ pub(crate) fn set_up(wizard: &mut Wizard<'_>, answers: &Answers) -> Result<Exit,
 fn configure_inherited<'w>(
     wizard: &mut Wizard<'w>,
     run: &mut Run<'w>,
-    lost: &mut Vec<String>,
+    unusable: &mut Vec<String>,
 ) -> Result<Exit, WizardError> {
     let mut names = run.inherited();
-    names.retain(|name| !lost.contains(name));
+    names.retain(|name| !unusable.contains(name));
     if names.is_empty() {
         return Ok(Exit::Done);
     }
 
     match configure_clients(wizard, &names) {
-        Ok((addition, unusable)) => {
+        Ok((addition, more_unusable)) => {
             run.clients.members.extend(addition.clients.members);
-            lost.extend(unusable);
+            unusable.extend(more_unusable);
             Ok(Exit::Done)
         }
         Err(error) => {

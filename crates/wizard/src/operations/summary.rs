@@ -18,7 +18,7 @@ use crate::transaction::run::Run;
 pub(super) fn report_first_runs(wizard: &mut Wizard<'_>, run: &Run<'_>) -> Result<(), WizardError> {
     let mut lines = Vec::new();
     let mut has_replaced = false;
-    if let Some((own, _)) = &run.agent {
+    if let Some((own, _)) = &run.own_first_run {
         lines.extend(own.report("this system", None));
         has_replaced |= own.has_replaced();
     }
@@ -41,16 +41,15 @@ pub(super) fn report_first_runs(wizard: &mut Wizard<'_>, run: &Run<'_>) -> Resul
     }
 
     let names: Vec<String> = members().map(|member| member.host.name.clone()).collect();
-    let fetch = |member: &Member| {
+    let fetch_problem = |member: &Member| {
+        let failure = member.first_run.cannot_fetch.as_ref()?;
         Some((
             member.host.name.clone(),
-            reach::fetch_problem(wizard.paths, wizard.host, member.first_run.cannot_fetch.as_ref()?),
+            reach::fetch_problem(wizard.paths, wizard.host, failure),
         ))
     };
-    for (name, problem) in members()
-        .filter_map(fetch)
-        .chain(reach::push_problems(wizard.env(), &names))
-    {
+    let push_problems = reach::push_problems(wizard.env(), &names);
+    for (name, problem) in members().filter_map(fetch_problem).chain(push_problems) {
         lines.push(format!("The client {name} is configured, but {problem}"));
     }
 
@@ -60,7 +59,7 @@ pub(super) fn report_first_runs(wizard: &mut Wizard<'_>, run: &Run<'_>) -> Resul
     Ok(())
 }
 
-/// The end of a brief dialog. Without a client, the next step is the retry, which has been named.
+/// Ends a brief dialog with advice on what to do next. If no client was configured, an earlier message has advised a retry instead.
 pub(super) fn show_next_step(wizard: &mut Wizard<'_>, run: &Run<'_>) -> Result<(), WizardError> {
     if wizard.dialog.is_brief() && run.clients.succeeded().next().is_some() {
         let has_checkouts = staging::targets(wizard.paths).is_some_and(|targets| targets.has_checkouts());

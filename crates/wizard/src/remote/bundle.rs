@@ -8,7 +8,8 @@ use std::path::Path;
 
 use crate::error::WizardError;
 
-/// Packs the named files and trees of each directory, without those whose own name `is_excluded`. Links are left out.
+/// Packs `parts`, each of which is a directory and the name of a file or tree in it. Within a tree, entries whose file name `is_excluded`
+/// are left out. Links are left out everywhere.
 pub(crate) fn pack(parts: &[(&Path, &str)], is_excluded: &dyn Fn(&[u8]) -> bool) -> Result<Vec<u8>, WizardError> {
     let mut out = Vec::new();
     for (dir, name) in parts {
@@ -31,10 +32,11 @@ fn add(out: &mut Vec<u8>, top: &Path, name: &Path, is_excluded: &dyn Fn(&[u8]) -
         kind if kind.is_file() => ('f', fs::read(&path)?),
         _ => return Ok(()),
     };
-    out.extend(format!("{kind} {:o} {} {} ", meta.mode() & 0o777, meta.mtime(), content.len()).bytes());
 
-    // The slash keeps the shell from dropping blanks at the end.
+    out.extend(format!("{kind} {:o} {} {} ", meta.mode() & 0o777, meta.mtime(), content.len()).bytes());
+    // The slash after the path keeps the shell from dropping blanks at its end.
     out.extend([bytes, b"/\n", &content].concat());
+
     if meta.is_dir() {
         for entry in fs::read_dir(&path)? {
             let entry = entry?.file_name();

@@ -1,5 +1,8 @@
 //! The steps on a managed client: csync_wizard(1), "What is done on a client". Each can be repeated. A step is a script call
 //! and a parser for its output.
+//!
+//! A client's *start-up file* is the settings file of its cfservd. A *run* is one change by the wizard, and has an ID by which each host
+//! finds the state that it has saved for a rollback. Some steps are for the *members* of a cluster whose package is the master.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -28,7 +31,7 @@ pub struct ClientStep<R> {
 }
 
 impl<R> ClientStep<R> {
-    /// Takes the script call, once.
+    /// Moves the script call out of the step, which can then only [read](ClientStep::read) the result.
     pub fn take_call(&mut self) -> ScriptCall {
         std::mem::take(&mut self.call)
     }
@@ -94,7 +97,7 @@ pub(crate) fn host_name(host: &str) -> ClientStep<String> {
     simple_step("checking the system", call, |output| Ok(last_output(&output)))
 }
 
-/// What an installation depends on.
+/// Asks for the facts that an installation of dsau depends on.
 pub(crate) fn inspect(host: &str) -> ClientStep<System> {
     ClientStep {
         call: call(host, scripts::INSPECT, Vec::new(), b""),
@@ -108,15 +111,15 @@ pub(crate) fn inspect(host: &str) -> ClientStep<System> {
 
 const INSTALLING: &str = "installing dsau";
 
-/// `programs`: dsau, which has `first` bytes, and then cfservd.
-pub(crate) fn install_programs(host: &str, programs: &Arc<[u8]>, first: usize) -> ClientStep<()> {
-    let sizes = [first, programs.len() - first].map(|size| size.to_string());
+/// Installs the two programs. `programs` holds dsau, which has `dsau_size` bytes, and then cfservd.
+pub(crate) fn install_programs(host: &str, programs: &Arc<[u8]>, dsau_size: usize) -> ClientStep<()> {
+    let sizes = [dsau_size, programs.len() - dsau_size].map(|size| size.to_string());
     let mut call = call(host, scripts::INSTALL_PROGRAMS, sizes.to_vec(), b"");
     call.stdin = Arc::clone(programs);
     simple_step(INSTALLING, call, |_| Ok(()))
 }
 
-/// `version`: the installed one, or empty.
+/// Installs a deb or rpm package. `version` is the installed version of dsau, or empty.
 pub(crate) fn install_package(host: &str, format: &str, package: &Arc<[u8]>, version: &str) -> ClientStep<Installed> {
     let args = vec![format.to_string(), package.len().to_string(), version.to_string()];
     let mut call = call(host, scripts::INSTALL_PACKAGE, args, b"");
@@ -136,7 +139,7 @@ fn last_output(output: &ScriptOutput) -> String {
     dsau_base::log::clean(output.stdout.to_str_lossy().lines().last().unwrap_or_default())
 }
 
-/// The command that opens a port; empty without a firewall.
+/// Asks for the command that would open a port in the host's firewall. The result is empty without a firewall.
 pub(crate) fn firewall(host: &str, port: u16) -> ClientStep<String> {
     let call = call(host, scripts::FIREWALL, vec![port.to_string()], b"");
     simple_step("checking the firewall", call, |output| Ok(last_output(&output)))
@@ -180,7 +183,7 @@ pub fn prepare(host: &str, run: &str, master: &ResolvedHost, key: &PublicKey) ->
 
 /// Restores the state before this run, if the run has changed this client.
 pub(crate) fn undo(host: &str, run: &str, master: &ResolvedHost) -> ClientStep<()> {
-    let call = call(host, scripts::UNDO, of_run(run, master), b"");
+    let call = call(host, scripts::UNDO, undo_args(run, master), b"");
     simple_step("restoring the previous state", call, |_| Ok(()))
 }
 
@@ -196,7 +199,7 @@ pub fn distrust(host: &str, other: &ResolvedHost) -> ClientStep<()> {
     simple_step("removing a key", call, |_| Ok(()))
 }
 
-/// Stores what all members of a cluster have alike; returns the start-up file.
+/// Stores the keys, policy and package files that all members of a cluster have alike. Returns the member's start-up file.
 pub fn receive(host: &str, archive: Vec<u8>) -> ClientStep<Vec<u8>> {
     let call = archive_call(host, scripts::RECEIVE, archive);
     simple_step("storing keys, policy and package files", call, |output| {
@@ -204,7 +207,7 @@ pub fn receive(host: &str, archive: Vec<u8>) -> ClientStep<Vec<u8>> {
     })
 }
 
-/// A script that gets an archive, and its length.
+/// A call of a script that gets an archive as its input, and the length of the archive as its argument.
 fn archive_call(host: &str, script: &'static str, archive: Vec<u8>) -> ScriptCall {
     ScriptCall {
         host: host.to_string(),
@@ -285,7 +288,7 @@ pub(crate) fn remove_file(host: &str, path: &str) -> ClientStep<()> {
 /// What another member knows of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RunState {
-    /// It was interrupted, or this member has a copy of its journal.
+    /// The run was interrupted on that member, or that member has a copy of its journal.
     Open,
     /// A wizard is at work there.
     Busy,
@@ -302,7 +305,7 @@ pub(crate) fn copy_run(host: &str, archive: Vec<u8>) -> ClientStep<()> {
     )
 }
 
-/// Asks a member for a run.
+/// Asks what a member knows of a run.
 pub(crate) fn run_state(host: &str, run: &str) -> ClientStep<RunState> {
     let call = call(host, scripts::RUN_STATE, vec![run.to_string()], b"");
     simple_step("looking for the journal", call, |output| {
@@ -322,7 +325,11 @@ pub(crate) fn end_run(host: &str, run: &str) -> ClientStep<()> {
 
 /// Replays answers with the wizard of another member. Returns its output.
 pub(crate) fn replay(host: &str, answers: &[u8], no_run: bool) -> ClientStep<(String, Exit)> {
-    let args = Vec::from_iter(no_run.then(|| "--no-run".to_string()));
+    let args = if no_run {
+        vec!["--no-run".to_string()]
+    } else {
+        Vec::new()
+    };
     ClientStep {
         call: call(host, scripts::REPLAY, args, answers),
         read: Box::new(|output| {
@@ -342,12 +349,14 @@ pub fn set_up(
     no_run: bool,
 ) -> Result<ClientStep<(FirstRun, Option<ClientError>)>, ClientError> {
     let rc = rc_with(host, rc, "1")?;
+    // The script SET_UP ends with the script of `first_run`, so it has the same first argument and the same output.
     let mut step = first_run(host, no_run);
     step.call
         .args
         .extend([update, server, &rc].map(|part| part.len().to_string()));
     step.call.args.push(listed.to_string());
-    (step.call.script, step.call.stdin) = (scripts::SET_UP, [update, server, &rc].concat().into());
+    step.call.script = scripts::SET_UP;
+    step.call.stdin = [update, server, &rc].concat().into();
     Ok(step)
 }
 
@@ -382,14 +391,16 @@ pub(crate) fn start(host: &str) -> ClientStep<()> {
 
 /// Whose client a system is.
 pub(crate) enum Standing {
-    /// That of this other master. With the addresses at which it may trust this one.
+    /// The system fetches from the other master with this name. It may still trust this master at these addresses.
     Follows(String, Vec<IpAddr>),
+    /// The system is a client of this master, or of none.
     Own {
+        /// An earlier removal has stopped its scheduled runs.
         was_scheduled: bool,
     },
 }
 
-/// Also returns its key. `master_key` is in PEM.
+/// Asks whose client a system is, and for its public key. `interfaces`: the addresses of this system. `master_key` is in PEM.
 pub(crate) fn standing(
     host: &str,
     master: &ResolvedHost,
@@ -462,7 +473,7 @@ pub(crate) fn switch_key(host: &str, master: &ResolvedHost, key: &PublicKey) -> 
     })
 }
 
-/// A step on another member of the cluster: [`crate::cluster`].
+/// A step on a member of the cluster, for [`crate::cluster`]. `what` names the step in error messages.
 pub(crate) fn node_step(
     what: &'static str,
     node: &str,
@@ -497,7 +508,8 @@ fn to_words(addresses: &[IpAddr]) -> Vec<String> {
     addresses.iter().map(IpAddr::to_string).collect()
 }
 
-fn of_run(run: &str, master: &ResolvedHost) -> Vec<String> {
+/// The arguments of [`scripts::UNDO`]: the ID of the run, and the addresses of the master.
+fn undo_args(run: &str, master: &ResolvedHost) -> Vec<String> {
     let mut args = vec![run.to_string()];
     args.extend(to_words(&master.addresses));
     args

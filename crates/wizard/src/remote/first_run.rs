@@ -7,7 +7,7 @@ use dsau_base::text::counted;
 use dsau_master::calls::events::AgentEvent;
 use serde_json::Value;
 
-/// Files that are listed by name.
+/// How many of the changed files are listed by name.
 const MAX_LISTED: usize = 10;
 
 /// Why an agent could not fetch the policy.
@@ -19,7 +19,7 @@ pub struct FetchFailure {
 }
 
 impl FetchFailure {
-    /// The events of released agents have the cause only as text.
+    /// The cause is recognized by its text, because the events of released agents have it in no other form.
     fn decode(why: &str) -> Self {
         FetchFailure {
             why: clean(why),
@@ -30,7 +30,7 @@ impl FetchFailure {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FirstRun {
-    /// Why it could not fetch the policy.
+    /// Why the agent could not fetch the policy.
     pub cannot_fetch: Option<FetchFailure>,
     /// Why promises of the policy failed.
     failures: Vec<String>,
@@ -60,6 +60,7 @@ impl FirstRun {
         run
     }
 
+    /// Records the file in an entry of the history, if it existed before the run and is not one of dsau's own files.
     fn add_replaced(&mut self, entry: &Value) {
         let path = clean(entry["path"].as_str().unwrap_or_default());
         let is_ours = path.contains("/var/opt/dsau/cfengine/") || path.ends_with("/etc/rc.config.d/cfexecd");
@@ -69,7 +70,7 @@ impl FirstRun {
         }
     }
 
-    /// The closing lines about a host. `login`: none for this system.
+    /// The lines about a host's first run for the wizard's summary. `login` is the host's ssh login, or `None` for this system.
     pub(crate) fn report(&self, name: &str, login: Option<&Host>) -> Vec<String> {
         let mut lines = Vec::new();
         if let Some(first) = self.failures.first() {

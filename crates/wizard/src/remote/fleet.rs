@@ -1,4 +1,7 @@
-//! Runs steps on many clients in parallel. A client that fails is skipped in later steps.
+//! Runs steps on many hosts in parallel. A host that fails is skipped in later steps.
+//!
+//! A [`Fleet`] is the set of hosts that an operation works on, and a [`Member`] is one of them. They are usually clients, but can also
+//! be the other nodes of the master's cluster.
 
 use std::net::IpAddr;
 
@@ -14,28 +17,28 @@ use crate::names::ResolvedHost;
 /// A client and the state of its configuration.
 pub(crate) struct Member {
     pub host: ResolvedHost,
-    /// Known after [`super::client::prepare`].
+    /// The client's public key, which is known after [`super::client::prepare`].
     pub key: Option<PublicKey>,
-    /// Its start-up file before this run.
+    /// The start-up file of the client's cfservd, as it was before this run.
     pub rc: Vec<u8>,
-    /// Managed before this run.
-    pub known: bool,
+    /// Whether the client was managed before this run.
+    pub was_managed: bool,
     /// Why a step failed.
     pub fault: Option<ClientError>,
-    /// Its first run of cfagent failed; it is still managed.
+    /// Why the first run of cfagent failed. The client is managed all the same.
     pub warning: Option<ClientError>,
     pub first_run: FirstRun,
-    /// Its management was ended on it, not only on the master.
+    /// Whether management was ended on the client itself, and not only on the master.
     pub is_unconfigured: bool,
 }
 
 impl Member {
-    pub fn new(host: ResolvedHost, known: bool) -> Self {
+    pub fn new(host: ResolvedHost, was_managed: bool) -> Self {
         Member {
             host,
             key: None,
             rc: Vec::new(),
-            known,
+            was_managed,
             fault: None,
             warning: None,
             first_run: FirstRun::default(),
@@ -54,33 +57,33 @@ impl<'a> Fleet<'a> {
         Fleet { remote, members }
     }
 
-    /// Runs a step on every client that has not failed; `keep` stores the result.
-    pub fn each<R>(
+    /// Runs a step on every client that has not failed; `store` stores the result.
+    pub fn run_and_store<R>(
         &mut self,
         step: impl Fn(&Member) -> Result<ClientStep<R>, ClientError>,
-        mut keep: impl FnMut(&mut Member, R),
+        mut store: impl FnMut(&mut Member, R),
     ) {
-        self.run(&|member| step(member).map(Some), &mut keep);
+        self.run_steps(&|member| step(member).map(Some), &mut store);
     }
 
-    /// As [`Fleet::each`], but clients for which there is no step are left alone.
-    pub fn some<R>(
+    /// As [`Fleet::run_and_store`], but clients for which there is no step are left alone.
+    pub fn run_optional<R>(
         &mut self,
         step: impl Fn(&Member) -> Result<Option<ClientStep<R>>, ClientError>,
-        mut keep: impl FnMut(&mut Member, R),
+        mut store: impl FnMut(&mut Member, R),
     ) {
-        self.run(&step, &mut keep);
+        self.run_steps(&step, &mut store);
     }
 
-    fn run<R>(
+    fn run_steps<R>(
         &mut self,
         step: &dyn Fn(&Member) -> Result<Option<ClientStep<R>>, ClientError>,
-        keep: &mut dyn FnMut(&mut Member, R),
+        store: &mut dyn FnMut(&mut Member, R),
     ) {
-        let mut at = Vec::new();
+        let mut indices = Vec::new();
         let mut steps = Vec::new();
         let mut calls = Vec::new();
-        for (n, member) in self.members.iter_mut().enumerate() {
+        for (index, member) in self.members.iter_mut().enumerate() {
             if member.fault.is_some() {
                 continue;
             }
@@ -90,7 +93,7 @@ impl<'a> Fleet<'a> {
                     // Moved, not cloned: the input can be large.
                     calls.push(step.take_call());
                     steps.push(step);
-                    at.push(n);
+                    indices.push(index);
                 }
                 Err(fault) => member.fault = Some(fault),
             }
@@ -101,18 +104,18 @@ impl<'a> Fleet<'a> {
         }
 
         let results = self.remote.run_all(&calls);
-        for ((n, step), result) in at.into_iter().zip(steps).zip(results) {
-            let member = &mut self.members[n];
+        for ((index, step), result) in indices.into_iter().zip(steps).zip(results) {
+            let member = &mut self.members[index];
             match step.read(result) {
-                Ok(value) => keep(member, value),
+                Ok(value) => store(member, value),
                 Err(fault) => member.fault = Some(fault),
             }
         }
     }
 
-    /// As [`Fleet::each`] for steps without a result.
-    pub fn all(&mut self, step: impl Fn(&Member) -> ClientStep<()>) {
-        self.each(|member| Ok(step(member)), |_, ()| {});
+    /// As [`Fleet::run_and_store`] for steps without a result.
+    pub fn run(&mut self, step: impl Fn(&Member) -> ClientStep<()>) {
+        self.run_and_store(|member| Ok(step(member)), |_, ()| {});
     }
 
     /// The logins of the clients that csshsetup(1) would help.
@@ -163,20 +166,25 @@ impl<'a> Fleet<'a> {
         lines
     }
 
-    /// 0 if all succeeded, 4 if all failures are unreachable clients, otherwise 1.
+    /// `Done` if all clients have succeeded, `Unreachable` if nothing is wrong but unreachable clients, otherwise `Failed`.
     pub fn exit(&self) -> Exit {
-        let is_warned = |member: &Member| member.warning.is_some() || member.first_run.cannot_fetch.is_some();
-        let warned = self.succeeded().any(is_warned);
-        let mut faults = self.failed().map(|(_, fault)| fault).peekable();
-        match (faults.peek().is_some(), warned) {
-            (false, false) => Exit::Done,
-            (true, false) if faults.all(|fault| matches!(fault, ClientError::Unreachable(_))) => Exit::Unreachable,
-            _ => Exit::Failed,
+        let has_warning = self
+            .succeeded()
+            .any(|member| member.warning.is_some() || member.first_run.cannot_fetch.is_some());
+        let has_other_fault = self
+            .failed()
+            .any(|(_, fault)| !matches!(fault, ClientError::Unreachable(_)));
+        if has_warning || has_other_fault {
+            Exit::Failed
+        } else if self.failed().next().is_some() {
+            Exit::Unreachable
+        } else {
+            Exit::Done
         }
     }
 }
 
-/// Clients without resolved addresses.
+/// A fleet of the hosts with these names. Their addresses are not resolved.
 pub(crate) fn named<'w>(remote: &'w dyn ScriptRunner, names: &[String]) -> Fleet<'w> {
     let member = |name: &String| {
         let host = ResolvedHost {

@@ -9,7 +9,7 @@ use dsau_base::log::clean;
 /// A package file.
 #[derive(Clone, Debug)]
 pub struct Package {
-    /// Absolute.
+    /// The absolute path of the file.
     pub(crate) path: PathBuf,
     /// `deb` or `rpm`.
     pub(crate) format: &'static str,
@@ -26,7 +26,8 @@ pub enum PackageError {
 }
 
 impl Package {
-    /// Name, version and architecture are checked on each host, by its own package manager.
+    /// Reads a package, and tells its format by its first bytes. Name, version and architecture are checked on each host, by its own
+    /// package manager.
     pub fn read(path: &Path) -> Result<Package, PackageError> {
         let bytes = fs::read(path).map_err(|error| PackageError::Read(path.into(), error))?;
         let format = match bytes.as_slice() {
@@ -43,6 +44,7 @@ impl Package {
 /// The output of `inspect.sh`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct System {
+    /// The architecture.
     pub machine: String,
     /// Empty if dsau is not installed completely.
     pub version: String,
@@ -55,13 +57,8 @@ pub(crate) struct System {
 impl System {
     pub fn parse(output: &str) -> System {
         let value = |key: &str| {
-            clean(
-                output
-                    .lines()
-                    .rev()
-                    .find_map(|line| line.strip_prefix(key))
-                    .unwrap_or_default(),
-            )
+            let last = output.lines().rev().find_map(|line| line.strip_prefix(key));
+            clean(last.unwrap_or_default())
         };
         System {
             machine: value("machine "),
@@ -75,7 +72,8 @@ impl System {
 /// The result of `install_package.sh`.
 pub(crate) enum Installed {
     Done,
+    /// The installed version is up to date.
     Current,
-    /// With the reason.
+    /// The package is for another architecture. The text is the script's message.
     OtherArchitecture(String),
 }

@@ -1,6 +1,8 @@
-//! Clients that are reached as another user or at another port. They are named as `USER@HOST:PORT` once; user and port are then
-//! kept as comments on their line in cfrun.hosts, where `HOST:PORT` itself means the port of cfservd. So is the name as it was
-//! typed, if ssh_config(5) knows the host by that.
+//! The ssh logins of clients that are reached as a user other than root, or at another port.
+//!
+//! The administrator names such a client as `USER@HOST:PORT` once. User and port are then kept as comments on the client's line in
+//! cfrun.hosts, where `HOST:PORT` itself means the port of cfservd. Another comment keeps the *alias*: the name as it was typed, if
+//! ssh_config(5) knows the host by that name.
 
 use std::fs;
 use std::net::IpAddr;
@@ -15,17 +17,18 @@ use crate::names::{self, NameService, is_name};
 
 const HOST_COMMENT: &str = " # ssh host ";
 const USER_COMMENT: &str = " # ssh user ";
-/// It comes last, where version 0.3 looks for it.
+/// This comment comes last on the line, where version 0.3 looks for it.
 const PORT_COMMENT: &str = " # ssh port ";
 
 /// Parses `[USER@]HOST[:PORT]`, where the host is a name or an address.
 pub(crate) fn parse(client: &str) -> Option<Host> {
     let mut host = Host::parse(client).ok()?;
     host.name.truncate(host.name.trim_end_matches('.').len());
-    // These need no quoting in an answer file.
+    // These characters need no quoting in an answer file.
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-@".contains(&byte);
     let has_valid_user = host.user.as_ref().is_none_or(|user| user.bytes().all(is_plain));
-    (has_valid_user && (is_name(&host.name) || host.name.parse::<IpAddr>().is_ok())).then_some(host)
+    let has_valid_name = is_name(&host.name) || host.name.parse::<IpAddr>().is_ok();
+    (has_valid_user && has_valid_name).then_some(host)
 }
 
 /// What the comments of a line say.
@@ -35,7 +38,7 @@ struct Login {
     alias: Option<String>,
 }
 
-/// A line of cfrun.hosts without these comments and its line end, and its host with their values.
+/// Parses a line of cfrun.hosts. Returns the line without its login comments and its line end, and the login that it describes.
 fn parse_line(line: &[u8]) -> Option<(&str, Login)> {
     fn split<'a>(line: &'a str, comment: &str) -> (&'a str, Option<&'a str>) {
         match line.rsplit_once(comment) {
@@ -52,12 +55,13 @@ fn parse_line(line: &[u8]) -> Option<(&str, Login)> {
         port: port.map(str::parse).transpose().ok()?,
         ..parse(rest.split_whitespace().next()?)?
     };
+    // Parsing the whole login validates the user.
     let host = parse(&host.to_string())?;
     let alias = alias.filter(|alias| is_name(alias)).map(String::from);
     Some((rest, Login { host, alias }))
 }
 
-/// cfrun.hosts with the logins of the hosts for which `login_of` has one.
+/// Rewrites the login comments in the text of cfrun.hosts, for the hosts for which `login_of` returns a login.
 fn annotate(text: &[u8], login_of: impl Fn(&str) -> Option<Login>) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len());
     for line in text.lines_with_terminator() {
@@ -70,7 +74,9 @@ fn annotate(text: &[u8], login_of: impl Fn(&str) -> Option<Login>) -> Vec<u8> {
                 (USER_COMMENT, new.host.user),
                 (PORT_COMMENT, port),
             ] {
-                text.extend(value.map(|value| format!("{comment}{value}")));
+                if let Some(value) = value {
+                    text.push_str(&format!("{comment}{value}"));
+                }
             }
             Some(text)
         });
@@ -83,9 +89,8 @@ fn annotate(text: &[u8], login_of: impl Fn(&str) -> Option<Login>) -> Vec<u8> {
 }
 
 fn recorded(paths: &Paths) -> Vec<Login> {
-    let text = fs::read(paths.master().join("inputs/cfrun.hosts"));
-    // A standby has a copy, which it needs to recover a run.
-    let text = text
+    let text = fs::read(paths.master().join("inputs/cfrun.hosts"))
+        // A cluster member that is not the master has a copy, which it needs to recover a run.
         .or_else(|_| fs::read(paths.inputs().join("cfrun.hosts")))
         .unwrap_or_default();
     text.lines().filter_map(parse_line).map(|(_, login)| login).collect()
@@ -96,12 +101,13 @@ pub fn remembered_logins(paths: &Paths) -> Vec<Host> {
     recorded(paths).into_iter().map(|login| login.host).collect()
 }
 
-/// For a client that is named by an address: the other one from which it has last connected, unless that may be a copy's.
+/// If a client is named by an address, but has last connected from another one, returns that other address. Returns `None` if the
+/// client's key alternates between two addresses, because the other one may then belong to a clone.
 pub(crate) fn moved_to(paths: &Paths, name: &str) -> Option<IpAddr> {
     let own = name.parse::<IpAddr>().ok()?;
     let location = Location::read(paths, name)?;
     let is_certain = location.alternations(jiff::Timestamp::now().as_second()) == 0;
-    Some(location.address).filter(|address| is_certain && *address != own)
+    (is_certain && location.address != own).then_some(location.address)
 }
 
 /// Uses the logins in cfrun.hosts from now on, where no other user or port is in use yet.
@@ -116,6 +122,7 @@ pub(crate) fn load_logins(paths: &Paths, names: &dyn NameService, remote: &dyn S
     }
 }
 
+/// Uses the user and the port of `host` from now on, each unless another one is in use already.
 pub(crate) fn use_recorded_login(names: &dyn NameService, remote: &dyn ScriptRunner, mut host: Host) {
     if host.user.is_some() || host.port.is_some() {
         host.user = remote.user(&host.name).or(host.user);
@@ -136,6 +143,7 @@ pub(crate) fn take_login(names: &dyn NameService, remote: &dyn ScriptRunner, cli
     host.name
 }
 
+/// Sets the user and the port of `host` under each of its spellings: in lower case, as typed, and fully qualified.
 fn use_login(names: &dyn NameService, remote: &dyn ScriptRunner, host: &Host) {
     let full = names::find(names, &host.name, false).map(|found| found.name);
     for name in [host.name.to_ascii_lowercase(), host.name.clone()].iter().chain(&full) {
@@ -165,13 +173,14 @@ pub(crate) fn with_login(names: &dyn NameService, remote: &dyn ScriptRunner, nam
         && login.port.is_none()
         && let Ok(full) = names::find(names, name, false)
     {
-        (login.user, login.port) = (remote.user(&full.name), remote.port(&full.name));
+        login.user = remote.user(&full.name);
+        login.port = remote.port(&full.name);
     }
     login.name = remote.alias(name).unwrap_or(login.name);
     login.to_string()
 }
 
-/// The text of cfrun.hosts with the logins of these clients, which have worked.
+/// Adds the logins of the `reached` clients, which are known to work, to the text of cfrun.hosts.
 pub(crate) fn note_logins(remote: &dyn ScriptRunner, text: &[u8], reached: &[String]) -> Vec<u8> {
     let is_reached = |host: &str| reached.iter().any(|name| name == host);
     annotate(text, |host| {

@@ -7,7 +7,7 @@ use dsau_base::sys::Paths;
 use dsau_master::calls::{Connector, FailureKind, Progress, Run};
 use dsau_transfer::{sync, wire};
 
-/// Each closed port can cost a time-out.
+/// How many clients are called at once. Each closed port can cost a time-out.
 const AT_ONCE: usize = 64;
 
 /// A push that has failed.
@@ -22,6 +22,7 @@ pub struct PushFailure {
 pub(crate) fn try_push(paths: &Paths, names: &[String]) -> BTreeMap<String, PushFailure> {
     let list = CfrunHosts::read(&paths.master().join("inputs/cfrun.hosts")).unwrap_or_default();
     let mut wanted: HashSet<&String> = names.iter().collect();
+    // Removing the name from the set keeps a host that is listed twice from being called twice.
     let hosts: Vec<&CfrunHost> = list.hosts.iter().filter(|host| wanted.remove(&host.name)).collect();
     let run = Run {
         connector: &Connector::new([]),
@@ -41,7 +42,7 @@ pub(crate) fn try_push(paths: &Paths, names: &[String]) -> BTreeMap<String, Push
     };
 
     let mut failures = BTreeMap::new();
-    let all = Vec::from_iter(0..hosts.len());
+    let all: Vec<usize> = (0..hosts.len()).collect();
     run.each(&all, &|number| run.call(number, None).failure, &mut |progress| {
         // A server that is busy with another push has accepted the key of this master.
         if let Progress::Ended(number, Some((kind, why))) = progress

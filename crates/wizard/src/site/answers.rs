@@ -1,4 +1,4 @@
-//! The answer file: csync_wizard(1), "Answer files".
+//! The answer file, with which the wizard repeats a run without its dialog: see csync_wizard(1), "Answer files".
 
 use std::collections::{BTreeMap, HashSet};
 use std::io;
@@ -15,7 +15,7 @@ use crate::error::WizardError;
 use crate::names::{NameService, is_name};
 use crate::remote::logins;
 
-/// Clients in one file.
+/// The limit for the clients in one file.
 const MAX_CLIENTS: usize = 100_000;
 
 /// The choices of the menu that can be recorded.
@@ -85,8 +85,9 @@ impl Answers {
     pub fn parse(file: &RcFile) -> Result<Self, RcError> {
         let mut answers = Answers::default();
         let mut action = None;
-        let mut wanted = None;
-        let mut available = None;
+        // These two hold the answer with its line, for messages about contradictions.
+        let mut manages_clients = None;
+        let mut is_highly_available = None;
         let mut package = BTreeMap::new();
         let mut known = HashSet::new();
         for setting in file.settings() {
@@ -122,12 +123,12 @@ impl Answers {
                 "MANAGE_CLIENTS" => {
                     let yes = dsau_setup::dialog::yes(value)
                         .ok_or_else(|| bad(format!("MANAGE_CLIENTS must be y or n, not '{value}'")))?;
-                    wanted = Some((yes, setting.line));
+                    manages_clients = Some((yes, setting.line));
                 }
                 "HA" => {
                     let yes = dsau_setup::dialog::yes(value)
                         .ok_or_else(|| bad(format!("HA must be y or n, not '{value}'")))?;
-                    available = Some((yes, setting.line));
+                    is_highly_available = Some((yes, setting.line));
                 }
                 key if PackageSettings::has(key) => {
                     let value = PackageSettings::check(key, value).map_err(bad)?;
@@ -152,18 +153,20 @@ impl Answers {
         }
 
         answers.action = action.unwrap_or_default();
-        answers.package = match available {
+        answers.package = match is_highly_available {
             Some((true, line)) => {
                 let settings = PackageSettings::from_values(|key| package.get(key).cloned());
                 Some(settings.map_err(|what| file.error(line, format!("HA=y, but {what}")))?)
             }
             Some((false, _)) | None => None,
         };
-        if let (None, Some(key)) = (&answers.package, package.keys().next()) {
+        if answers.package.is_none()
+            && let Some(key) = package.keys().next()
+        {
             return Err(file.error(1, format!("{key} needs HA=y")));
         }
 
-        match wanted {
+        match manages_clients {
             Some((false, line)) if !answers.clients.is_empty() => {
                 Err(file.error(line, "MANAGE_CLIENTS=n, but there are CLIENT lines"))
             }
@@ -188,7 +191,7 @@ impl Answers {
             text.push_str(&format!("MANAGE_CLIENTS={yes}\n"));
         }
 
-        // The file must stay readable.
+        // Invalid names are left out, because `parse` would refuse the whole file.
         for client in self.clients.iter().filter(|client| logins::parse(client).is_some()) {
             text.push_str(&format!("CLIENT={client}\n"));
         }
@@ -215,6 +218,7 @@ pub(crate) fn store_answers(
     with_logins(names, remote, answers).store(file).map_err(failed)
 }
 
+/// Adds the ssh user and port to each client of the answers.
 pub(crate) fn with_logins(names: &dyn NameService, remote: &dyn ScriptRunner, mut answers: Answers) -> Answers {
     for client in &mut answers.clients {
         *client = logins::with_login(names, remote, client);

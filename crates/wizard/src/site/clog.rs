@@ -1,4 +1,7 @@
 //! Whether the log collector follows the hosts of this site, where it is, and which hosts it lacks.
+//!
+//! While the *switch* is on (`--enable clog`), the collector *follows*: it gains and loses hosts as the site does. The *package* is the
+//! master as a service of a cluster.
 
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -14,12 +17,12 @@ use crate::error::WizardError;
 
 /// The name for `--enable` and `--disable`.
 pub(crate) const NAME: &str = "clog";
-/// Its line in `--examples`.
+/// The description in `--examples`.
 pub(crate) const ABOUT: &str = "the master collects the logs of all its hosts.";
 /// The log directory below the mount point of the package.
 pub(crate) const PACKAGE_DIR: &str = "clog";
 
-/// Exists while the switch is on. It is among the records, so it moves with the master.
+/// This file exists while the switch is on. It is among the master's records, so it moves with the master.
 pub(crate) fn switch_file(paths: &Paths) -> PathBuf {
     secrets::master(paths).records().join(NAME)
 }
@@ -28,7 +31,7 @@ pub fn is_clog_enabled(paths: &Paths) -> bool {
     switch_file(paths).exists()
 }
 
-/// Exists if the switch was enabled before the master was set up.
+/// This file exists if the switch was enabled before the master was set up.
 pub(crate) fn request_file(paths: &Paths) -> PathBuf {
     paths.wizard_answers().with_file_name("csync_wizard.clog")
 }
@@ -54,7 +57,7 @@ pub(crate) fn log_dir_of(package: &PackageSettings) -> String {
 pub(crate) fn former_log_package(paths: &Paths) -> Option<PackageSettings> {
     let package = PackageSettings::installed(paths)?;
     let settings = dsau_logs::settings::Settings::load(paths).ok()?;
-    // A server of its own means that the administrator has mounted the disk for it.
+    // If this system is set up as a log server, the administrator has mounted the package's disk for it.
     let is_left =
         package_log_dir(paths).is_none() && !settings.server && settings.dir == Path::new(&log_dir_of(&package));
     is_left.then_some(package)
@@ -92,11 +95,8 @@ pub fn log_site(paths: &Paths) -> Result<Site, WizardError> {
 
     let own = own_host();
     let is_followed = is_clog_enabled(paths);
-    if is_followed
-        && !hosts
-            .iter()
-            .any(|host| HostName::new(&host.name).is_same_host(&own.name))
-    {
+    let is_own = |host: &SiteHost| HostName::new(&host.name).is_same_host(&own.name);
+    if is_followed && !hosts.iter().any(is_own) {
         hosts.push(own);
     }
 
@@ -129,7 +129,8 @@ impl LogCoverage {
     }
 }
 
-/// No host is contacted. A user who cannot read the master's files gets the site as of the last push.
+/// Compares the collector's hosts with the site, without contacting any. A user who cannot read the master's files gets the site as of
+/// the last push.
 pub fn log_coverage(paths: &Paths) -> LogCoverage {
     let store = log_store(paths);
     let site = store

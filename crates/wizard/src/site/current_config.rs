@@ -144,6 +144,7 @@ pub(crate) fn value(text: &[u8], name: &str) -> Option<String> {
         let inner = inner.strip_prefix(b"\"").unwrap_or(inner);
         let inner = inner.strip_suffix(b"\"").unwrap_or(inner);
         let found = inner.to_str().ok()?.to_string();
+        // `<%` begins a token of a template that has not been filled in.
         (!found.is_empty() && !found.contains("<%")).then_some(found)
     })
 }
@@ -155,14 +156,17 @@ pub(crate) fn managed_name(site: &CurrentConfig, name: &str) -> Option<String> {
     find_name(&site.clients, name).filter(|client| !is_master || same_host(client, name))
 }
 
+/// Finds a client by its full name, or by a short name that only one client has.
 pub(crate) fn find_name(clients: &[String], name: &str) -> Option<String> {
-    let exact = clients.iter().find(|client| same_host(client, name));
+    if let Some(exact) = clients.iter().find(|client| same_host(client, name)) {
+        return Some(exact.clone());
+    }
+
     let mut short = clients
         .iter()
         .filter(|client| same_host(HostName::new(client).short(), name));
-    // An ambiguous short name matches nothing.
-    match (exact, short.next(), short.next()) {
-        (Some(found), _, _) | (None, Some(found), None) => Some(found.clone()),
+    match (short.next(), short.next()) {
+        (Some(only), None) => Some(only.clone()),
         _ => None,
     }
 }

@@ -1,4 +1,4 @@
-//! The examples in cf.main, which are switched on and off by their names.
+//! The examples in the policy file cf.main: named blocks of rules, which are switched off by commenting them out.
 
 use std::fs;
 use std::io;
@@ -12,16 +12,16 @@ use super::files::MODE;
 use super::local;
 use crate::error::WizardError;
 
-/// The first line of an example: `## Example NAME: what it does`. It ends at the next empty line.
+/// An example begins with the line `## Example NAME: what it does`, and ends at the next empty line.
 const HEAD: &[u8] = b"## Example ";
-/// The example that keeps files without a rule for each.
+/// The example that distributes a whole tree of files, without a rule for each.
 const FILES: &str = "files";
 
 /// An example in a text.
 pub(crate) struct Example<'t> {
     pub name: &'t str,
     pub about: &'t str,
-    /// The bytes after its first line.
+    /// `start..end` is the range of the example's lines in the text, without its first line.
     start: usize,
     end: usize,
     pub is_on: bool,
@@ -29,10 +29,10 @@ pub(crate) struct Example<'t> {
 
 pub(crate) fn parse(text: &[u8]) -> Vec<Example<'_>> {
     let mut found: Vec<Example<'_>> = Vec::new();
-    let mut at = 0;
+    let mut offset = 0;
     let mut inside = false;
     for line in text.lines_with_terminator() {
-        at += line.len();
+        offset += line.len();
         let head = line
             .strip_prefix(HEAD)
             .and_then(|head| head.to_str().ok()?.split_once(':'));
@@ -40,15 +40,15 @@ pub(crate) fn parse(text: &[u8]) -> Vec<Example<'_>> {
             found.push(Example {
                 name,
                 about: about.trim(),
-                start: at,
-                end: at,
+                start: offset,
+                end: offset,
                 is_on: false,
             });
             inside = true;
         } else if line.trim().is_empty() {
             inside = false;
         } else if inside && let Some(example) = found.last_mut() {
-            example.end = at;
+            example.end = offset;
             example.is_on |= !line.starts_with(b"#");
         }
     }
@@ -65,7 +65,7 @@ pub fn switch(text: &[u8], name: &str, on: bool) -> Option<Vec<u8>> {
     let mut out = text[..example.start].to_vec();
     for line in text[example.start..example.end].lines_with_terminator() {
         match (on, line) {
-            // Comments have two signs, also those that an administrator wrote with one.
+            // Rules that are off have one `#`, and comments have two. A comment that was written with one gets its second here.
             (_, [b'#', b'#', ..]) => out.extend_from_slice(line),
             (true, [b'#', rest @ ..]) => out.extend_from_slice(rest),
             (true, _) => out.extend_from_slice(line),
@@ -79,20 +79,36 @@ pub fn switch(text: &[u8], name: &str, on: bool) -> Option<Vec<u8>> {
     Some(out)
 }
 
+/// The text with all examples switched off.
 fn all_off(mut text: Vec<u8>) -> Vec<u8> {
-    let on = |text: &[u8]| -> Option<String> {
-        let on = parse(text).into_iter().find(|example| example.is_on)?;
-        Some(on.name.to_string())
-    };
-    while let Some(off) = on(&text)
-        .and_then(|name| switch(&text, &name, false))
-        .filter(|off| *off != text)
+    while let Some(name) = parse(&text)
+        .iter()
+        .find(|example| example.is_on)
+        .map(|example| example.name)
     {
-        text = off;
+        match switch(&text, name, false) {
+            Some(switched) if switched != text => text = switched,
+            // The switch finds the first example of that name, which is off already if two have the same name.
+            _ => break,
+        }
     }
     text
 }
 
+/// Appends an example from the template to a cf.main that is older than the example, and switches it on.
+fn append_example(paths: &Paths, text: &[u8], name: &str) -> Result<Vec<u8>, WizardError> {
+    let template = template(paths)?;
+    let example = parse(&template)
+        .into_iter()
+        .find(|example| example.name == name)
+        .ok_or_else(|| WizardError::NoExample(name.to_string()))?;
+    let head = format!("\n## Example {name}: {}\n", example.about);
+    // The empty line keeps rules that are appended later out of the example.
+    let added = [text, head.as_bytes(), &template[example.start..example.end], b"\n"].concat();
+    Ok(switch(&added, name, true).unwrap_or(added))
+}
+
+/// Switches examples in the master's cf.main, creates the files that they import, and says what is left for the administrator to do.
 pub(crate) fn edit_examples(
     paths: &Paths,
     dialog: &mut dyn Dialog,
@@ -104,18 +120,7 @@ pub(crate) fn edit_examples(
     for name in names {
         text = match switch(&text, name, on) {
             Some(text) => text,
-            // A cf.main that is older than the example gets it from the template.
-            None if on => {
-                let template = template(paths)?;
-                let example = parse(&template)
-                    .into_iter()
-                    .find(|example| example.name == *name)
-                    .ok_or_else(|| WizardError::NoExample(name.clone()))?;
-                let head = format!("\n## Example {name}: {}\n", example.about);
-                // The empty line keeps rules that are appended later out of the example.
-                let added = [&text, head.as_bytes(), &template[example.start..example.end], b"\n"].concat();
-                switch(&added, name, true).unwrap_or(added)
-            }
+            None if on => append_example(paths, &text, name)?,
             None => return Err(WizardError::NoExample(name.clone())),
         };
     }
@@ -131,6 +136,7 @@ pub(crate) fn edit_examples(
     let failed = || WizardError::io(format!("cannot write {}", file.display()));
     fs::create_dir_all(file.parent().unwrap_or(Path::new("/"))).map_err(failed())?;
     sys::replace(&file, &text, MODE).map_err(failed())?;
+
     let state = if on { "enabled" } else { "disabled" };
     for name in names {
         dialog.detail(&format!("The example {name} is {state} in {}.", file.display()))?;
@@ -230,6 +236,7 @@ pub(crate) fn remove_prepared(paths: &Paths) -> Result<(), WizardError> {
     local::remove(&file)
 }
 
+/// The text of the master's cf.main, or of its template if there is none yet.
 pub(crate) fn main_policy(paths: &Paths) -> Result<Vec<u8>, WizardError> {
     let file = paths.master().join("inputs/cf.main");
     match fs::read(&file) {

@@ -55,20 +55,20 @@ fn make_one(
     content: &PolicyValues,
 ) -> Result<PolicyFile, FilesError> {
     let old = read(&inputs.join(name))?;
+    // `None`: there is no file, or it lacks the wizard's line.
     let edited = old.as_ref().and_then(|old| match name {
         "cf.main" | "update.conf" => set_line(old, "policyhost", &content.policy_host),
         "cfservd.conf" => set_line(old, "domain_list", &content.domain_list),
         _ => Some(old.clone()),
     });
     let replaced = old.is_some() && edited.is_none();
-    let bytes = match edited {
+    let mut bytes = match edited {
         Some(bytes) => bytes,
         None => render(templates, name, content)?,
     };
-    let bytes = match name {
-        "cfrun.hosts" => with_clients(&bytes, &content.clients)?,
-        _ => bytes,
-    };
+    if name == "cfrun.hosts" {
+        bytes = with_clients(&bytes, &content.clients)?;
+    }
     Ok(PolicyFile { name, bytes, replaced })
 }
 
@@ -156,6 +156,7 @@ pub(crate) fn set_line(text: &[u8], name: &str, value: &str) -> Option<Vec<u8>> 
     done.then_some(out)
 }
 
+/// Replaces the value in a line of the form `name = ( value )`; `None` for any other line.
 fn edit(line: &[u8], name: &str, value: &str) -> Option<Vec<u8>> {
     let rest = line.trim_start().strip_prefix(name.as_bytes())?;
     let rest = rest.trim_start().strip_prefix(b"=")?;

@@ -20,7 +20,7 @@ use crate::error::WizardError;
 pub const USER: &str = "root";
 /// Bytes of a program's output that are kept.
 const MAX_OUTPUT: u64 = 64 * 1024;
-/// The programs in WORK/bin, where the policy expects them.
+/// The programs that the policy expects in `bin` below the work directory.
 const PROGRAMS: [&str; 5] = ["cfagent", "cfexecd", "cfservd", "cfrun", "cfkey"];
 
 /// Runs a program and waits for it. Output goes to a file, because a daemon that it starts would keep a pipe open.
@@ -36,34 +36,36 @@ pub(crate) fn run(paths: &Paths, program: &Path, args: &[&str]) -> Result<(), Wi
     }
 }
 
-/// As [`run`], for a program whose status and output matter. It leads a process group: signals from the terminal do not reach it.
+/// As [`run`], for a program whose status and output matter. The program leads its own process group, so that signals from the terminal
+/// do not reach it.
 pub(crate) fn capture(paths: &Paths, program: &Path, args: &[&str]) -> io::Result<ScriptOutput> {
     let dir = tmpdir(paths)?;
     let name = dir.join(format!(".said.{}", std::process::id()));
-    let mut said = fs::OpenOptions::new()
+    let mut output_file = fs::OpenOptions::new()
         .read(true)
         .write(true)
         .create_new(true)
         .mode(0o600)
         .open(&name)?;
-
     fs::remove_file(&name)?;
+
     let mut command = Command::new(program);
     command
         .args(args)
         .stdin(Stdio::null())
-        .stdout(said.try_clone()?)
-        .stderr(said.try_clone()?);
+        .stdout(output_file.try_clone()?)
+        .stderr(output_file.try_clone()?);
 
     let root = paths.at("/");
     if root != Path::new("/") {
         command.env("DSAU_ROOT", root);
     }
 
-    let status = child::code(child::wait_or_kill(&mut sys::spawn_group(&mut command)?, STEP_TIMEOUT)?);
-    said.rewind()?;
+    let mut process = sys::spawn_group(&mut command)?;
+    let status = child::code(child::wait_or_kill(&mut process, STEP_TIMEOUT)?);
+    output_file.rewind()?;
     let mut stdout = Vec::new();
-    said.take(MAX_OUTPUT).read_to_end(&mut stdout)?;
+    output_file.take(MAX_OUTPUT).read_to_end(&mut stdout)?;
     Ok(ScriptOutput {
         status,
         stdout,
@@ -172,7 +174,7 @@ pub(crate) fn lock(paths: &Paths) -> Result<lock::LockGuard, WizardError> {
         return Err(WizardError::Busy { process: holder(file) });
     }
 
-    // Only for the message above.
+    // The process ID serves only for the message of another wizard that finds the lock taken.
     let _ = file.set_len(0).and_then(|()| writeln!(&file, "{}", std::process::id()));
     Ok(lock::LockGuard(file))
 }
@@ -180,8 +182,10 @@ pub(crate) fn lock(paths: &Paths) -> Result<lock::LockGuard, WizardError> {
 /// The process in a lock file, and its terminal: ` (process 12 on /dev/pts/3)`.
 fn holder(file: File) -> String {
     let mut text = String::new();
-    let read = file.take(20).read_to_string(&mut text);
-    let Some(pid) = read.ok().and_then(|_| text.trim().parse::<u32>().ok()) else {
+    if file.take(20).read_to_string(&mut text).is_err() {
+        return String::new();
+    }
+    let Ok(pid) = text.trim().parse::<u32>() else {
         return String::new();
     };
     match fs::read_link(format!("/proc/{pid}/fd/0")) {
@@ -221,11 +225,11 @@ pub fn uses(name: &str, directory: &Path) -> bool {
 pub(crate) fn check_writable(paths: &Paths) -> Result<(), WizardError> {
     for dir in [paths.master(), paths.work(), paths.ppkeys(), paths.rc_cfservd()] {
         // A missing directory is created later, so its nearest existing parent counts.
-        let Some(there) = dir.ancestors().find(|dir| dir.exists()) else {
+        let Some(existing) = dir.ancestors().find(|dir| dir.exists()) else {
             continue;
         };
-        nix::unistd::access(there, nix::unistd::AccessFlags::W_OK)
-            .map_err(|errno| WizardError::io(format!("cannot write to {}", there.display()))(errno.into()))?;
+        nix::unistd::access(existing, nix::unistd::AccessFlags::W_OK)
+            .map_err(|errno| WizardError::io(format!("cannot write to {}", existing.display()))(errno.into()))?;
     }
     Ok(())
 }
@@ -244,7 +248,7 @@ pub fn run_agent(paths: &Paths) -> Result<(), WizardError> {
     )
 }
 
-/// Creates WORK/bin with links to the installed programs.
+/// Creates `bin` below the work directory, with links to the installed programs.
 pub(crate) fn link_programs(paths: &Paths) -> Result<(), WizardError> {
     let bin = paths.work_bin();
     let make = || -> io::Result<()> {
@@ -271,11 +275,11 @@ pub(crate) fn ensure_own_key(store: &KeyStore, addresses: &[IpAddr]) -> Result<P
     };
 
     // After a crash between the two files the public one can be missing or old.
-    let half = store.local().with_extension("pub");
+    let public_file = store.local().with_extension("pub");
     let pem = private.public().pem();
-    if fs::read(&half).ok().as_deref() != Some(pem.as_bytes()) {
-        sys::replace(&half, pem.as_bytes(), 0o644)
-            .map_err(WizardError::io(format!("cannot write {}", half.display())))?;
+    if fs::read(&public_file).ok().as_deref() != Some(pem.as_bytes()) {
+        sys::replace(&public_file, pem.as_bytes(), 0o644)
+            .map_err(WizardError::io(format!("cannot write {}", public_file.display())))?;
     }
     trust(store, addresses, &private.public())?;
     Ok(private.public())

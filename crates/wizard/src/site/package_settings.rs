@@ -1,4 +1,4 @@
-//! What the administrator says about the package: storage and address.
+//! The settings of the cluster package `csync`, as which a highly available master runs: its storage and its address.
 //!
 //! The values become part of a shell script that root runs, so only characters without a meaning for the shell are valid.
 
@@ -15,7 +15,7 @@ use crate::names::{self, ResolvedHost};
 /// The directory of the package files, the same on all members.
 pub(crate) const PACKAGE_DIR: &str = "/etc/cmcluster/csync";
 
-/// Before the name of a DRBD resource, in the place of a volume group.
+/// The prefix that marks a DRBD resource in the place of a volume group.
 pub(crate) const DRBD: &str = "drbd:";
 
 pub(crate) const VOLUME_GROUP: Field = Field {
@@ -108,7 +108,7 @@ pub struct PackageSettings {
     pub subnet: String,
 }
 
-/// The package files with their mode.
+/// The contents of the two files that define the package.
 pub(crate) struct PackageFiles {
     /// `csync.conf`
     pub conf: Vec<u8>,
@@ -138,11 +138,13 @@ impl PackageSettings {
 
     /// Checks one setting of an answer file.
     pub(crate) fn check(key: &str, value: &str) -> Result<String, String> {
-        let field = FIELDS.iter().find(|field| field.key == key);
-        field.map_or_else(|| Err(format!("unknown setting {key}")), |field| field.check(value))
+        match FIELDS.iter().find(|field| field.key == key) {
+            Some(field) => field.check(value),
+            None => Err(format!("unknown setting {key}")),
+        }
     }
 
-    /// From checked values by the names of the answer file. An error names what is missing.
+    /// Builds the settings from `value`, which returns the checked value for a key of the answer file. An error names what is missing.
     pub(crate) fn from_values(value: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
         let needed = |field: &Field| value(field.key).ok_or_else(|| format!("{} is missing", field.key));
         Ok(PackageSettings {
@@ -158,6 +160,7 @@ impl PackageSettings {
         })
     }
 
+    /// The values in the order of [`FIELDS`].
     fn values(&self) -> [String; 7] {
         [
             self.volume_group.clone().unwrap_or_default(),
@@ -191,6 +194,7 @@ impl PackageSettings {
 
     /// Reads the lines `NAME[0]="value"` of a control script.
     fn from_script(script: &[u8]) -> Option<Self> {
+        // The variables of the script, in the order of `FIELDS`.
         let names = ["VG", "LV", "FS", "FS_MOUNT_OPT", "FS_TYPE", "IP", "SUBNET"];
         let value = |key: &str| {
             let (field, name) = FIELDS.iter().zip(names).find(|(field, _)| field.key == key)?;
@@ -205,9 +209,9 @@ impl PackageSettings {
     /// Makes the package files from their templates.
     pub(crate) fn files(&self, paths: &Paths) -> Result<PackageFiles, WizardError> {
         let mut values = Values::default();
-        let own = FIELDS.iter().map(|field| field.token).zip(self.values());
-        let none = ["SG_PKG_FS_UMOUNT_OPT", "SG_PKG_FS_FSCK_OPT"].map(|token| (token, String::new()));
-        for (token, value) in own.chain(none) {
+        let settings = FIELDS.iter().map(|field| field.token).zip(self.values());
+        let unused = ["SG_PKG_FS_UMOUNT_OPT", "SG_PKG_FS_FSCK_OPT"].map(|token| (token, String::new()));
+        for (token, value) in settings.chain(unused) {
             values
                 .set(token, value.as_str())
                 .map_err(|e| FilesError::InvalidValue(e.to_string()))?;
@@ -226,6 +230,7 @@ impl PackageSettings {
     }
 }
 
+/// Checks an absolute path. `what` says in the error what was expected.
 fn path(what: &str, value: &str) -> Result<String, String> {
     let plain = |b: u8| b.is_ascii_alphanumeric() || b"/._-+:@".contains(&b);
     let valid = value.len() > 1 && value.starts_with('/') && value.bytes().all(plain);

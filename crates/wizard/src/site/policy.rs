@@ -15,7 +15,8 @@ use crate::error::WizardError;
 use crate::names::{ResolvedHost, domain_list};
 use crate::remote::logins;
 
-/// Writes the policy files to the master's directory and to the local copy.
+/// Generates the policy files for a master with these `clients`, and writes them with [`write_policy_files`]. `reached`: the clients that
+/// this run has logged in to.
 pub(crate) fn write_master_policy(
     paths: &Paths,
     remote: &dyn ScriptRunner,
@@ -25,25 +26,25 @@ pub(crate) fn write_master_policy(
     reached: &[String],
 ) -> Result<Vec<PolicyFile>, WizardError> {
     let inputs = paths.master().join("inputs");
-    let mut made = files::make(&paths.templates(), &inputs, &policy_values(master, clients))?;
-    if let Some(hosts) = made.iter_mut().find(|made| made.name == "cfrun.hosts") {
+    let mut policy_files = files::make(&paths.templates(), &inputs, &policy_values(master, clients))?;
+    if let Some(hosts) = policy_files.iter_mut().find(|file| file.name == "cfrun.hosts") {
         hosts.bytes = logins::note_logins(remote, &hosts.bytes, reached);
     }
     private_dir(&paths.master().join("master_files"))
         .map_err(WizardError::io("cannot create the directory for golden files"))?;
-    for made in &made {
-        if made.replaced {
+    for file in &policy_files {
+        if file.replaced {
             dialog.note(&format!(
                 "{} was missing the wizard's setting and was recreated from its template; the old file is in the backup.",
-                made.name
+                file.name
             ));
         }
     }
 
-    let made = write_policy_files(paths, made)?;
+    let policy_files = write_policy_files(paths, policy_files)?;
     staging::renew_hosts(paths, reached)?;
     staging::enable_requested(paths)?;
-    Ok(made)
+    Ok(policy_files)
 }
 
 /// Removes clients from cfrun.hosts, and from cfservd.conf the domains that no other client needs.
@@ -61,11 +62,7 @@ pub(crate) fn remove_from_policy(paths: &Paths, master: &ResolvedHost, names: &[
 pub(crate) fn update_domains(paths: &Paths, master: &ResolvedHost) -> Result<(), WizardError> {
     let inputs = paths.master().join("inputs");
     let clients = CurrentConfig::read(paths)?.clients;
-    let domains = domain_list(
-        [master.name.as_str()]
-            .into_iter()
-            .chain(clients.iter().map(String::as_str)),
-    );
+    let domains = policy_values(master, &clients).domain_list;
     if let Some(conf) = files::with_domains(&inputs, &domains)? {
         write_policy_file(paths, "cfservd.conf", &conf)?;
     }
@@ -85,23 +82,24 @@ pub(crate) fn policy_values(master: &ResolvedHost, clients: &[String]) -> Policy
 
 /// Writes policy files to the master's directory and to the local copy. Returns them as clients get them: with staging, those
 /// of the default revision with the wizard's settings.
-pub fn write_policy_files(paths: &Paths, mut made: Vec<PolicyFile>) -> Result<Vec<PolicyFile>, WizardError> {
+pub fn write_policy_files(paths: &Paths, mut policy_files: Vec<PolicyFile>) -> Result<Vec<PolicyFile>, WizardError> {
     let write = |path: PathBuf, bytes: &[u8]| {
-        let noted = Backups::at(paths.backups()).note_written(&path, bytes);
-        noted.map_err(WizardError::io("cannot write to the backup"))?;
+        Backups::at(paths.backups())
+            .note_written(&path, bytes)
+            .map_err(WizardError::io("cannot write to the backup"))?;
         std::fs::create_dir_all(path.parent().unwrap_or(&path))
             .and_then(|()| sys::replace(&path, bytes, files::MODE))
             .map_err(WizardError::io(format!("cannot write {}", path.display())))
     };
-    for file in &made {
+    for file in &policy_files {
         write(paths.master().join("inputs").join(file.name), &file.bytes)?;
     }
     staging::publish_settings(paths)?;
-    for file in &mut made {
+    for file in &mut policy_files {
         file.bytes = staging::served_policy(paths, None, file.name)?;
         write(paths.inputs().join(file.name), &file.bytes)?;
     }
-    Ok(made)
+    Ok(policy_files)
 }
 
 /// As [`write_policy_files`], for one file.

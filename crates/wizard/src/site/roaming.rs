@@ -1,4 +1,7 @@
 //! `--enable roaming` and `--disable roaming`.
+//!
+//! With roaming, the master stores the key of each client under the client's name, and accepts it from any address. Without roaming,
+//! a key is accepted only from the addresses that it is stored for.
 
 use std::fs;
 
@@ -15,25 +18,28 @@ use crate::names::{NameService, ResolvedHost};
 
 /// The name for `--enable` and `--disable`.
 pub(crate) const NAME: &str = "roaming";
-/// Its line in `--examples`.
+/// The description in `--examples`.
 pub(crate) const ABOUT: &str = "clients are recognized by their keys, at any address.";
 /// The setting in cfrun.hosts.
 const SETTING: &str = "hostnamekeys";
 
-/// cfrun.hosts with the setting at its top, or without it.
+/// The text of cfrun.hosts with the setting at its top if `on`, and otherwise without the setting.
 fn with_setting(old: &[u8], on: bool) -> Vec<u8> {
     let (format, text) = TextFormat::read(old).unwrap_or((TextFormat::default(), old.into()));
     let is_setting = |line: &[u8]| {
         line.split_once_str("=")
             .is_some_and(|(key, _)| key.trim() == SETTING.as_bytes())
     };
-    let line = format!("{SETTING} = true{}", format.line_end());
-    let kept = text.lines_with_terminator().filter(|line| !is_setting(line));
-    let new = bstr::concat(on.then_some(line.as_bytes()).into_iter().chain(kept));
+
+    let mut new = Vec::new();
+    if on {
+        new.extend(format!("{SETTING} = true{}", format.line_end()).bytes());
+    }
+    new.extend(text.lines_with_terminator().filter(|line| !is_setting(line)).flatten());
     format.write(&new).unwrap_or(new)
 }
 
-/// Changes the setting alone.
+/// Changes the setting in cfrun.hosts, and leaves the keys as they are.
 pub(crate) fn set_roaming(paths: &Paths, on: bool) -> Result<(), WizardError> {
     if on == is_roaming(paths) {
         return Ok(());
@@ -62,13 +68,14 @@ pub(crate) fn switch_roaming(
         problems = name_keys(names, &mut trust, &site.clients)?;
     } else {
         for named in trust.store.all_named() {
-            let is_at_home = names
+            let has_stored_address = names
                 .addresses(&named.name)
                 .iter()
-                .any(|now| named.addresses.contains(now));
-            let problem = format!("{} has another address now: add it again.", named.name);
-            problems.extend((!is_at_home).then_some(problem));
-            trust.unname(&named.name)?;
+                .any(|address| named.addresses.contains(address));
+            if !has_stored_address {
+                problems.push(format!("{} has another address now: add it again.", named.name));
+            }
+            trust.remove_name(&named.name)?;
         }
     }
 
@@ -77,10 +84,13 @@ pub(crate) fn switch_roaming(
     } else {
         "Roaming is disabled: each key is accepted only from the addresses that it is stored for."
     })?;
-    Ok(problems.iter().try_for_each(|problem| dialog.line(problem))?)
+    for problem in &problems {
+        dialog.line(problem)?;
+    }
+    Ok(())
 }
 
-/// Names the keys that are stored for the addresses of clients. Returns a sentence for each client that is left out.
+/// Stores the key of each client under its name too. Returns a message for each client for which that is not possible.
 fn name_keys(names: &dyn NameService, trust: &mut Trust<'_>, clients: &[String]) -> Result<Vec<String>, WizardError> {
     let own = trust.store.load_local()?.public();
     let mut found = Vec::new();
@@ -88,9 +98,11 @@ fn name_keys(names: &dyn NameService, trust: &mut Trust<'_>, clients: &[String])
     for name in clients.iter().filter(|name| !trust.has_name(name)) {
         let mut addresses = names.addresses(name);
         let key = trust.store.key_of(name, &addresses);
+        // With an empty name, the key is looked up by the address alone.
         addresses.retain(|address| trust.store.key_of("", &[*address]) == key);
         let name = name.clone();
         match key {
+            // The members of the master's cluster share its key.
             Some(key) if key == own => {}
             Some(key) => found.push((ResolvedHost { name, addresses }, key)),
             None => problems.push(format!("No key is stored for the address of {name}: add it again.")),
@@ -98,16 +110,16 @@ fn name_keys(names: &dyn NameService, trust: &mut Trust<'_>, clients: &[String])
     }
 
     for (host, key) in &found {
-        let twin = found.iter().find(|(other, its)| its == key && other.name != host.name);
-        match twin
-            .map(|(other, _)| other.name.as_str())
-            .or(trust.other_owner(&host.name, key))
-        {
+        let twin = found
+            .iter()
+            .find(|(other, other_key)| other_key == key && other.name != host.name)
+            .map(|(other, _)| other.name.as_str());
+        match twin.or(trust.other_owner(&host.name, key)) {
             Some(other) => problems.push(format!(
                 "{} has the same key as {other}, and stays bound to its address.",
                 host.name
             )),
-            None => trust.name(host, key)?,
+            None => trust.add_name(host, key)?,
         }
     }
     Ok(problems)

@@ -5,10 +5,10 @@ use dsau_master::{Master, secrets};
 
 /// The name for `--enable`.
 pub(crate) const NAME: &str = "secrets";
-/// Its line in `--examples`.
+/// The description in `--examples`.
 pub(crate) const ABOUT: &str = "the master decrypts files of age for the hosts of their class.";
 
-/// Before the master is set up: the one that this system will be.
+/// The master on this system. Before it is set up, this is the single master that the system will become.
 pub(crate) fn master(paths: &Paths) -> Master {
     Master::find(paths).unwrap_or_else(|_| Master::single(paths))
 }

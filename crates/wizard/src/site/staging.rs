@@ -17,7 +17,7 @@ use crate::error::WizardError;
 
 /// The name for `--enable` and `--disable`.
 pub(crate) const NAME: &str = "staging";
-/// Its line in `--examples`.
+/// The description in `--examples`.
 pub(crate) const ABOUT: &str = "clients get what was pushed to them, never the working tree.";
 
 /// The master, if it runs here and has staging.
@@ -25,12 +25,12 @@ pub(crate) fn staged_master(paths: &Paths) -> Option<Master> {
     Master::find(paths).ok().filter(staging::is_enabled)
 }
 
-/// `None` without staging, and if they cannot be read.
+/// The table of which revision each host gets; `None` without staging, or if the table cannot be read.
 pub(crate) fn targets(paths: &Paths) -> Option<staging::Targets> {
     staging::Targets::read(&staged_master(paths)?).ok()?
 }
 
-/// What an administrator would not expect of the revision of a client that has just been added.
+/// A note for a client that has just been added, if it gets no revision yet, or if the hosts do not all have the same one.
 pub(crate) fn revision_note(targets: &staging::Targets, name: &str) -> Option<String> {
     if targets.is_waiting(name) {
         return Some(format!(
@@ -41,7 +41,7 @@ pub(crate) fn revision_note(targets: &staging::Targets, name: &str) -> Option<St
     (targets.current().len() > 1).then(|| format!("{name} gets revision {number}; other hosts have different ones."))
 }
 
-/// Exists if staging was enabled before the master was set up.
+/// This file exists if staging was enabled before the master was set up.
 fn request_file(paths: &Paths) -> PathBuf {
     paths.wizard_answers().with_file_name("csync_wizard.staging")
 }
@@ -51,7 +51,7 @@ pub(crate) fn is_wanted(paths: &Paths) -> bool {
     request_file(paths).exists() || staged_master(paths).is_some()
 }
 
-/// A policy file as a host gets it; `None`: as a new host does.
+/// The policy file `name` as `host` gets it, or without a host, as a new one does.
 pub(crate) fn served_policy(paths: &Paths, host: Option<&str>, name: &str) -> Result<Vec<u8>, WizardError> {
     if name != "cfrun.hosts"
         && let Some(master) = staged_master(paths)
@@ -63,7 +63,7 @@ pub(crate) fn served_policy(paths: &Paths, host: Option<&str>, name: &str) -> Re
     fs::read(&path).map_err(WizardError::io(format!("cannot read {}", path.display())))
 }
 
-/// A golden file that is kept private only by a rule which agents before 0.4.0 skip.
+/// One of the distributed files that are kept private only by a rule which agents before 0.4.0 skip, if there is any.
 pub(crate) fn file_that_old_clients_open(paths: &Paths) -> Result<Option<String>, WizardError> {
     let Ok(master) = Master::find(paths) else {
         return Ok(None);
@@ -80,10 +80,14 @@ pub(crate) fn publish_settings(paths: &Paths) -> Result<(), WizardError> {
     };
 
     let files = files::NAMES.map(|name| format!("inputs/{name}"));
+    // Returns the new text of a file in a revision, or `None` to leave it as it is.
     let mut edit = |path: &str, old: &[u8]| {
         let setting = own_setting(path.strip_prefix("inputs/")?)?;
         let new = value(&fs::read(master.tree().join(path)).ok()?, setting)?;
-        (value(old, setting)? != new).then(|| set_line(old, setting, &new))?
+        if value(old, setting)? == new {
+            return None;
+        }
+        set_line(old, setting, &new)
     };
     staging::amend(
         &master,

@@ -1,4 +1,7 @@
-//! The keys of clients on the master: by address, and with roaming also by name.
+//! The public keys of clients that the master trusts.
+//!
+//! Each key is stored for the addresses of its client. With *roaming*, it is also stored under the client's name, and is then accepted
+//! from any address.
 
 use std::cell::OnceCell;
 use std::fs;
@@ -41,7 +44,7 @@ impl<'a> Trust<'a> {
         }
     }
 
-    /// Another host that is known by this key.
+    /// The name of a host other than `name` under which this key is stored.
     pub fn other_owner(&self, name: &str, key: &PublicKey) -> Option<&str> {
         self.named
             .iter()
@@ -73,16 +76,16 @@ impl<'a> Trust<'a> {
         local::trust(&self.store, &host.addresses, key)?;
         // Members of the master's cluster share its key.
         if self.is_roaming && self.store.load_local()?.public() != *key {
-            self.name(host, key)?;
+            self.add_name(host, key)?;
         } else {
-            self.unname(&host.name)?;
+            self.remove_name(&host.name)?;
         }
 
-        let left: Vec<IpAddr> = earlier
+        let abandoned: Vec<IpAddr> = earlier
             .into_iter()
             .filter(|old| !host.addresses.contains(old))
             .collect();
-        local::distrust(&self.store, &left)
+        local::distrust(&self.store, &abandoned)
     }
 
     /// Removes the key of a host wherever it is stored, and no key of another host that is stored by name.
@@ -92,7 +95,7 @@ impl<'a> Trust<'a> {
         let is_free = |address: &&IpAddr| self.named.iter().all(|other| !other.addresses.contains(address));
         addresses.extend(host.addresses.iter().filter(is_free));
         local::distrust(&self.store, &addresses)?;
-        self.unname(&host.name)
+        self.remove_name(&host.name)
     }
 
     /// All addresses for which the key with this name is stored.
@@ -105,8 +108,8 @@ impl<'a> Trust<'a> {
             .get_or_init(|| self.store.all_trusted().unwrap_or_default());
         trusted
             .iter()
-            .filter(|one| one.user == USER && one.key == named.key)
-            .map(|one| one.address)
+            .filter(|entry| entry.user == USER && entry.key == named.key)
+            .map(|entry| entry.address)
             .collect()
     }
 
@@ -125,7 +128,7 @@ impl<'a> Trust<'a> {
         self.named.iter().any(|named| same_host(&named.name, name))
     }
 
-    /// The one name of a key that is this full or short name.
+    /// The name of the stored key that a full or short name can mean; `None` unless there is exactly one.
     pub fn name_like(&self, name: &str) -> Option<String> {
         let mut alike = self
             .named
@@ -140,7 +143,7 @@ impl<'a> Trust<'a> {
     /// Stores the key of a host, and what is known about its machine, under a further name.
     pub fn copy_name(&mut self, old: &str, new: &str) -> Result<(), WizardError> {
         for directory in [Location::directory(self.paths), Machine::directory(self.paths)] {
-            // The next connection records them again.
+            // A failure does no harm, because the client's next connection writes these records again.
             let _ = fs::copy(directory.join(old), directory.join(new));
         }
 
@@ -150,21 +153,21 @@ impl<'a> Trust<'a> {
             return Ok(());
         };
 
-        self.name(
-            &ResolvedHost {
-                name: new.into(),
-                addresses,
-            },
-            &key,
-        )
+        let host = ResolvedHost {
+            name: new.into(),
+            addresses,
+        };
+        self.add_name(&host, &key)
     }
 
+    /// Removes a named key from the list in memory, and leaves its files.
     fn take(&mut self, name: &str) -> Option<NamedKey> {
         let position = self.named.iter().position(|named| same_host(&named.name, name))?;
         Some(self.named.swap_remove(position))
     }
 
-    pub fn name(&mut self, host: &ResolvedHost, key: &PublicKey) -> Result<(), WizardError> {
+    /// Stores a key under the name of its host.
+    pub fn add_name(&mut self, host: &ResolvedHost, key: &PublicKey) -> Result<(), WizardError> {
         let named = NamedKey {
             name: host.name.clone(),
             key: *key,
@@ -175,8 +178,8 @@ impl<'a> Trust<'a> {
         Ok(())
     }
 
-    /// Leaves the key of a host to its addresses.
-    pub fn unname(&mut self, name: &str) -> Result<(), WizardError> {
+    /// Removes the key that is stored under a name, and the host's last location. The key stays trusted for its addresses.
+    pub fn remove_name(&mut self, name: &str) -> Result<(), WizardError> {
         self.take(name);
         Location::forget(self.paths, name);
         self.store.named_file(name).map_or(Ok(()), |file| local::remove(&file))

@@ -6,7 +6,7 @@ use dsau_base::sys::accounts::caller;
 use dsau_setup::backup::Backups;
 use dsau_setup::dialog::Dialog;
 
-use super::journal::{Interrupted, Journal, files_to_save};
+use super::journal::{Journal, OpenRun, files_to_save};
 use super::rollback::roll_back;
 use super::run::Run;
 use super::{journal_copy, policy_place, steps};
@@ -27,25 +27,26 @@ pub(crate) fn set_up_run(
 ) -> Result<(), WizardError> {
     let journal = run.journal.clone();
     let keys = run.keys();
-    let stop = run.answers().action == Action::Master && run.answers().package.is_none();
-    transact(env, dialog, options, &journal, &keys, stop, |dialog| {
+    let stops_server = run.answers().action == Action::Master && run.answers().package.is_none();
+    transact(env, dialog, options, &journal, &keys, stops_server, |dialog| {
         steps::run_all(env, dialog, options, run)
     })
 }
 
 /// Writes the journal, saves the files, calls `change`, and rolls everything back if that fails. `keys`: the addresses
-/// whose trusted keys may change. `stop`: cfservd must not run meanwhile.
+/// whose trusted keys may change. `stops_server`: cfservd must not run meanwhile.
 pub(crate) fn transact<R>(
     env: Environment<'_>,
     dialog: &mut dyn Dialog,
     options: &Options,
     journal: &Journal,
     keys: &[IpAddr],
-    stop: bool,
+    stops_server: bool,
     change: impl FnOnce(&mut dyn Dialog) -> Result<R, WizardError>,
 ) -> Result<R, WizardError> {
     let saved_files = files_to_save(env.paths, &journal.touched, keys)?;
     let mut journal = journal.clone();
+    // A recovery needs the ssh users and ports of the clients that have any.
     journal.logins = journal
         .touched
         .iter()
@@ -56,7 +57,7 @@ pub(crate) fn transact<R>(
     journal.no_run = options.no_run;
     journal.store(env.paths)?;
 
-    let run = Interrupted {
+    let run = OpenRun {
         journal: journal.clone(),
         backups: Backups::at(env.paths.backups()),
         is_copy: false,
@@ -69,11 +70,12 @@ pub(crate) fn transact<R>(
         journal_copy::end_run(env, &run)?;
         return Err(error);
     }
-    if stop {
+    if stops_server {
         dialog.progress(&text::saved_at(&run.backups.dir().display().to_string()));
     }
 
-    let stopped = if stop && journal.running {
+    // The change runs only if cfservd could be stopped; a failure of either is rolled back.
+    let stopped = if stops_server && journal.was_running {
         local::service(env.paths, "stop")
     } else {
         Ok(())
@@ -100,9 +102,9 @@ pub(crate) fn transact<R>(
     }
 }
 
-/// The command line does not show what was chosen in the menu or in an answer file.
+/// Writes the change to the system log, because the logged command line does not show what was chosen in the menu or in an answer file.
 pub(crate) fn log_change(journal: &Journal) {
-    let change = match journal.answers.as_ref().map(|answers| answers.action) {
+    let change = match journal.action() {
         Some(Action::Master) => "set up the master",
         Some(Action::Add) => "add clients",
         Some(Action::Remove) => "remove clients",

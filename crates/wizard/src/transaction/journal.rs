@@ -17,10 +17,10 @@ use crate::error::WizardError;
 use crate::remote::logins;
 use crate::site::answers::{Action, Answers};
 use crate::site::files;
-use crate::site::package_settings::PACKAGE_DIR;
+use crate::site::package_settings::{PACKAGE_DIR, PackageSettings};
 use crate::site::trust::Trust;
 
-/// Its name, beside the answer file.
+/// The file name of the journal, which lies beside the answer file.
 pub(super) const FILE: &str = "csync_wizard.journal";
 
 /// The start-up file of cfservd in a backup.
@@ -31,15 +31,15 @@ const LOCAL_PREFIX: &str = "local_";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Journal {
     /// Identifies the run, here and on the clients.
-    pub run: String,
+    pub run_id: String,
     /// `None`: the run can only be rolled back.
     pub answers: Option<Answers>,
-    /// The fully qualified names of the clients that it changes.
+    /// The fully qualified names of the clients that the run changes.
     pub touched: Vec<String>,
     /// `USER@HOST:PORT` for those of them that have a user or a port.
     pub logins: Vec<String>,
     /// cfservd was running before.
-    pub running: bool,
+    pub was_running: bool,
     /// `--no-run` was given.
     pub no_run: bool,
     /// The run makes the package of the cluster: taking it back deletes the package.
@@ -53,13 +53,13 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    pub fn new(answers: Option<Answers>, touched: Vec<String>, running: bool) -> Self {
+    pub fn new(answers: Option<Answers>, touched: Vec<String>, was_running: bool) -> Self {
         let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
         Journal {
-            run: format!("{}.{}", now.as_nanos(), std::process::id()),
+            run_id: format!("{}.{}", now.as_nanos(), std::process::id()),
             answers,
             touched,
-            running,
+            was_running,
             ..Journal::default()
         }
     }
@@ -88,10 +88,10 @@ impl Journal {
         for setting in file.settings() {
             let value = setting.value.to_string();
             match setting.key {
-                "RUN" => journal.run = value,
+                "RUN" => journal.run_id = value,
                 "TOUCHED" => journal.touched.push(value),
                 "SSH_PORT" => journal.logins.push(value),
-                "RUNNING" => journal.running = value == "1",
+                "RUNNING" => journal.was_running = value == "1",
                 "NO_RUN" => journal.no_run = value == "1",
                 // Version 0.3 has recorded names that it refused.
                 "CLIENT" if logins::parse(&value).is_none() => {}
@@ -99,6 +99,7 @@ impl Journal {
                 "NEW_PACKAGE" => journal.new_package = value == "1",
                 "ORIGIN" => journal.origin = Some(value),
                 "MEMBER" => journal.members.push(value),
+                // All other settings are those of an answer file.
                 key => text.push_str(&format!("{key}=\"{value}\"\n")),
             }
         }
@@ -116,8 +117,8 @@ impl Journal {
         let number = i32::from;
         text.push_str(&format!(
             "RUN={}\nRUNNING={}\nNEW_PACKAGE={}\nSWITCHING={}\n",
-            self.run,
-            number(self.running),
+            self.run_id,
+            number(self.was_running),
             number(self.new_package),
             number(self.switching)
         ));
@@ -157,9 +158,18 @@ impl Journal {
         }
     }
 
+    /// What the run does; `None` if it restores a backup.
+    pub fn action(&self) -> Option<Action> {
+        self.answers.as_ref().map(|answers| answers.action)
+    }
+
+    /// The cluster package that the run sets the master up as.
+    pub fn package(&self) -> Option<&PackageSettings> {
+        self.answers.as_ref()?.package.as_ref()
+    }
     /// The action in the past progressive, for messages.
     pub fn doing(&self) -> &'static str {
-        match self.answers.as_ref().map(|answers| answers.action) {
+        match self.action() {
             Some(Action::Master) => "was setting up the master server",
             Some(Action::Add) => "was adding clients",
             Some(Action::Remove) => "was removing clients",
@@ -169,12 +179,12 @@ impl Journal {
     }
 }
 
-/// A run that has not ended.
-pub(crate) struct Interrupted {
+/// A run that has not ended: it is in progress, or was interrupted.
+pub(crate) struct OpenRun {
     pub journal: Journal,
-    /// What it saved.
+    /// The files that the run has saved.
     pub backups: Backups,
-    /// It was started on another member of the cluster.
+    /// Whether the run was started on another member of the cluster, so that journal and backups are copies.
     pub is_copy: bool,
 }
 

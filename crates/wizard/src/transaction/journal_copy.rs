@@ -1,7 +1,7 @@
-//! Copies of the journal on the other members, so that each of them can finish a run or take it back when the one that it was
-//! started on is gone.
+//! Copies of a run's journal on the other members of the master's cluster. With them, any member can finish the run or roll it back if
+//! the *origin*, the member on which it was started, is gone.
 //!
-//! All members get the copy before the first change, and lose it at the end. While one has it, the run may have to be recovered.
+//! All members get the copy before the first change, and lose it at the end. While a member has one, the run may have to be recovered.
 
 use std::fs;
 use std::io;
@@ -12,7 +12,7 @@ use dsau_setup::backup::Backups;
 use dsau_setup::dialog::Dialog;
 use dsau_setup::remote::ScriptRunner;
 
-use super::journal::{self, Interrupted, Journal};
+use super::journal::{self, Journal, OpenRun};
 use crate::cluster::lookup::own_cluster;
 use crate::cluster::node_step;
 use crate::context::Environment;
@@ -45,7 +45,7 @@ fn copy_dir(paths: &Paths) -> PathBuf {
 
 /// Gives journal and saved files to the other members. Where the run makes the package, or changes all members, all of them
 /// must get it.
-pub(super) fn copy_journal(paths: &Paths, remote: &dyn ScriptRunner, run: &Interrupted) -> Result<(), WizardError> {
+pub(super) fn copy_journal(paths: &Paths, remote: &dyn ScriptRunner, run: &OpenRun) -> Result<(), WizardError> {
     let journal = &run.journal;
     if journal.members.is_empty() {
         return Ok(());
@@ -53,14 +53,11 @@ pub(super) fn copy_journal(paths: &Paths, remote: &dyn ScriptRunner, run: &Inter
 
     let tmp = local::tmpdir(paths).map_err(WizardError::io("cannot read the journal"))?;
     let parts = [(run.backups.dir(), "."), (&tmp, journal::FILE)];
+    // The directories `v_*` hold earlier backups.
     let archive = bundle::pack(&parts, &|name| name.starts_with(b"v_"))?;
     let mut nodes = fleet::named(remote, &journal.members);
-    nodes.all(|node| client::copy_run(&node.host.name, archive.clone()));
-    if journal
-        .answers
-        .as_ref()
-        .is_some_and(|answers| answers.package.is_some())
-    {
+    nodes.run(|node| client::copy_run(&node.host.name, archive.clone()));
+    if journal.package().is_some() {
         Ok(node_step::all_done(&mut nodes)?)
     } else {
         Ok(())
@@ -77,7 +74,7 @@ pub(crate) fn copy_next_keys(paths: &Paths, remote: &dyn ScriptRunner, journal: 
     let parts = [(&*keys, "next.priv"), (&keys, "next.pub"), (&tmp, journal::FILE)];
     let archive = bundle::pack(&parts, &|_| false)?;
     let mut nodes = fleet::named(remote, &journal.members);
-    nodes.all(|node| client::copy_run(&node.host.name, archive.clone()));
+    nodes.run(|node| client::copy_run(&node.host.name, archive.clone()));
     Ok(node_step::all_done(&mut nodes)?)
 }
 
@@ -92,7 +89,7 @@ pub(crate) fn take_next_keys(paths: &Paths) -> Result<(), WizardError> {
 }
 
 /// Ends a run: nobody has to recover it any more.
-pub(crate) fn end_run(env: Environment<'_>, run: &Interrupted) -> Result<(), WizardError> {
+pub(crate) fn end_run(env: Environment<'_>, run: &OpenRun) -> Result<(), WizardError> {
     run.backups
         .finish()
         .map_err(WizardError::io("cannot finish the backup"))?;
@@ -106,7 +103,7 @@ pub(crate) fn end_run(env: Environment<'_>, run: &Interrupted) -> Result<(), Wiz
         .cloned()
         .collect();
     // A member that cannot be reached now will ask the others before it uses its copy.
-    fleet::named(env.remote, &others).all(|node| client::end_run(&node.host.name, &journal.run));
+    fleet::named(env.remote, &others).run(|node| client::end_run(&node.host.name, &journal.run_id));
 
     // This is done last: after an interruption, the next wizard here needs the journal to complete this step.
     if run.is_copy {
@@ -129,8 +126,8 @@ fn drop_copy(paths: &Paths) -> Result<(), WizardError> {
 pub(crate) fn was_recovered(remote: &dyn ScriptRunner, journal: &Journal) -> bool {
     let mut nodes = fleet::named(remote, &journal.members);
     let mut states = Vec::new();
-    nodes.each(
-        |node| Ok(client::run_state(&node.host.name, &journal.run)),
+    nodes.run_and_store(
+        |node| Ok(client::run_state(&node.host.name, &journal.run_id)),
         |_, state| states.push(state),
     );
     !states.is_empty() && states.iter().all(|state| *state == RunState::Ended)
@@ -142,8 +139,8 @@ fn has_ended(names: &dyn NameService, remote: &dyn ScriptRunner, journal: &Journ
     let others = journal.members.iter().filter(|node| **node != here && *node != origin);
     let mut nodes = fleet::named(remote, &others.cloned().collect::<Vec<_>>());
     let mut ended = false;
-    nodes.each(
-        |node| Ok(client::run_state(&node.host.name, &journal.run)),
+    nodes.run_and_store(
+        |node| Ok(client::run_state(&node.host.name, &journal.run_id)),
         |_, state| ended |= state == RunState::Ended,
     );
     ended
@@ -153,33 +150,34 @@ fn has_ended(names: &dyn NameService, remote: &dyn ScriptRunner, journal: &Journ
 pub(crate) fn restore_this_member(
     env: Environment<'_>,
     dialog: &mut dyn Dialog,
-    run: &Interrupted,
+    run: &OpenRun,
 ) -> Result<(), WizardError> {
     let journal = &run.journal;
+    // This file has the ID of the run for which this member has saved its state.
     let saved = fs::read_to_string(env.paths.work().join("wizard.before/run")).unwrap_or_default();
-    let package = journal.answers.as_ref().and_then(|answers| answers.package.as_ref());
-    if let Some(package) = package
+    if let Some(package) = journal.package()
         && journal.new_package
-        && saved.trim() == journal.run
+        && saved.trim() == journal.run_id
     {
         let here = own_short_name(env.names)?;
         let this = ThisNode::new(env.host, env.paths);
-        let restored = node_step::restore(&here, &journal.run, package).run(&this);
-        restored.map_err(|source| ClusterError::node(&here, source))?;
+        node_step::restore(&here, &journal.run_id, package)
+            .run(&this)
+            .map_err(|source| ClusterError::node(&here, source))?;
         dialog.note("The last run of this wizard was rolled back on another member. Rolling back this member now.");
     }
     end_run(env, run)
 }
 
-/// A run that was interrupted on another member.
-pub(crate) fn interrupted_elsewhere(env: Environment<'_>) -> Result<Option<Interrupted>, WizardError> {
+/// The run that was interrupted on another member, if this one has a copy of its journal. The copy of a run that has ended is removed.
+pub(crate) fn interrupted_elsewhere(env: Environment<'_>) -> Result<Option<OpenRun>, WizardError> {
     let dir = copy_dir(env.paths);
     let Some(journal) = Journal::load_file(&dir.join(journal::FILE))? else {
         return Ok(None);
     };
 
     let origin = journal.origin.clone().unwrap_or_default();
-    match client::run_state(&origin, &journal.run).run(env.remote) {
+    match client::run_state(&origin, &journal.run_id).run(env.remote) {
         Ok(RunState::Open) => {}
         Ok(RunState::Ended) => return drop_copy(env.paths).map(|()| None),
         Ok(RunState::Busy) => return Err(WizardError::BusyOnMember(origin)),
@@ -196,7 +194,7 @@ pub(crate) fn interrupted_elsewhere(env: Environment<'_>) -> Result<Option<Inter
         }
     }
 
-    Ok(Some(Interrupted {
+    Ok(Some(OpenRun {
         journal,
         backups: Backups::at(dir),
         is_copy: true,
@@ -205,9 +203,8 @@ pub(crate) fn interrupted_elsewhere(env: Environment<'_>) -> Result<Option<Inter
 
 /// Fails if a run cannot be finished now, before anything is taken back.
 pub(crate) fn can_finish(env: Environment<'_>, journal: &Journal) -> Result<(), WizardError> {
-    let package = journal.answers.as_ref().and_then(|answers| answers.package.as_ref());
     match own_cluster(env.paths, env.names)? {
-        Some(cluster) if package.is_some() => Ok(cluster.all_up(env.host)?),
+        Some(cluster) if journal.package().is_some() => Ok(cluster.all_up(env.host)?),
         _ => Ok(()),
     }
 }

@@ -1,4 +1,5 @@
-//! The steps that make the package, each with its way back. In runs that do not make it they do nothing.
+//! The steps that create the cluster package `csync`, as which the master moves between the members. Each step is followed by the
+//! function that rolls it back. In runs that create no package, they change nothing.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +11,7 @@ use dsau_master::Master;
 use dsau_setup::dialog::Dialog;
 use dsau_transfer::keys::KeyStore;
 
-use super::journal::{Interrupted, Journal};
+use super::journal::{Journal, OpenRun};
 use super::revert::{Revert, Versions, revert};
 use super::run::Run;
 use crate::cluster::lookup::{self, own_cluster};
@@ -31,14 +32,13 @@ use crate::site::{files, local, staging};
 use crate::this_node::{ClusterHost, ThisNode};
 
 /// How long the package's service may take to serve the master's files after the package has started.
-const SERVED: Duration = Duration::from_secs(20);
-/// In the master's directory on the package's file system: the run that filled it.
+const SERVE_TIMEOUT: Duration = Duration::from_secs(20);
+/// A file in the master's directory on the package's file system, with the ID of the run that filled that directory.
 const FILLED_BY: &str = ".csync_wizard.run";
 
 /// The package that a run makes.
 fn new_package(journal: &Journal) -> Option<&PackageSettings> {
-    let package = journal.answers.as_ref()?.package.as_ref()?;
-    journal.new_package.then_some(package)
+    if journal.new_package { journal.package() } else { None }
 }
 
 /// Saves the state of all members, and gives them the master's key and the package files.
@@ -54,29 +54,27 @@ pub(super) fn prepare_members(
     dialog.note(package_text::CONFIGURING);
     let key = local::ensure_own_key(&KeyStore::at(env.paths.ppkeys()), &[])?;
     let files = package.files(env.paths)?;
-    let id = &run.journal.run;
+    let id = &run.journal.run_id;
     let master = &run.master;
     let here = own_short_name(env.names)?;
     let this = ThisNode::new(env.host, env.paths);
-    let prepared = client::prepare(&here, id, master, &key).run(&this);
-    prepared
+
+    client::prepare(&here, id, master, &key)
+        .run(&this)
         .and_then(|_| node_step::store(&here, true, package, &files).run(&this))
         .map_err(|source| ClusterError::node(&here, source))?;
-    run.nodes.each(
+
+    run.nodes.run_and_store(
         |node| Ok(client::prepare(&node.host.name, id, master, &key)),
         |node, (_, rc)| node.rc = rc,
     );
     run.nodes
-        .all(|node| node_step::store(&node.host.name, false, package, &files));
+        .run(|node| node_step::store(&node.host.name, false, package, &files));
     Ok(node_step::all_done(&mut run.nodes)?)
 }
 
 /// Restores the earlier state of all members. If one cannot be reached, the next wizard that is started there does it.
-pub(super) fn restore_members(
-    env: Environment<'_>,
-    dialog: &mut dyn Dialog,
-    run: &Interrupted,
-) -> Result<(), WizardError> {
+pub(super) fn restore_members(env: Environment<'_>, dialog: &mut dyn Dialog, run: &OpenRun) -> Result<(), WizardError> {
     let Some(package) = new_package(&run.journal) else {
         return Ok(());
     };
@@ -87,7 +85,7 @@ pub(super) fn restore_members(
         .as_ref()
         .and_then(|answers| answers.policy_host.as_deref());
     let master = lookup::package_host(env.paths, env.names, package.address, wanted)?;
-    let id = &run.journal.run;
+    let id = &run.journal.run_id;
     let here = own_short_name(env.names)?;
     let this = ThisNode::new(env.host, env.paths);
     node_step::restore(&here, id, package)
@@ -100,27 +98,23 @@ pub(super) fn restore_members(
     };
 
     let mut nodes = node_step::nodes(env.remote, cluster.others());
-    nodes.all(|node| node_step::restore(&node.host.name, id, package));
-    nodes.all(|node| client::undo(&node.host.name, id, &master));
-    let mut failed = Vec::new();
+    nodes.run(|node| node_step::restore(&node.host.name, id, package));
+    nodes.run(|node| client::undo(&node.host.name, id, &master));
     for (node, fault) in nodes.failed() {
-        match fault {
-            ClientError::Unreachable(_) => failed.push(format!(
-                "The member {} could not be restored: {fault}. Run csync_wizard on it once it is back up.",
-                node.host.name
-            )),
-            _ => failed.push(format!("The member {} could not be restored: {fault}.", node.host.name)),
-        }
-    }
-
-    for line in failed {
-        dialog.note(&line);
+        let advice = match fault {
+            ClientError::Unreachable(_) => " Run csync_wizard on it once it is back up.",
+            _ => "",
+        };
+        dialog.note(&format!(
+            "The member {} could not be restored: {fault}.{advice}",
+            node.host.name
+        ));
     }
     Ok(())
 }
 
-/// Puts the policy on the package's file system: that of a single master with its records, else the one that is there, else the
-/// templates.
+/// Puts the policy on the package's file system. If this system is a single master, that is its own policy, with its records. Otherwise
+/// a policy that is there already stays, and missing files come from the templates.
 pub(super) fn fill_file_system(paths: &Paths, host: &dyn ClusterHost, run: &mut Run<'_>) -> Result<(), WizardError> {
     let Some(package) = new_package(&run.journal) else {
         return Ok(());
@@ -144,16 +138,17 @@ pub(super) fn fill_file_system(paths: &Paths, host: &dyn ClusterHost, run: &mut 
 
     let values = policy_values(&run.master, &run.members);
     // With staging, the working tree may hold a draft, which this node must not run.
-    let own = match staging::staged_master(paths) {
+    let local_source = match staging::staged_master(paths) {
         Some(_) => paths.inputs(),
         None => inputs.clone(),
     };
-    for (from, to) in [(&inputs, &inputs), (&own, &paths.inputs())] {
-        for made in files::make(&paths.templates(), from, &values)? {
-            local::write(&to.join(made.name), &made.bytes, files::MODE)?;
+    // The files are written twice: on the package's file system, and as the policy that this node runs.
+    for (from, to) in [(&inputs, &inputs), (&local_source, &paths.inputs())] {
+        for file in files::make(&paths.templates(), from, &values)? {
+            local::write(&to.join(file.name), &file.bytes, files::MODE)?;
         }
     }
-    local::write(&place.join(FILLED_BY), run.journal.run.as_bytes(), files::MODE)?;
+    local::write(&place.join(FILLED_BY), run.journal.run_id.as_bytes(), files::MODE)?;
     mounted.end()?;
 
     if run.site.policy_host.is_none() {
@@ -166,7 +161,7 @@ pub(super) fn fill_file_system(paths: &Paths, host: &dyn ClusterHost, run: &mut 
 pub(super) fn bring_edits_back(
     env: Environment<'_>,
     dialog: &mut dyn Dialog,
-    run: &Interrupted,
+    run: &OpenRun,
 ) -> Result<(), WizardError> {
     let Some(package) = new_package(&run.journal) else {
         return Ok(());
@@ -196,11 +191,10 @@ pub(super) fn bring_edits_back(
         return Ok(());
     }
 
-    // The package's service has moved the files there.
+    // When the package's service starts, it moves the files of a single master aside.
     let has_served = aside.exists();
     if fs::symlink_metadata(&master).is_err() && has_served {
-        let moved = fs::rename(&aside, &master);
-        moved.map_err(WizardError::io(format!("cannot move {} back", aside.display())))?;
+        fs::rename(&aside, &master).map_err(WizardError::io(format!("cannot move {} back", aside.display())))?;
     }
 
     let mounted = match Mounted::new(env.host, paths, package) {
@@ -214,34 +208,47 @@ pub(super) fn bring_edits_back(
     };
 
     let place = master_place(paths, package);
-    if fs::read(place.join(FILLED_BY)).is_ok_and(|id| id == run.journal.run.as_bytes()) {
-        for name in files::NAMES {
-            let read = |dir: &Path| fs::read(dir.join("inputs").join(name)).ok();
-            let old = read(&master);
-            let now = read(&place);
-            let versions = Versions {
-                old: old.as_deref(),
-                written: None,
-                now: now.as_deref(),
-            };
-
-            let mut hosts = run.journal.touched.clone();
-            hosts.extend(lookup::member_names(env.paths, env.names)?);
-            if let Revert::Merge(text) = revert(name, versions, &hosts, &paths.templates()) {
-                dialog.note(&format!("{name} was edited after the run; the edits have been kept."));
-                local::write(&master.join("inputs").join(name), &text, files::MODE)?;
-            }
-        }
-
-        for name in ["master_files", "roles", "values"] {
-            let edited = place.join(name);
-            let own = master.join(name);
-            if edited.exists() && local::trees_differ(paths, &edited, &own) {
-                local::replace_tree(paths, &edited, &own)?;
-            }
-        }
+    if fs::read(place.join(FILLED_BY)).is_ok_and(|id| id == run.journal.run_id.as_bytes()) {
+        copy_edits(env, dialog, &run.journal, &place)?;
     }
     mounted.end()
+}
+
+/// Copies what was edited in `place`, the master's directory on the package's file system, to the master's directory on this system.
+fn copy_edits(
+    env: Environment<'_>,
+    dialog: &mut dyn Dialog,
+    journal: &Journal,
+    place: &Path,
+) -> Result<(), WizardError> {
+    let paths = env.paths;
+    let master = paths.master();
+    for name in files::NAMES {
+        let read = |dir: &Path| fs::read(dir.join("inputs").join(name)).ok();
+        let old = read(&master);
+        let now = read(place);
+        let versions = Versions {
+            old: old.as_deref(),
+            written: None,
+            now: now.as_deref(),
+        };
+
+        let mut hosts = journal.touched.clone();
+        hosts.extend(lookup::member_names(env.paths, env.names)?);
+        if let Revert::Merge(text) = revert(name, versions, &hosts, &paths.templates()) {
+            dialog.note(&format!("{name} was edited after the run; the edits have been kept."));
+            local::write(&master.join("inputs").join(name), &text, files::MODE)?;
+        }
+    }
+
+    for name in ["master_files", "roles", "values"] {
+        let edited = place.join(name);
+        let own = master.join(name);
+        if edited.exists() && local::trees_differ(paths, &edited, &own) {
+            local::replace_tree(paths, &edited, &own)?;
+        }
+    }
+    Ok(())
 }
 
 /// Applies and starts the package here, and waits until it serves the files.
@@ -255,21 +262,22 @@ pub(super) fn start_package(
         return Ok(());
     }
     if run.journal.new_package {
-        // The package watches cfservd, so it must run before.
+        // The package watches cfservd, so cfservd must be running before the package starts.
         rcconf::set_in_file(&paths.rc_cfservd(), CONFIGURED, "1")?;
         local::link_programs(paths)?;
         local::service(paths, "restart")?;
+
         dialog.note(package_text::APPLYING);
         let conf = paths.at(PACKAGE_DIR).join("csync.conf");
         let conf = conf.to_string_lossy();
         let mut args = vec!["-f", "-P", &*conf];
-        // The administrator was told before the first question.
+        // The dialog warns about members that cannot be fenced before its first question.
         if own_cluster(paths, names)?.is_some_and(|cluster| !cluster.unfenced().is_empty()) {
             args.push("--unfenced");
         }
         cluster_command(paths, "cmapplyconf", &args)?;
-        dialog.note(package_text::STARTING);
 
+        dialog.note(package_text::STARTING);
         let here = own_short_name(names)?;
         cluster_command(paths, "cmrunpkg", &["-n", &here, PACKAGE])?;
         cluster_command(paths, "cmmodpkg", &["-e", PACKAGE])?;
@@ -284,7 +292,7 @@ pub(super) fn start_package(
 }
 
 /// Halts the package, wherever it runs, and deletes it.
-pub(super) fn delete_package(env: Environment<'_>, run: &Interrupted) -> Result<(), WizardError> {
+pub(super) fn delete_package(env: Environment<'_>, run: &OpenRun) -> Result<(), WizardError> {
     if new_package(&run.journal).is_none() {
         return Ok(());
     }
@@ -309,11 +317,12 @@ fn cluster_command(paths: &Paths, tool: &'static str, args: &[&str]) -> Result<(
     Err(failed(reason(tool, &String::from_utf8_lossy(&output.stdout))))
 }
 
-/// The error in what a cluster command has said: without warnings, progress and hints.
-fn reason(tool: &str, said: &str) -> String {
+/// The error message in the output of a cluster command, without warnings, progress and hints.
+fn reason(tool: &str, output: &str) -> String {
     let start = format!("{tool}: ");
     let lines = || {
-        said.lines()
+        output
+            .lines()
             .filter(|line| !line.contains("warning: ") && !line.trim().is_empty())
     };
     lines()
@@ -326,9 +335,11 @@ fn reason(tool: &str, said: &str) -> String {
 /// Waits until the service of the package has linked the master's files.
 fn wait_until_served(paths: &Paths) -> Result<(), ClusterError> {
     let is_served = || fs::read_link(paths.master()).is_ok() && paths.master().join("inputs").is_dir();
-    wait::until(SERVED, Duration::from_millis(100), is_served)
-        .then_some(())
-        .ok_or(ClusterError::NotServed)
+    if wait::until(SERVE_TIMEOUT, Duration::from_millis(100), is_served) {
+        Ok(())
+    } else {
+        Err(ClusterError::NotServed)
+    }
 }
 
 #[cfg(test)]
@@ -337,7 +348,7 @@ mod tests {
 
     #[test]
     fn error_of_a_cluster_command_is_told() {
-        for (said, told) in [
+        for (output, told) in [
             (
                 "Running package csync on node n2\ncmrunpkg: csync is halted\n  hint: see the log\n",
                 "csync is halted",
@@ -346,7 +357,7 @@ mod tests {
             ("Running package csync on node n2\nThe log is full\n", "The log is full"),
             ("", "no error message"),
         ] {
-            assert_eq!(reason("cmrunpkg", said), told);
+            assert_eq!(reason("cmrunpkg", output), told);
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Where the policy files of the master are: here, or on the member that runs the package.
+//! Reads and writes the master's policy files and keys where they are: on this system, or on the cluster member that runs the master's
+//! package. A rollback needs this, because the package may have moved since the run began.
 
 use std::fs;
 use std::io;
@@ -7,7 +8,7 @@ use dsau_base::sys::Paths;
 use dsau_setup::backup::SavedFile;
 use dsau_setup::remote::ScriptRunner;
 
-use super::journal::Interrupted;
+use super::journal::OpenRun;
 use crate::cluster::lookup::own_cluster;
 use crate::cluster::membership::PackageState;
 use crate::context::Environment;
@@ -37,7 +38,7 @@ pub(super) fn policy_place(env: Environment<'_>) -> Result<PolicyPlace, WizardEr
         PackageState::On(node) => Ok(PolicyPlace::Node(node)),
         PackageState::Halted => Err(ClusterError::Halted.into()),
         PackageState::Absent => {
-            // A link that a package has left when the power was cut.
+            // A package leaves a dangling link behind if the power is cut.
             let link = env.paths.master();
             if fs::read_link(&link).is_ok() && !link.exists() {
                 fs::remove_file(&link).map_err(WizardError::io(format!("cannot remove {}", link.display())))?;
@@ -47,7 +48,7 @@ pub(super) fn policy_place(env: Environment<'_>) -> Result<PolicyPlace, WizardEr
     }
 }
 
-/// `None`: the file is not there.
+/// Reads a policy file; `None` if it does not exist.
 pub(super) fn read_policy(
     paths: &Paths,
     remote: &dyn ScriptRunner,
@@ -70,7 +71,7 @@ pub(super) fn read_policy(
     }
 }
 
-/// `None`: removes the file.
+/// Writes a policy file, or removes it if `bytes` is `None`.
 pub(super) fn write_policy_at(
     paths: &Paths,
     remote: &dyn ScriptRunner,
@@ -86,7 +87,7 @@ pub(super) fn write_policy_at(
     }
 }
 
-/// The member that runs the package decides which keys are trusted.
+/// Restores a trusted key on the other member that runs the package, if there is one: that member decides which keys are trusted.
 pub(super) fn restore_key_at(
     remote: &dyn ScriptRunner,
     place: &PolicyPlace,
@@ -100,7 +101,7 @@ pub(super) fn restore_key_at(
 }
 
 /// Removes on the other members the keys that the run has removed here. One that is down drops them when it takes over.
-pub(super) fn remove_keys_on_members(remote: &dyn ScriptRunner, run: &Interrupted) {
+pub(super) fn remove_keys_on_members(remote: &dyn ScriptRunner, run: &OpenRun) {
     if run.journal.members.is_empty() {
         return;
     }
@@ -114,7 +115,7 @@ pub(super) fn remove_keys_on_members(remote: &dyn ScriptRunner, run: &Interrupte
         .filter_map(|saved| saved.path.file_name());
     let mut nodes = fleet::named(remote, &run.journal.members);
     for name in names {
-        nodes.all(|node| client::remove_file(&node.host.name, &format!("{KEYS}/{}", name.display())));
+        nodes.run(|node| client::remove_file(&node.host.name, &format!("{KEYS}/{}", name.display())));
     }
 }
 

@@ -1,4 +1,4 @@
-//! Records answers that lead to the new configuration.
+//! Writes the answer file, with which `csync_wizard -f` can set up the same master and clients again.
 
 use super::run::Run;
 use crate::clients::resolve;

@@ -17,24 +17,24 @@ use crate::site::files::{own_setting, set_line};
 pub(crate) struct Versions<'a> {
     /// Before the run.
     pub old: Option<&'a [u8]>,
-    /// What the run wrote; `None`: not known, as of a run of an earlier version.
+    /// What the run wrote; `None` if that is not known, as for a run of an earlier version of the wizard.
     pub written: Option<&'a [u8]>,
     pub now: Option<&'a [u8]>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Revert {
-    /// Nothing of the run is in it.
+    /// The file stays as it is.
     Keep,
-    /// Back to the old version, or removed if there was none.
+    /// The file gets its old version back, or is removed if there was none.
     Restore,
-    /// The edits stay, without the line of the run.
+    /// The file gets this text, which has the later edits but not the changes of the run.
     Merge(Vec<u8>),
     /// As [`Revert::Restore`], but the edited file is kept in the backup: it cannot stay.
     SetAside,
 }
 
-/// `clients`: the hosts that the run added or removed.
+/// Decides how to roll back the policy file `name`. `clients`: the hosts that the run added or removed.
 pub(super) fn revert(name: &str, file: Versions<'_>, clients: &[String], templates: &Path) -> Revert {
     let Some(now) = file.now else {
         return match file.old {
@@ -59,29 +59,37 @@ pub(super) fn revert(name: &str, file: Versions<'_>, clients: &[String], templat
         };
     };
 
-    let edited = match own_setting(name) {
-        Some(line) => value(old, line).and_then(|value| {
-            let old = set_line(old, line, &value)?;
-            Some((set_line(now, line, &value)?, old))
-        }),
-        None if name == "cfrun.hosts" => Some((with_old_hosts(old, now, clients), old.to_vec())),
+    // `merged` is the current text without the changes of the run. `unedited` is what it would be if nobody had edited the file.
+    let (merged, unedited) = match own_setting(name) {
+        Some(setting) => {
+            let Some(old_value) = value(old, setting) else {
+                return Revert::SetAside;
+            };
+            match (set_line(now, setting, &old_value), set_line(old, setting, &old_value)) {
+                (Some(merged), Some(unedited)) => (merged, unedited),
+                _ => return Revert::SetAside,
+            }
+        }
+        None if name == "cfrun.hosts" => (with_old_hosts(old, now, clients), old.to_vec()),
         None => return Revert::Keep,
     };
-    match edited {
-        Some((text, old)) if text == old => Revert::Restore,
-        Some((text, _)) if text == now => Revert::Keep,
-        Some((text, _)) => Revert::Merge(text),
-        None => Revert::SetAside,
+    if merged == unedited {
+        Revert::Restore
+    } else if merged == now {
+        Revert::Keep
+    } else {
+        Revert::Merge(merged)
     }
 }
 
+/// The current cfrun.hosts, in which each of `clients` is listed only if it was in the old file.
 fn with_old_hosts(old: &[u8], now: &[u8], clients: &[String]) -> Vec<u8> {
     let old = CfrunHostsFile::from_bytes(old);
     let mut file = CfrunHostsFile::from_bytes(now);
     for client in clients {
         if old.contains(client) {
-            // Fails for no name that was in the file.
-            drop(file.add(client));
+            // This cannot fail for a name that was in the file.
+            let _ = file.add(client);
         } else {
             file.remove(client);
         }
@@ -95,7 +103,8 @@ fn is_from_template(name: &str, text: &[u8], templates: &Path) -> bool {
         return false;
     };
 
-    let plain = |text: &[u8]| match own_setting(name) {
+    // Removes what the wizard fills in: its setting, or the hosts and the domain in cfrun.hosts.
+    let without_values = |text: &[u8]| match own_setting(name) {
         Some(line) => set_line(text, line, "").unwrap_or_else(|| text.to_vec()),
         None if name == "cfrun.hosts" => text
             .lines_with_terminator()
@@ -107,7 +116,7 @@ fn is_from_template(name: &str, text: &[u8], templates: &Path) -> bool {
             .concat(),
         None => text.to_vec(),
     };
-    plain(text) == plain(&template)
+    without_values(text) == without_values(&template)
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use dsau_setup::backup::SavedFile;
 use dsau_setup::dialog::Dialog;
 use dsau_setup::remote::ScriptRunner;
 
-use super::journal::{Interrupted, START_UP};
+use super::journal::{OpenRun, START_UP};
 use super::policy_place::{self, PolicyPlace, policy_place};
 use super::revert::{Revert, Versions, revert};
 use super::{journal_copy, steps};
@@ -22,19 +22,18 @@ use crate::site::answers::Action;
 use crate::site::trust::KEY_PREFIX;
 use crate::site::{files, local, staging};
 
-/// What fails when a run cannot be taken back.
-pub(crate) const TAKE_BACK: &str = "cannot roll back the interrupted run";
+/// The start of the error message when a run cannot be rolled back.
+pub(crate) const ROLLBACK_FAILED: &str = "cannot roll back the interrupted run";
 
 /// Takes a run back, on all systems that it has changed. Can be repeated after a crash.
-pub(crate) fn roll_back(env: Environment<'_>, dialog: &mut dyn Dialog, run: &Interrupted) -> Result<(), WizardError> {
-    let action = run.journal.answers.as_ref().map(|answers| answers.action);
-    if matches!(action, Some(Action::Master | Action::Add)) {
+pub(crate) fn roll_back(env: Environment<'_>, dialog: &mut dyn Dialog, run: &OpenRun) -> Result<(), WizardError> {
+    if matches!(run.journal.action(), Some(Action::Master | Action::Add)) {
         steps::undo_all(env, dialog, run)?;
     }
     restore_files(env, dialog, run)?;
     staging::follow_restore(env.paths)?;
     if !run.is_copy {
-        let verb = if run.journal.running { "restart" } else { "stop" };
+        let verb = if run.journal.was_running { "restart" } else { "stop" };
         if let Err(error) = local::service(env.paths, verb) {
             dialog.note(&format!(
                 "cfservd on this system could not be returned to its earlier state: {error}."
@@ -44,13 +43,9 @@ pub(crate) fn roll_back(env: Environment<'_>, dialog: &mut dyn Dialog, run: &Int
     journal_copy::end_run(env, run)
 }
 
-/// Puts the saved files back. Those of the master are where its package runs.
-pub(crate) fn restore_files(
-    env: Environment<'_>,
-    dialog: &mut dyn Dialog,
-    run: &Interrupted,
-) -> Result<(), WizardError> {
-    let saved = run.backups.read(None).map_err(WizardError::io(TAKE_BACK))?;
+/// Puts the saved files back. The master's policy files are restored on the member that runs its package, if it has one.
+pub(crate) fn restore_files(env: Environment<'_>, dialog: &mut dyn Dialog, run: &OpenRun) -> Result<(), WizardError> {
+    let saved = run.backups.read(None).map_err(WizardError::io(ROLLBACK_FAILED))?;
     let place = policy_place(env)?;
     for saved in saved {
         if files::NAMES.contains(&saved.name.as_str()) {
@@ -60,7 +55,7 @@ pub(crate) fn restore_files(
             }
             restore_policy(env.paths, env.remote, dialog, run, &saved, &place)?;
         } else if !run.is_copy || saved.name.starts_with(KEY_PREFIX) {
-            restore_local(&saved).map_err(WizardError::io(TAKE_BACK))?;
+            restore_local(&saved).map_err(WizardError::io(ROLLBACK_FAILED))?;
             if saved.name.starts_with(KEY_PREFIX) {
                 policy_place::restore_key_at(env.remote, &place, &saved)?;
             }
@@ -73,7 +68,7 @@ fn restore_policy(
     paths: &Paths,
     remote: &dyn ScriptRunner,
     dialog: &mut dyn Dialog,
-    run: &Interrupted,
+    run: &OpenRun,
     saved: &SavedFile,
     place: &PolicyPlace,
 ) -> Result<(), WizardError> {
@@ -98,7 +93,7 @@ fn restore_policy(
             let kept = run
                 .backups
                 .keep_edited(name, now.as_deref().unwrap_or_default())
-                .map_err(WizardError::io(TAKE_BACK))?;
+                .map_err(WizardError::io(ROLLBACK_FAILED))?;
             dialog.note(&format!(
                 "{name} was edited after the run. That version has been saved as {}.",
                 kept.display()
@@ -124,7 +119,7 @@ fn restore_local(saved: &SavedFile) -> io::Result<()> {
     saved.put_back()
 }
 
-/// The start-up file as it is now, with the old value of the variable. `None`: one of the files has none, or cannot be read.
+/// The current start-up file of cfservd with the old value of [`CONFIGURED`]; `None` if the old file lacks it, or one cannot be read.
 fn with_old_start(path: &Path, old: &[u8]) -> Option<Vec<u8>> {
     let parse = |bytes: &[u8]| RcFile::parse("cfservd", bytes, UnknownLines::Keep).ok();
     let value = parse(old)?.get(CONFIGURED)?.to_vec();

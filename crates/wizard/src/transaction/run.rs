@@ -25,9 +25,9 @@ pub(crate) struct Run<'w> {
     /// The fully qualified names of all members.
     pub members: Vec<String>,
     /// The policy files that were written.
-    pub made: Vec<PolicyFile>,
+    pub policy_files: Vec<PolicyFile>,
     /// The first run of cfagent on this system, and why it failed, which does not fail the run.
-    pub agent: Option<(FirstRun, Option<ClientError>)>,
+    pub own_first_run: Option<(FirstRun, Option<ClientError>)>,
 }
 
 impl Run<'_> {
@@ -39,7 +39,7 @@ impl Run<'_> {
     /// Takes over the clients that an earlier package has left on the file system, which could not be read when the run was planned.
     pub fn inherit(&mut self, clients: Vec<String>) {
         for member in &mut self.clients.members {
-            member.known |= clients.contains(&member.host.name);
+            member.was_managed |= clients.contains(&member.host.name);
         }
         self.site.clients = clients;
     }
@@ -58,7 +58,7 @@ impl Run<'_> {
     /// The hosts that this run has reached and configured.
     pub fn configured(&self) -> HashSet<String> {
         let mut names = HashSet::from_iter(self.clients.succeeded_names());
-        // A member that fails ends the run.
+        // All members have succeeded, because a failure of one ends the run.
         names.extend(self.members.iter().cloned());
         names.insert(self.master.name.clone());
         names

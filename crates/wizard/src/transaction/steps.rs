@@ -8,7 +8,7 @@ use dsau_setup::dialog::Dialog;
 use dsau_setup::remote::ScriptRunner;
 use dsau_transfer::keys::KeyStore;
 
-use super::journal::Interrupted;
+use super::journal::OpenRun;
 use super::package_steps;
 use super::record::{self, record};
 use super::run::Run;
@@ -29,7 +29,7 @@ use crate::site::files::PolicyFile;
 use crate::site::package_settings::{PackageSettings, package_of};
 use crate::site::trust::Trust;
 use crate::site::{current_config, local, policy};
-use crate::this_node::ThisNode;
+use crate::this_node::{THIS_HOST, ThisNode};
 
 /// Choices 1 and 2 of the menu: a master on a single machine or as a package, and clients. The first three steps make the package
 /// and do nothing in other runs.
@@ -50,7 +50,8 @@ pub(super) fn run_all(
     record_answers(env, options, run)
 }
 
-/// Another run configures the inherited clients. If the wizard is killed before that, `--retry` knows them.
+/// Lists for `--retry` the clients that an earlier package has left on its file system. A second run configures them, and the wizard may
+/// be killed before that.
 fn list_inherited(env: Environment<'_>, options: &Options, run: &Run<'_>) -> Result<(), WizardError> {
     let names = run.inherited();
     if names.is_empty() {
@@ -61,7 +62,7 @@ fn list_inherited(env: Environment<'_>, options: &Options, run: &Run<'_>) -> Res
 }
 
 /// Rolls back all steps, the last one first. For those that are not named here, restoring the saved files is enough.
-pub(super) fn undo_all(env: Environment<'_>, dialog: &mut dyn Dialog, run: &Interrupted) -> Result<(), WizardError> {
+pub(super) fn undo_all(env: Environment<'_>, dialog: &mut dyn Dialog, run: &OpenRun) -> Result<(), WizardError> {
     restore_clients(env, dialog, run)?;
     package_steps::delete_package(env, run)?;
     package_steps::bring_edits_back(env, dialog, run)?;
@@ -82,7 +83,7 @@ fn exchange_keys(
     let store = KeyStore::at(paths.ppkeys());
     let key = local::ensure_own_key(&store, &run.master.addresses)?;
     let master = &run.master;
-    let id = &run.journal.run;
+    let id = &run.journal.run_id;
 
     // A package is reached at its own address, which is the first.
     let is_package = run.answers().package.is_some() || package_of(paths, master).is_some();
@@ -93,7 +94,7 @@ fn exchange_keys(
             master.seen_from(client, names)
         }
     };
-    run.clients.each(
+    run.clients.run_and_store(
         |member| Ok(client::prepare(&member.host.name, id, &seen_from(&member.host), &key)),
         |member, (key, rc)| {
             member.key = Some(key);
@@ -111,8 +112,8 @@ fn exchange_keys(
                 member.fault = Some(ClientError::CopiedKey(other));
                 continue;
             }
-            // It was taken out of cfrun.hosts by hand.
-            Some(other) => trust.unname(&other)?,
+            // The other owner of the key was taken out of cfrun.hosts by hand.
+            Some(other) => trust.remove_name(&other)?,
             None => {}
         }
         trust.add(&member.host, key)?;
@@ -121,8 +122,8 @@ fn exchange_keys(
     Ok(())
 }
 
-/// Puts the clients back that the run has changed. One that cannot be reached is named.
-fn restore_clients(env: Environment<'_>, dialog: &mut dyn Dialog, run: &Interrupted) -> Result<(), WizardError> {
+/// Restores the clients that the run has changed, and reports each one on which that fails.
+fn restore_clients(env: Environment<'_>, dialog: &mut dyn Dialog, run: &OpenRun) -> Result<(), WizardError> {
     let journal = &run.journal;
     let Some(answers) = &journal.answers else { return Ok(()) };
     if journal.touched.is_empty() {
@@ -149,7 +150,7 @@ fn restore_clients(env: Environment<'_>, dialog: &mut dyn Dialog, run: &Interrup
     };
 
     let mut fleet = fleet::named(env.remote, &journal.touched);
-    fleet.all(|member| client::undo(&member.host.name, &journal.run, &master));
+    fleet.run(|member| client::undo(&member.host.name, &journal.run_id, &master));
     for (member, fault) in fleet.failed() {
         let name = &member.host.name;
         dialog.note(&format!(
@@ -170,7 +171,7 @@ fn write_policy(
     clients.extend(all_clients(&run.site.clients, &run.clients));
     current_config::drop_repeated(&mut clients);
     let reached = run.clients.succeeded_names();
-    run.made = policy::write_master_policy(paths, remote, dialog, &run.master, &clients, &reached)?;
+    run.policy_files = policy::write_master_policy(paths, remote, dialog, &run.master, &clients, &reached)?;
     Ok(())
 }
 
@@ -189,7 +190,7 @@ fn start_service(paths: &Paths, dialog: &mut dyn Dialog, run: &mut Run<'_>) -> R
         shared_files::share_with_nodes(paths, &mut run.nodes)?;
     }
 
-    // `exchange_keys` has done this already; a separate step would double the connections.
+    // This line is only shown here: `exchange_keys` has edited /etc/hosts already, as a separate step would double the connections.
     dialog.progress(text::HOSTS);
     dialog.progress(text::RUNNING);
     if run.answers().package.is_none() {
@@ -203,22 +204,22 @@ fn start_service(paths: &Paths, dialog: &mut dyn Dialog, run: &mut Run<'_>) -> R
 /// Installs the first policy on members and clients. A client that fails is left out; a member that fails ends the run.
 fn configure_clients(paths: &Paths, options: &Options, run: &mut Run<'_>) -> Result<(), WizardError> {
     if !run.nodes.members.is_empty() {
-        roll_out(&mut run.nodes, &run.members, &run.made, options.no_run);
+        roll_out(&mut run.nodes, &run.members, &run.policy_files, options.no_run);
         node_step::all_done(&mut run.nodes)?;
     }
-    roll_out(&mut run.clients, &[], &run.made, options.no_run);
+    roll_out(&mut run.clients, &[], &run.policy_files, options.no_run);
     drop_failed(paths, &run.master, &run.clients)
 }
 
-/// Records answers that lead to this configuration.
+/// Records answers that lead to this configuration. A master that has been set up then runs cfagent for the first time.
 fn record_answers(env: Environment<'_>, options: &Options, run: &mut Run<'_>) -> Result<(), WizardError> {
     if run.answers().action == Action::Add {
         return record(env, &run.master);
     }
     let recorded = record::answers_of_run(env, run);
     answers::store_answers(env.names, env.remote, recorded, &env.paths.wizard_answers())?;
-    let done = client::first_run("", options.no_run).run(&ThisNode::new(env.host, env.paths));
-    run.agent = Some(done.unwrap_or_else(|error| (FirstRun::default(), Some(error))));
+    let done = client::first_run(THIS_HOST, options.no_run).run(&ThisNode::new(env.host, env.paths));
+    run.own_first_run = Some(done.unwrap_or_else(|error| (FirstRun::default(), Some(error))));
     Ok(())
 }
 
@@ -226,12 +227,14 @@ fn record_answers(env: Environment<'_>, options: &Options, run: &mut Run<'_>) ->
 fn drop_failed(paths: &Paths, master: &ResolvedHost, fleet: &Fleet<'_>) -> Result<(), WizardError> {
     let failed: Vec<&ResolvedHost> = fleet
         .failed()
-        .filter(|(member, _)| !member.known)
+        .filter(|(member, _)| !member.was_managed)
         .map(|(member, _)| &member.host)
         .collect();
     if !failed.is_empty() {
         let mut trust = Trust::read(paths);
-        failed.iter().try_for_each(|host| trust.remove(host))?;
+        for host in &failed {
+            trust.remove(host)?;
+        }
     }
     let names: Vec<&str> = failed.iter().map(|host| host.name.as_str()).collect();
     policy::remove_from_policy(paths, master, &names)
@@ -249,21 +252,27 @@ fn all_clients(old: &[String], fleet: &Fleet<'_>) -> Vec<String> {
 }
 
 /// Runs [`client::set_up`] on all clients. A member of the cluster is reached by its node name, and has its full name in `members`.
-fn roll_out(fleet: &mut Fleet<'_>, members: &[String], made: &[PolicyFile], no_run: bool) {
+fn roll_out(fleet: &mut Fleet<'_>, members: &[String], files: &[PolicyFile], no_run: bool) {
     let file = |name: &str| {
-        made.iter()
-            .find(|made| made.name == name)
-            .map_or(&[][..], |made| &made.bytes)
+        files
+            .iter()
+            .find(|file| file.name == name)
+            .map_or(&[][..], |file| &file.bytes)
     };
     let update = file("update.conf");
     let server = file("cfservd.conf");
-    fleet.each(
+    fleet.run_and_store(
         |member| {
             let name = &member.host.name;
-            let is_own = |full: &&String| HostName::new(full).is_alike(name);
-            let listed = members.iter().find(is_own).unwrap_or(name);
+            let listed = members
+                .iter()
+                .find(|full| HostName::new(full).is_alike(name))
+                .unwrap_or(name);
             client::set_up(name, listed, [update, server], &member.rc, no_run)
         },
-        |member, result| (member.first_run, member.warning) = result,
+        |member, (first_run, warning)| {
+            member.first_run = first_run;
+            member.warning = warning;
+        },
     );
 }
