@@ -116,6 +116,7 @@ _{name}_values() {{
     format!("{functions}{function}{registration}")
 }
 
+/// Replaces the completers for hosts and examples in the script of clap_complete by ones that complete a list with commas.
 fn zsh(text: &str) -> String {
     let add = |command: &str| {
         format!(
@@ -127,6 +128,7 @@ fn zsh(text: &str) -> String {
         .replace(":EXAMPLE:_default'", &format!(":EXAMPLE:{}'", add(EXAMPLES)))
 }
 
+/// Adds the completion of hosts and examples to the script of clap_complete.
 fn fish(text: &str) -> String {
     // fish has no braces for grouping.
     let hosts = "(__fish_complete_list , 'chosts -e @cfrun 2>/dev/null; chosts -l 2>/dev/null')";

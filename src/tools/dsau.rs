@@ -43,6 +43,7 @@ fn find(name: &OsStr) -> Option<&'static Tool> {
 /// Runs the tool that the arguments name.
 pub fn dispatch(args: &[OsString]) -> Exit {
     dsau_base::sys::environment::correct_home();
+    // A spelling is the name of a similar tool, such as pdsh, whose options are translated.
     match args.first().and_then(|name| find(name)) {
         Some(tool) => {
             // A small program (src/launcher.rs) starts this one as dsau; pkill(1) and killall(1) look for the tool.

@@ -71,7 +71,7 @@ pub fn all() -> Vec<&'static Tool> {
 /// The `main` of a bin that is not a cluster command.
 pub fn run(tool: &'static Tool) -> ExitCode {
     let args: Vec<OsString> = std::env::args_os().collect();
-    // Through `call`, the bin would get the code of clusters.
+    // `call` is avoided here, because it would link the cluster code into the bin.
     ExitCode::from(exit_status(tool, (tool.main)(&args)).code())
 }
 
@@ -82,12 +82,14 @@ pub fn call(tool: &'static Tool, args: &[OsString]) -> Exit {
     exit_status(tool, ended)
 }
 
-/// Prints the error of a tool, if it has one.
+/// Prints the error of a tool, if it has one, and returns its exit status.
 fn exit_status(tool: &Tool, ended: Result<Exit, Fail>) -> Exit {
-    let lost = diag::lost_output()
-        .filter(|_| ended.is_ok())
-        .map(|error| Fail::new(Exit::Failed, "cannot write the output").because(error));
-    match lost.map_or(ended, Err) {
+    // Output that could not be written fails a tool that has no error of its own.
+    let result = match (ended, diag::lost_output()) {
+        (Ok(_), Some(error)) => Err(Fail::new(Exit::Failed, "cannot write the output").because(error)),
+        (ended, _) => ended,
+    };
+    match result {
         Ok(exit) => exit,
         Err(fail) => {
             fail.report(tool.name);
@@ -112,16 +114,16 @@ pub fn parse(tool: &Tool, args: &[OsString]) -> Result<clap::ArgMatches, Fail> {
                 let text = error.render().to_string();
                 // clap lists missing arguments on indented lines below the sentence.
                 let mut lines = text.lines();
-                let mut said = lines
+                let mut message = lines
                     .next()
                     .unwrap_or_default()
                     .trim_start_matches("error: ")
                     .to_string();
                 for line in lines.take_while(|line| line.starts_with(' ')) {
-                    said.push(' ');
-                    said.push_str(line.trim());
+                    message.push(' ');
+                    message.push_str(line.trim());
                 }
-                Fail::usage(said).hint(format!("try '{} --help'", tool.name))
+                Fail::usage(message).hint(format!("try '{} --help'", tool.name))
             }
         })
 }

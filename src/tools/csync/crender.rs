@@ -118,6 +118,7 @@ fn values(options: &Options) -> Result<Values, Fail> {
     if options.environment {
         for (name, value) in std::env::vars_os() {
             if let (Ok(name), Ok(value)) = (name.into_string(), value.into_string()) {
+                // A variable that is invalid as a token is skipped.
                 let _ = values.set(&name, value);
             }
         }

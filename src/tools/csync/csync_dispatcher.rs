@@ -72,12 +72,15 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         }
     }
 
-    match (errors.is_empty(), added) {
-        (false, _) => return Err(Fail::silent(Exit::Failed)),
-        (true, true) => ::log::info!("member {member} has been configured"),
-        (true, false) => ::log::info!(
+    if !errors.is_empty() {
+        return Err(Fail::silent(Exit::Failed));
+    }
+    if added {
+        ::log::info!("member {member} has been configured");
+    } else {
+        ::log::info!(
             "the key of member {member} has been removed; that host still has the master's key, which csync_wizard can renew"
-        ),
+        );
     }
     Ok(Exit::Done)
 }

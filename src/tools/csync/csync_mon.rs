@@ -1,4 +1,4 @@
-//! `csync_mon`: the service of the package csync.
+//! `csync_mon`: the service of the cluster package `csync`. It makes the node that runs it the master, until it gets SIGTERM or SIGINT.
 
 use std::ffi::OsString;
 use std::net::IpAddr;

@@ -34,7 +34,7 @@ pub static TOOL: Tool = Tool {
 };
 
 /// Seconds that a connection to a client stays open for the next step.
-const KEEP: u32 = 60;
+const KEEP_SECONDS: u32 = 60;
 /// Options with which no client is added.
 const NOT_ADDING: [&str; 7] = ["remove", "rename", "check", "undo", "backups", "examples", "disable"];
 /// What `--quick` enables.
@@ -95,6 +95,23 @@ struct Options {
     clients: Vec<String>,
 }
 
+impl Options {
+    /// Whether the command only reports, and changes no configuration.
+    fn is_query(&self) -> bool {
+        self.check || self.backups || self.examples
+    }
+
+    /// Whether the wizard asks questions, provided that it has no answers: for the menu, and for `--undo` on a terminal.
+    fn is_interactive(&self, is_terminal: bool) -> bool {
+        !self.retry
+            && !self.is_query()
+            && self.enable.is_empty()
+            && self.disable.is_empty()
+            && self.remove.is_empty()
+            && self.rename.is_empty()
+            && (is_terminal || self.undo.is_none())
+    }
+}
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let mut options: Options = crate::tools::options(&TOOL, args)?;
     if options.quick {
@@ -105,7 +122,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
 
     let paths = Paths::from_env();
     let answers = match &options.file {
-        Some(file) => Some(recorded(file)?),
+        Some(file) => Some(read_answers(file)?),
         None => named_clients(&options.clients, &paths)?,
     };
     let install = options.install || !options.package.is_empty();
@@ -117,47 +134,29 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         .package
         .iter()
         .map(|file| Package::read(file).map_err(Fail::usage));
-    let adding = dsau_wizard::Options {
+    let wizard_options = dsau_wizard::Options {
         install,
         packages: packages.collect::<Result<_, _>>()?,
         no_run: options.no_run,
     };
 
-    let prefix = paths.at("/") != Path::new("/");
-    if !prefix && !nix::unistd::geteuid().is_root() {
+    // Below `DSAU_ROOT`, any user may run the wizard.
+    let has_own_root = paths.at("/") != Path::new("/");
+    if !has_own_root && !nix::unistd::geteuid().is_root() {
         return Err(Fail::new(Exit::Failed, "only root can configure cfengine"));
     }
-    if !(options.check || options.backups || options.examples) {
+    if !options.is_query() {
         audit::log_call(TOOL.name, args);
     }
 
-    // If connections cannot be kept open, each step opens its own.
-    let keep = MultiplexOptions::prepare(&paths, KEEP, false).ok();
-    let keep = keep.map(|keep| MultiplexOptions {
-        is_exclusive: true,
-        ..keep
-    });
-    let csshsetup = io::stdin().is_terminal().then(|| paths.opt().join("bin/csshsetup"));
-    let remote = SshRemote::new(keep, progress())
-        .with_csshsetup(csshsetup)
-        .with_password_prompt(Box::new(password_prompt::for_sudo));
+    let remote = ssh_remote(&paths);
     let mut out = Out::stdout();
     let terminal = io::stdin().is_terminal();
     let mut input = io::stdin().lock();
-    let (mut talks, mut replays);
-    let asks = !(options.retry || options.check || options.backups || options.examples)
-        && answers.is_none()
-        && options.enable.is_empty()
-        && options.disable.is_empty()
-        && options.remove.is_empty()
-        && options.rename.is_empty()
-        && (terminal || options.undo.is_none());
-    let dialog: &mut dyn Dialog = if asks {
-        talks = TextDialog::new(&mut input, &mut out, terminal);
-        &mut talks
+    let dialog: &mut dyn Dialog = if answers.is_none() && options.is_interactive(terminal) {
+        &mut TextDialog::new(&mut input, &mut out, terminal)
     } else {
-        replays = ReplayDialog::new(&mut out).brief(options.quick && !options.verbose);
-        &mut replays
+        &mut ReplayDialog::new(&mut out).brief(options.quick && !options.verbose)
     };
     let mut wizard = Wizard {
         paths: &paths,
@@ -165,22 +164,47 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         remote: &remote,
         host: &SystemClusterHost,
         dialog,
-        options: adding,
+        options: wizard_options,
     };
+    run_command(&mut wizard, &remote, &options, answers.as_ref())
+}
+
+fn ssh_remote(paths: &Paths) -> SshRemote {
+    // If connections cannot be kept open, each step opens its own.
+    let keep = MultiplexOptions::prepare(paths, KEEP_SECONDS, false)
+        .ok()
+        .map(|keep| MultiplexOptions {
+            is_exclusive: true,
+            ..keep
+        });
+    let csshsetup = io::stdin().is_terminal().then(|| paths.opt().join("bin/csshsetup"));
+    SshRemote::new(keep, progress())
+        .with_csshsetup(csshsetup)
+        .with_password_prompt(Box::new(password_prompt::for_sudo))
+}
+
+/// Does what the options ask for. `--enable` comes first, because it can be combined with clients.
+fn run_command(
+    wizard: &mut Wizard<'_>,
+    remote: &SshRemote,
+    options: &Options,
+    answers: Option<&Answers>,
+) -> Result<Exit, Fail> {
+    let paths = wizard.paths;
 
     if !options.enable.is_empty() {
         let was_strict = is_strict_policy(&paths.edited_inputs());
         let done = wizard.switch_examples(&options.enable, true).map_err(failed)?;
         if !was_strict && is_strict_policy(&paths.edited_inputs()) {
-            report_woken_rules(&paths, wizard.dialog)?;
+            report_woken_rules(paths, wizard.dialog)?;
         }
         if answers.is_none() {
-            site::refresh_with(TOOL.name, &paths, &remote);
+            site::refresh_with(TOOL.name, paths, remote);
             return Ok(done);
         }
     }
 
-    let done = match (&answers, &options.undo) {
+    let done = match (answers, &options.undo) {
         (Some(answers), _) => wizard.replay(answers),
         (None, Some(backup)) => wizard.undo(Some(backup)),
         (None, None) if options.retry => wizard.retry(),
@@ -188,7 +212,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         (None, None) if options.rename.len() == 2 => wizard.rename(&options.rename[0], &options.rename[1]),
         (None, None) if options.check => {
             let done = wizard.check(options.json).map_err(failed)?;
-            return match policy_check::check(&paths, None, &[], Purpose::Check, false) {
+            return match policy_check::check(paths, None, &[], Purpose::Check, false) {
                 Ok(_) => Ok(done),
                 Err(fail) => {
                     fail.report(TOOL.name);
@@ -203,11 +227,12 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     };
 
     if !options.examples && !options.backups {
-        site::refresh_with(TOOL.name, &paths, &remote);
+        site::refresh_with(TOOL.name, paths, remote);
     }
     done.map_err(failed)
 }
 
+/// Lists the rules that begin to run because the site has become strict, although no `actionsequence` names their section.
 fn report_woken_rules(paths: &Paths, dialog: &mut dyn Dialog) -> Result<(), Fail> {
     let rules = policy_check::rules_woken_by_strict(paths)?;
     if rules.is_empty() && dialog.is_brief() {
@@ -219,16 +244,16 @@ fn report_woken_rules(paths: &Paths, dialog: &mut dyn Dialog) -> Result<(), Fail
     } else {
         "These rules will now run, although no actionsequence names their section:"
     };
-    let rules = rules.iter().map(|rule| format!("    {}", dsau_base::log::clean(rule)));
-    [title.to_string()]
-        .into_iter()
-        .chain(rules)
-        .try_for_each(|line| dialog.line(&line))
-        .map_err(|error| failed(error.into()))
+    let mut print = |line: &str| dialog.line(line).map_err(|error| failed(error.into()));
+    print(title)?;
+    for rule in &rules {
+        print(&format!("    {}", dsau_base::log::clean(rule)))?;
+    }
+    Ok(())
 }
 
 /// The answers in a file. An empty one is a mistake: it would make any machine a master.
-fn recorded(path: &Path) -> Result<Answers, Fail> {
+fn read_answers(path: &Path) -> Result<Answers, Fail> {
     let file = RcFile::load(path, UnknownLines::Refuse).map_err(invalid_answers)?;
     if file.settings().next().is_none() {
         let fail = Fail::new(Exit::Policy, format!("{} contains no settings", path.display()));
@@ -274,20 +299,22 @@ fn expand(lists: &[String]) -> Result<Vec<String>, Fail> {
 
 /// A progress bar on the terminal for steps on many clients.
 fn progress() -> Option<Progress> {
-    io::stderr().is_terminal().then(|| -> Progress {
-        Box::new(|done, all| {
-            const WIDTH: usize = 40;
-            let text = match all {
-                0 => return,
-                all if done >= all => "\r\x1b[K".to_string(),
-                all => {
-                    let full = WIDTH * done / all;
-                    format!("\r[{:<WIDTH$}] {done} of {all} systems", "#".repeat(full))
-                }
-            };
-            let _ = io::stderr().write_all(text.as_bytes());
-        })
-    })
+    if !io::stderr().is_terminal() {
+        return None;
+    }
+    Some(Box::new(|done, all| {
+        const WIDTH: usize = 40;
+        const ERASE_LINE: &str = "\r\x1b[K";
+        let text = match all {
+            0 => return,
+            all if done >= all => ERASE_LINE.to_string(),
+            all => {
+                let full = WIDTH * done / all;
+                format!("\r[{:<WIDTH$}] {done} of {all} systems", "#".repeat(full))
+            }
+        };
+        let _ = io::stderr().write_all(text.as_bytes());
+    }))
 }
 
 fn invalid_answers(error: RcError) -> Fail {

@@ -15,7 +15,7 @@ static FILES: &[(&str, &[u8], Option<&str>)] = include!(concat!(env!("OUT_DIR"),
 pub(super) const EXAMPLE_SITE: &str = "/opt/dsau/share/cfengine/site/";
 pub(super) const ROLE_LIBRARY: &str = "/opt/dsau/share/roles/";
 
-/// Source directory, target directory, mode.
+/// Source directory, target directory, and mode of the files. The first entry that matches a file counts.
 const DIRECTORIES: &[(&str, &str, u32)] = &[
     (
         "share/templates/cfengine/",
@@ -45,7 +45,7 @@ const DIRECTORIES: &[(&str, &str, u32)] = &[
 /// Sites copy these, so their scripts are executable.
 const WITH_SCRIPTS: [&str; 2] = ["share/site/", "share/roles/"];
 
-/// Directories, with their modes.
+/// The directories that are installed empty, with their modes.
 const EMPTY: &[(&str, u32)] = &[
     ("/opt/dsau/libexec", 0o755),
     ("/etc/cmcluster", 0o755),
@@ -122,6 +122,7 @@ pub(super) fn entries(paths: &Paths) -> io::Result<Vec<Entry>> {
         }
     }
 
+    // Where /sbin is not a link to /usr/sbin, the start scripts need a link there.
     if paths.at("/sbin").is_dir() && !paths.at("/sbin").is_symlink() {
         entries.push(Entry::link("/sbin/init.d", "../usr/sbin/init.d"));
     }
@@ -135,6 +136,13 @@ pub(super) fn entries(paths: &Paths) -> io::Result<Vec<Entry>> {
         entries.push(Entry::link(path, format!("/opt/dsau/sbin/{name}")));
     }
 
+    entries.extend(completions());
+    Ok(entries)
+}
+
+/// The completion scripts of all tools for bash, zsh and fish.
+fn completions() -> Vec<Entry> {
+    let mut entries = Vec::new();
     for tool in all() {
         // bash-completion has files of these two names for another suite.
         let bash = match tool.name {
@@ -151,13 +159,13 @@ pub(super) fn entries(paths: &Paths) -> io::Result<Vec<Entry>> {
             entries.push(Entry::new(path, 0o644, Content::Bytes(text)));
         }
     }
-    Ok(entries)
+    entries
 }
 
 /// The programs, and the links by which the tools are called.
 fn programs(paths: &Paths) -> io::Result<Vec<Entry>> {
     let dsau = std::env::current_exe()?;
-    // `cargo install` puts it beside this program.
+    // `cargo install` puts cfservd beside this program.
     let beside = dsau.with_file_name("cfservd");
     let installed = paths.opt().join("sbin/cfservd");
     let cfservd = [beside, installed].into_iter().find(|path| path.is_file());

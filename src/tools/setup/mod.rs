@@ -21,7 +21,7 @@ use dsau_base::sys::{Paths, child, replace_link};
 use dsau_base::text::counted;
 use dsau_transfer::fsx::{self, FileAttributes};
 
-/// Tells an installation of this command from one of a package.
+/// This file tells an installation by `dsau setup` from one by a package or by `make install`.
 const MARK: &str = "/opt/dsau/share/installed-by-dsau-setup";
 /// The limit for a start script, systemctl or the labelling of files.
 const STEP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(900);
@@ -153,18 +153,16 @@ fn difference(paths: &Paths, entry: &Entry) -> Option<&'static str> {
             Content::Bytes(bytes) => meta.is_file() && fs::read(&path).is_ok_and(|found| found == *bytes),
             Content::Program(from) => meta.is_file() && same_file(from, &path),
         };
-    let mode = match entry.content {
-        Content::Link(_) => None,
-        _ if entry.setting => None,
-        _ => Some(meta.mode() & 0o7777),
-    };
-    (!same || mode.is_some_and(|mode| mode != entry.mode)).then_some("different")
+    let is_mode_checked = !entry.setting && !matches!(entry.content, Content::Link(_));
+    let has_wrong_mode = is_mode_checked && meta.mode() & 0o7777 != entry.mode;
+    (!same || has_wrong_mode).then_some("different")
 }
 
+/// Whether two paths are one file, or have the same content.
 fn same_file(a: &Path, b: &Path) -> bool {
     let id = |path: &Path| fs::metadata(path).map(|meta| (meta.dev(), meta.ino()));
-    let same_inode = id(a).ok().zip(id(b).ok()).is_some_and(|(a, b)| a == b);
-    same_inode || fs::read(a).ok().zip(fs::read(b).ok()).is_some_and(|(a, b)| a == b)
+    let same_inode = matches!((id(a), id(b)), (Ok(a), Ok(b)) if a == b);
+    same_inode || matches!((fs::read(a), fs::read(b)), (Ok(a), Ok(b)) if a == b)
 }
 
 fn install(paths: &Paths, entry: &Entry) -> io::Result<()> {
@@ -220,12 +218,13 @@ fn undo(paths: &Paths, entries: &[Entry]) -> Result<Exit, Fail> {
     let mut directories: Vec<PathBuf> = Vec::new();
     for entry in entries {
         let path = paths.at(&entry.path);
-        let edited = match &entry.content {
+        let is_kept = match &entry.content {
             Content::Bytes(bytes) => entry.setting && fs::read(&path).is_ok_and(|found| found != *bytes),
             Content::Directory => true,
             _ => false,
         };
-        if edited || entry.path.starts_with("/opt/dsau/") {
+        // /opt/dsau is removed as a whole below.
+        if is_kept || entry.path.starts_with("/opt/dsau/") {
             continue;
         }
         match fs::remove_file(&path) {
@@ -236,19 +235,20 @@ fn undo(paths: &Paths, entries: &[Entry]) -> Result<Exit, Fail> {
 
     let opt = paths.opt();
     fs::remove_dir_all(&opt).map_err(failed("remove", &opt))?;
-    // Only those of this command are empty now.
+
+    // Of the directories that this command may have created, `remove_dir` removes only those that are empty.
     directories.sort_unstable();
     directories.dedup();
-
-    let own = |path: &&PathBuf| path.ends_with("init.d") || path.ends_with("dsau") || path.ends_with("rc.config.d");
-    for directory in directories.iter().filter(own) {
+    let may_be_ours =
+        |path: &&PathBuf| path.ends_with("init.d") || path.ends_with("dsau") || path.ends_with("rc.config.d");
+    for directory in directories.iter().filter(may_be_ours) {
         let _ = fs::remove_dir(directory);
     }
     let _ = Out::stdout().line("Removed. Keys and policies are still in /var/opt/dsau.");
     Ok(Exit::Done)
 }
 
-/// The script reports its own failure, which leaves the installation usable.
+/// Installs or removes the SELinux labels. The script reports its own failure, which leaves the installation usable.
 fn selinux_labels(paths: &Paths, verb: &str) {
     if paths.at("/") == Path::new("/") {
         let _ = child::status(Command::new("/opt/dsau/libexec/selinux_labels").arg(verb), STEP_TIMEOUT);
@@ -271,7 +271,7 @@ pub(super) fn is_requested(args: &[OsString]) -> bool {
     args.get(1).is_some_and(|word| word == "setup")
 }
 
-/// The links in the directories of programs.
+/// The name of each tool, with its directory: `bin` or `sbin`.
 fn tools() -> impl Iterator<Item = (&'static str, &'static str)> {
     all().into_iter().map(|tool| {
         let directory = if tool.place == InstallDir::Bin { "bin" } else { "sbin" };
