@@ -17,7 +17,7 @@ use super::threads;
 use super::timeouts::{REJECT, Timeouts};
 use dsau_transfer::tls::refuse;
 
-/// Pending connections: a quarter of the descriptors, but no more than this.
+/// Pending connections may use a quarter of the descriptors, but no more than this many.
 const MAX_PENDING: u64 = 4096;
 /// Connections accepted before readiness is polled again, so that none is evicted whose data has already arrived.
 const ACCEPT_BATCH: usize = 64;
@@ -110,12 +110,15 @@ impl Acceptor {
                     .limiter
                     .request_slot(max_connections, pending.address, Some(&pending.tcp), now);
                 match admission {
-                    Admission::Granted(slot) => Some(Some(slot)),
                     Admission::Retry if now.saturating_duration_since(pending.ready_since()) < timeouts.slot => None,
-                    Admission::Retry | Admission::Full => Some(None),
+                    answer => Some(answer),
                 }
             });
-            for (pending, slot) in answered {
+            for (pending, admission) in answered {
+                let slot = match admission {
+                    Admission::Granted(slot) => Some(slot),
+                    Admission::Retry | Admission::Full => None,
+                };
                 self.start_thread(max_connections, pending.tcp, pending.address, slot, serve);
             }
 
@@ -126,8 +129,8 @@ impl Acceptor {
 
         if now.saturating_duration_since(*last_expiry) >= EXPIRY_INTERVAL {
             *last_expiry = now;
-            let before = now.checked_sub(timeouts.handshake);
-            match before.and_then(|before| connections.expire(before)) {
+            let cutoff = now.checked_sub(timeouts.handshake);
+            match cutoff.and_then(|cutoff| connections.expire(cutoff)) {
                 Some((1, last)) => ::log::warn!("{last}: refused: handshake timed out"),
                 Some((count, last)) => {
                     ::log::warn!("{last}: refused: handshake timed out (and {} more like it)", count - 1);
@@ -164,7 +167,7 @@ impl Acceptor {
         true
     }
 
-    /// Serves a connection that has a slot; rejects one without as the server is full.
+    /// Serves the connection if it has a slot. Otherwise tells the client that the server is full.
     fn start_thread(
         &self,
         max_connections: usize,

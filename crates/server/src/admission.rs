@@ -54,19 +54,19 @@ struct Slots {
 struct Unauthenticated {
     network: IpAddr,
     since: Instant,
-    /// To shut the connection down; `None` once that was done.
+    /// The handle through which the connection is evicted. `None` if it cannot be evicted, or has been already.
     tcp: Option<TcpStream>,
 }
 
 impl Slots {
     /// Closes the oldest connections, of one network or of all, that are older than [`EVICTION_AGE`].
     fn evict(&mut self, network: Option<IpAddr>, now: Instant) {
-        let late = self
+        let overdue = self
             .unauthenticated
             .values_mut()
             .take_while(|waiting| now.saturating_duration_since(waiting.since) >= EVICTION_AGE)
             .filter(|waiting| waiting.tcp.is_some() && network.is_none_or(|network| network == waiting.network));
-        for waiting in late.take(EVICTION_BATCH) {
+        for waiting in overdue.take(EVICTION_BATCH) {
             if let Some(tcp) = waiting.tcp.take() {
                 // Its thread wakes up and releases the slot.
                 let _ = tcp.shutdown(Shutdown::Both);
@@ -78,7 +78,7 @@ impl Slots {
 /// The answer to a request for a slot.
 pub(super) enum Admission {
     Granted(ConnectionSlot),
-    /// None is free now, but one may be in a moment.
+    /// No slot is free now, but one may be in a moment.
     Retry,
     /// MaxConnections is reached.
     Full,
@@ -126,8 +126,12 @@ impl ConnectionLimiter {
 
         let max_unauthenticated = MIN_UNAUTHENTICATED.max(max_connections);
         let network = client_network(address);
-        let waiting = slots.unauthenticated.values();
-        if waiting.filter(|waiting| waiting.network == network).count() >= max_unauthenticated / 2 {
+        let from_same_network = slots
+            .unauthenticated
+            .values()
+            .filter(|waiting| waiting.network == network)
+            .count();
+        if from_same_network >= max_unauthenticated / 2 {
             slots.evict(Some(network), now);
             return Admission::Retry;
         }

@@ -1,5 +1,5 @@
 //! A cache of the chunk lists of large files, for clients that have an older version of them. A list stays valid as
-//! long as the stamp of its file, under the rule for digests (`fsx/digests`): one made within a clock tick of the
+//! long as the stamp of its file, under the rule for digests (`fsx/digests`): a list made within a clock tick of the
 //! file's last change is not cached.
 
 use std::fs::File;
@@ -18,7 +18,7 @@ use dsau_transfer::fsx::{Digests, Stamp};
 use dsau_transfer::wire::{ByteRange, Code, FileRequest};
 
 const MAX_CACHED_FILES: usize = 256;
-/// Over all files: 5 MB.
+/// The limit for the chunks of all cached files together. They need about 5 MB.
 const MAX_CACHED_CHUNKS: usize = MAX_FILE_CHUNKS;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub struct ChunkList {
     pub chunks: Vec<Chunk>,
 }
 
-/// By device and inode.
+/// Chunk lists by the device and inode of their file.
 pub struct ChunkCache(SingleFlightCache<(u64, u64), CachedList>);
 
 struct CachedList {
@@ -50,6 +50,7 @@ impl Default for ChunkCache {
 
 impl ChunkCache {
     /// The chunk list of an open file. `tick` is called now and then; its error ends the computation.
+    /// The outer error ends the connection; the inner one only refuses this file.
     pub fn list_of(
         &self,
         file: &File,
@@ -74,8 +75,9 @@ impl ChunkCache {
             Lookup::Compute(guard, _) => guard,
             Lookup::TimedOut => return Err(ErrorKind::TimedOut.into()),
         };
-        let (clock, began) = (Moment::now(), clock::now());
-        let list = match read(file, want, digests.known(&meta), tick) {
+        let clock = Moment::now();
+        let began = clock::now();
+        let list = match read_list(file, want, digests.known(&meta), tick) {
             Ok(list) => Arc::new(list),
             // The client has closed the connection.
             Err(ReadError::Tick(error)) => return Err(error),
@@ -100,17 +102,17 @@ enum ReadError {
     Changed,
 }
 
-fn read(
+fn read_list(
     file: &File,
     want: &FileRequest,
-    known: Option<[u8; 32]>,
+    known_digest: Option<[u8; 32]>,
     tick: &mut dyn FnMut() -> io::Result<()>,
 ) -> Result<ChunkList, ReadError> {
-    let mut lost = false;
-    let mut tick = || tick().inspect_err(|_| lost = true);
+    let mut tick_failed = false;
+    let mut tick = || tick().inspect_err(|_| tick_failed = true);
     let read_at = |buffer: &mut [u8], at| file.read_at(buffer, at);
     let list = parallel::chunks_of(want.size, &Chunker::new(want.size), &read_at, &mut tick).and_then(|chunks| {
-        let digest = match known {
+        let digest = match known_digest {
             Some(digest) => digest,
             None => parallel::blake3_of(want.size, &read_at, &mut tick)?,
         };
@@ -120,14 +122,14 @@ fn read(
     match list {
         Ok(list) if want.digest.is_some_and(|wanted| wanted != list.digest) => Err(ReadError::Changed),
         Ok(list) => Ok(list),
-        Err(error) if lost => Err(ReadError::Tick(error)),
-        // It became shorter.
+        Err(error) if tick_failed => Err(ReadError::Tick(error)),
+        // The file has become shorter.
         Err(error) if error.kind() == ErrorKind::UnexpectedEof => Err(ReadError::Changed),
         Err(error) => Err(ReadError::File(error)),
     }
 }
 
-/// Reads parts of a file in pieces. Returns the digest over all of them, or a refusal if the file has changed.
+/// Reads parts of a file and passes the bytes to `piece`. Returns the digest over all of them, or a refusal if the file has changed.
 pub fn copy_ranges(
     file: &File,
     want: &FileRequest,
@@ -139,10 +141,10 @@ pub fn copy_ranges(
     for range in ranges {
         let mut done = 0;
         while done < range.len {
-            let most = usize::try_from(range.len - done)
+            let len = usize::try_from(range.len - done)
                 .unwrap_or(usize::MAX)
                 .min(buffer.len());
-            let space = buffer.get_mut(..most).unwrap_or_default();
+            let space = buffer.get_mut(..len).unwrap_or_default();
             let read = match file.read_at(space, range.at + done) {
                 Ok(0) => return Ok(Err(changed(want.path.as_ref()))),
                 Ok(read) => read,

@@ -30,9 +30,12 @@ impl ClientNames {
         // The look-up may take seconds: other clients must not wait for it.
         drop(cache);
         let mut names = dsau_transfer::dns::names_of(address, timeout).confirmed;
-        let master = MasterAddress::read(&Paths::from_env());
-        let master = master.filter(|master| master.address == address && !names.contains(&master.name));
-        names.extend(master.map(|master| master.name));
+        if let Some(master) = MasterAddress::read(&Paths::from_env())
+            && master.address == address
+            && !names.contains(&master.name)
+        {
+            names.push(master.name);
+        }
 
         let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if cache.len() >= MAX_ADDRESSES {

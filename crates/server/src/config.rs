@@ -105,15 +105,11 @@ impl Config {
     /// Reads the settings from a policy; also returns warnings. An invalid word in a list that grants something is a warning
     /// and matches no host. In a list that forbids something it is an error, because the rule would seem to be in force.
     pub(crate) fn from_program(program: &Program) -> Result<(Self, Vec<PolicyError>), Vec<PolicyError>> {
+        let first_file = program.files.first().and_then(|file| file.to_str());
         let mut read = ConfigReader {
             context: &program.context,
             top: Pos {
-                file: Arc::from(
-                    program
-                        .files
-                        .first()
-                        .map_or("cfservd.conf", |f| f.to_str().unwrap_or("cfservd.conf")),
-                ),
+                file: Arc::from(first_file.unwrap_or("cfservd.conf")),
                 line: 1,
                 col: 1,
             },
@@ -169,8 +165,10 @@ impl Config {
         if !self.users.iter().any(|allowed| allowed == user) {
             return Some(AgentRefusal::User(user.into()));
         }
-        let program = self.command.first();
-        (!program.is_some_and(|program| program.starts_with(b"/"))).then_some(AgentRefusal::NoCommand)
+        match self.command.first() {
+            Some(program) if program.starts_with(b"/") => None,
+            _ => Some(AgentRefusal::NoCommand),
+        }
     }
 
     /// Whether the rules for connections contain host names.
@@ -198,7 +196,7 @@ enum ListKind {
 
 struct ConfigReader<'a> {
     context: &'a Context,
-    /// The position for errors in control variables.
+    /// The start of the first file. It stands in for the position of a variable that has none.
     top: Pos,
     errors: Vec<PolicyError>,
     warnings: Vec<PolicyError>,
@@ -258,18 +256,19 @@ impl ConfigReader<'_> {
         }
     }
 
-    /// `auto` and `on` both leave it to the clients.
+    /// Whether replies may be compressed. With both `auto` and `on`, each client chooses.
     fn compress(&mut self) -> bool {
-        let text = self.text("Compress");
-        let word = text.as_ref().map_or(Some(Compress::Auto), |word| Compress::named(word));
-        if word.is_none() {
-            let text = text.unwrap_or_default();
+        let Some(text) = self.text("Compress") else {
+            return true;
+        };
+        let setting = Compress::named(&text);
+        if setting.is_none() {
             self.error(
                 self.place_of("Compress"),
                 format!("Compress must be auto, on or off, not {text}"),
             );
         }
-        word != Some(Compress::Off)
+        setting != Some(Compress::Off)
     }
 
     fn number(&mut self, name: &'static str, default: usize) -> usize {
@@ -306,11 +305,14 @@ impl ConfigReader<'_> {
         patterns
     }
 
+    /// Parses one word of a host list. `what` names the list in messages.
     fn patterns(&mut self, word: &BStr, pos: &Pos, what: &str, list: ListKind) -> Vec<HostPattern> {
-        let domain = self.context.get("domain").map(|domain| domain.to_string());
-        let domain = domain.filter(|domain| !domain.is_empty() && domain != "undefined.domain");
-        // Confirmed names are complete: without a domain, a short name that forbids something would match nobody.
-        let domain = domain.or_else(|| (list == ListKind::Forbids).then(|| "*".to_string()));
+        let domain = match self.context.get("domain").map(|domain| domain.to_string()) {
+            Some(domain) if !domain.is_empty() && domain != "undefined.domain" => Some(domain),
+            // Confirmed names are complete: without a domain, a short name that forbids something would match nobody.
+            _ if list == ListKind::Forbids => Some("*".to_string()),
+            _ => None,
+        };
         match HostPattern::parse(word, self.context.split(), domain.as_deref()) {
             Ok(patterns) => patterns,
             Err(error) => {
@@ -354,6 +356,7 @@ impl ConfigReader<'_> {
                 let word = self.context.expand(attr.value.as_ref());
                 root.extend(self.patterns(word.as_ref(), &attr.pos, "root=", ListKind::Grants));
             }
+
             for path in self.context.iterate(rule.promiser.as_ref()) {
                 let path = match path.as_slice() {
                     b"/" => path,

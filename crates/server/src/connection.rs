@@ -1,7 +1,7 @@
 //! The life of one connection: access rules, handshake, requests and replies, end.
 //!
-//! The memory it needs has a bound whatever the client sends: one request at a time, at most one frame of it, one
-//! manifest, one buffer of content.
+//! Whatever the client sends, the memory of a connection is bounded. It holds one request at a time, which is at most one frame
+//! long, one manifest, and one buffer of content.
 
 mod agent;
 mod chunks;
@@ -25,8 +25,7 @@ use super::identity::{identify, identify_named};
 use super::privsep::{self, ClientChannel, ProxiedClient};
 use super::reject::log_failed_handshake;
 use super::rules::{Peer, grants};
-use super::session::is_agent_user;
-use super::session::{RequestRefusal, Session, SessionAction};
+use super::session::{RequestRefusal, Session, SessionAction, is_agent_user};
 use super::timeouts::{LINGER, REJECT};
 use dsau_base::sys::{Paths, clock};
 use dsau_master::fleet::{Archive, ReportedRevision, RunReport};
@@ -77,8 +76,7 @@ pub(super) fn serve(context: &ServerContext, mut slot: ConnectionSlot, incoming:
     let config = context.config();
     let mut peer = Peer::new(address, Vec::new());
     // A stranger causes a DNS look-up only where the rules for connections contain names.
-    let names_first = config.names_needed_to_connect();
-    if names_first {
+    if config.names_needed_to_connect() {
         peer.names = context.names.of(address, context.timeouts.dns);
     }
     if let Some(why) = config.refuses_connection(&peer) {
@@ -92,27 +90,7 @@ pub(super) fn serve(context: &ServerContext, mut slot: ConnectionSlot, incoming:
         Err(error) => return log_failed_handshake(address, &error),
     };
     let named = context.named_keys.find(&context.keys, &key);
-    if named.as_ref().is_some_and(|named| !named.addresses.contains(&address)) {
-        // The names of a new address may still be those of another host.
-        peer.names.clear();
-    } else if !names_first && config.names_needed() {
-        let names = Arc::clone(&context.names);
-        let timeout = context.timeouts.dns;
-        let lookup = move || names.of(address, timeout);
-        match named {
-            // The name of its key usually satisfies the rules.
-            Some(_) => peer.set_aliases(lookup),
-            None => peer.names = lookup(),
-        }
-    }
-
-    if let Some(named) = &named {
-        peer.names.retain(|name| *name != named.name);
-        peer.names.insert(0, named.name.clone());
-    } else if context.identity.public() == Some(key) && !config.own_name.is_empty() && is_own_address(address) {
-        // DNS may know this host by another name than it knows itself.
-        peer.names.push(config.own_name.clone());
-    }
+    complete_names(context, &config, &mut peer, &key, named.as_ref());
 
     let connection = Connection {
         context,
@@ -130,6 +108,39 @@ pub(super) fn serve(context: &ServerContext, mut slot: ConnectionSlot, incoming:
     connection.run();
 }
 
+/// Settles the names that access rules see, once the client has proved its key. `named` is set if that key is stored under a host name.
+fn complete_names(
+    context: &ServerContext,
+    config: &Config,
+    peer: &mut Peer,
+    key: &PublicKey,
+    named: Option<&NamedKey>,
+) {
+    let address = peer.address;
+    let is_looked_up = config.names_needed_to_connect();
+    if named.is_some_and(|named| !named.addresses.contains(&address)) {
+        // The names of a new address may still be those of another host.
+        peer.names.clear();
+    } else if !is_looked_up && config.names_needed() {
+        let names = Arc::clone(&context.names);
+        let timeout = context.timeouts.dns;
+        let lookup = move || names.of(address, timeout);
+        match named {
+            // The name of the key usually satisfies the rules, so the look-up waits until a rule needs it.
+            Some(_) => peer.set_aliases(lookup),
+            None => peer.names = lookup(),
+        }
+    }
+
+    if let Some(named) = named {
+        peer.names.retain(|name| *name != named.name);
+        peer.names.insert(0, named.name.clone());
+    } else if context.identity.public() == Some(*key) && !config.own_name.is_empty() && is_own_address(address) {
+        // DNS may know this host by another name than it knows itself.
+        peer.names.push(config.own_name.clone());
+    }
+}
+
 /// Only an address of this machine can be bound.
 fn is_own_address(address: IpAddr) -> bool {
     std::net::UdpSocket::bind((address, 0)).is_ok()
@@ -143,6 +154,12 @@ fn record_refusal(context: &ServerContext, address: IpAddr, user: &str, reason: 
     }
 }
 
+/// What becomes of a connection after a request.
+enum Next {
+    KeepOpen,
+    Close,
+}
+
 /// A connection after the handshake.
 struct Connection<'a> {
     context: &'a ServerContext,
@@ -150,6 +167,7 @@ struct Connection<'a> {
     channel: ClientChannel,
     peer: Peer,
     key: PublicKey,
+    /// Set if the client's key is stored under a host name.
     named: Option<NamedKey>,
     /// The address under which the key is trusted.
     key_address: IpAddr,
@@ -184,8 +202,8 @@ impl Connection<'_> {
 
             let config = self.context.config();
             match self.handle(&config, id, request) {
-                Ok(true) => {}
-                Ok(false) => return self.channel.close_and_linger(LINGER),
+                Ok(Next::KeepOpen) => {}
+                Ok(Next::Close) => return self.channel.close_and_linger(LINGER),
                 Err(error) => return self.fail(&error),
             }
         }
@@ -221,19 +239,20 @@ impl Connection<'_> {
         self.channel.close();
     }
 
-    /// Handles one request. `false` ends the connection.
-    fn handle(&mut self, config: &Config, id: u32, request: Request) -> io::Result<bool> {
+    /// Asks the session what a request leads to, and does that.
+    fn handle(&mut self, config: &Config, id: u32, request: Request) -> io::Result<Next> {
         let now = clock::seconds();
         let context = self.context;
         let peer = &self.peer;
         let key = &self.key;
-        let mut greeted = None;
+        // The session calls the closure only for a HELLO.
+        let mut claimed_user = None;
         let mut recognized = None;
         let action = self.session.handle(config, now, id, request, &mut |user| {
-            greeted = Some(user.to_string());
-            let client = match self.named.as_ref().filter(|_| user == "root") {
-                Some(named) => identify_named(config, &context.keys, peer, named, now),
-                None => identify(config, &context.keys, peer, user, key),
+            claimed_user = Some(user.to_string());
+            let client = match &self.named {
+                Some(named) if user == "root" => identify_named(config, &context.keys, peer, named, now),
+                _ => identify(config, &context.keys, peer, user, key),
             };
             recognized = Some(client.map_err(|error| RequestRefusal::identity(error.to_string()))?);
             Ok(())
@@ -269,27 +288,28 @@ impl Connection<'_> {
                 self.send_ranges(config, id, root.as_ref(), &file, &ranges)?;
             }
             SessionAction::Exec { argv, announce, run } => self.run_agent(config, id, argv, announce, run)?,
-            SessionAction::Irrelevant => {
-                let name = self
-                    .peer
-                    .names
-                    .first()
-                    .cloned()
-                    .unwrap_or_else(|| self.peer.address.to_string());
-                let line = format!("Hello {name} ({}), nothing relevant to do here...", self.peer.address);
-                self.reply(id, &Reply::Line(line.into()))?;
-                self.reply(id, &Reply::Exit { status: 0 })?;
-            }
+            SessionAction::Irrelevant => self.send_nothing_to_do(id)?,
             SessionAction::Refuse(refusal) => {
-                if let Some(user) = greeted {
+                if let Some(user) = claimed_user {
                     record_refusal(context, self.peer.address, &user, &refusal.log, now);
                 }
                 let close = refusal.close;
                 self.refuse(id, refusal)?;
-                return Ok(!close);
+                if close {
+                    return Ok(Next::Close);
+                }
             }
         }
-        Ok(true)
+        Ok(Next::KeepOpen)
+    }
+
+    /// Answers a cfrun(8) that asked only for classes that are not defined on this host.
+    fn send_nothing_to_do(&mut self, id: u32) -> io::Result<()> {
+        let address = self.peer.address.to_string();
+        let name = self.peer.names.first().unwrap_or(&address);
+        let line = format!("Hello {name} ({address}), nothing relevant to do here...");
+        self.reply(id, &Reply::Line(line.into()))?;
+        self.reply(id, &Reply::Exit { status: 0 })
     }
 
     /// Files the report of a run under the client's key.
@@ -323,10 +343,10 @@ impl Connection<'_> {
         }
     }
 
-    /// Answers the HELLO of a client that was recognized. `false` when a limit of connections is reached.
-    fn welcome(&mut self, config: &Config, now: i64, id: u32, version: u16, features: u32) -> io::Result<bool> {
+    /// Applies the connection limits to a client that was recognized. Returns `false` if the client has been refused.
+    fn admit(&mut self, config: &Config, id: u32) -> io::Result<bool> {
         let client = (self.peer.address, self.key.fingerprint());
-        // The monitor of the package connects from the same address as a push to this node, and neither may shut out the other.
+        // In a master cluster, csync_mon(8) connects from the same address as a push to this node. Neither may shut out the other.
         let is_exempt = grants(&config.multiple, &self.peer) || (self.session.is_monitor() && self.has_own_key());
         if !is_exempt && !self.slot.claim(client, self.context.timeouts.slot) {
             let why = ConnectionRefusal::Repeated.to_string();
@@ -340,21 +360,25 @@ impl Connection<'_> {
         if !self.slot.authenticate(config.max_connections) {
             let text = "Server is currently too busy -- increase MaxConnections or Splaytime?";
             let refusal = RequestRefusal::request(Code::Busy, text, text);
-            if !self.session.fleet() {
-                self.refuse(id, refusal)?;
-                return Ok(false);
-            }
-            self.log_refusal(&refusal);
-
-            let text = text.into();
-            self.reply(
-                id,
-                &Reply::Busy {
+            if self.session.fleet() {
+                self.log_refusal(&refusal);
+                let busy = Reply::Busy {
                     again: RETRY_AFTER,
-                    text,
-                },
-            )?;
+                    text: text.into(),
+                };
+                self.reply(id, &busy)?;
+            } else {
+                self.refuse(id, refusal)?;
+            }
             return Ok(false);
+        }
+        Ok(true)
+    }
+
+    /// Answers the HELLO of a client that was recognized.
+    fn welcome(&mut self, config: &Config, now: i64, id: u32, version: u16, features: u32) -> io::Result<Next> {
+        if !self.admit(config, id)? {
+            return Ok(Next::Close);
         }
 
         self.channel.set_authenticated()?;
@@ -363,16 +387,12 @@ impl Connection<'_> {
                 .sightings
                 .add(self.peer.address, self.peer.names.first(), now);
         }
-        ::log::log!(
-            if config.log_all {
-                ::log::Level::Info
-            } else {
-                ::log::Level::Debug
-            },
-            "{}: connected as {}",
-            self.client,
-            self.session.user()
-        );
+        let level = if config.log_all {
+            ::log::Level::Info
+        } else {
+            ::log::Level::Debug
+        };
+        ::log::log!(level, "{}: connected as {}", self.client, self.session.user());
 
         let welcome = Reply::Welcome {
             version,
@@ -396,7 +416,7 @@ impl Connection<'_> {
         if features & wire::PACKED != 0 {
             self.channel.start_packing()?;
         }
-        Ok(true)
+        Ok(Next::KeepOpen)
     }
 
     fn reply(&mut self, id: u32, reply: &Reply) -> io::Result<()> {
@@ -467,17 +487,21 @@ impl Default for KeepAlive {
 
 impl KeepAlive {
     fn tick(&mut self, connection: &mut Connection<'_>, id: u32) -> io::Result<()> {
-        match self.failed {
-            None if self.last.elapsed() >= ALIVE_INTERVAL => {
-                self.last = Instant::now();
-                connection
-                    .reply(id, &Reply::Alive)
-                    .and_then(|()| connection.channel.flush())
-                    .inspect_err(|e| self.failed = Some(e.kind()))
-            }
-            None => Ok(()),
-            Some(kind) => Err(kind.into()),
+        if let Some(kind) = self.failed {
+            return Err(kind.into());
         }
+        if self.last.elapsed() < ALIVE_INTERVAL {
+            return Ok(());
+        }
+
+        self.last = Instant::now();
+        let sent = connection
+            .reply(id, &Reply::Alive)
+            .and_then(|()| connection.channel.flush());
+        if let Err(error) = &sent {
+            self.failed = Some(error.kind());
+        }
+        sent
     }
 }
 
@@ -490,17 +514,14 @@ fn truncate(text: String) -> BString {
 
 /// The names that this machine has for the owners of files; empty where there is none.
 fn owner_names(users: &[u32], groups: &[u32]) -> Reply {
-    let name =
-        |name: Option<String>| BString::from(name.filter(|name| name.len() <= wire::MAX_NAME).unwrap_or_default());
-    let user = |uid: &u32| User::from_uid(Uid::from_raw(*uid)).ok().flatten().map(|user| user.name);
-    let group = |gid: &u32| {
-        Group::from_gid(Gid::from_raw(*gid))
-            .ok()
-            .flatten()
-            .map(|group| group.name)
+    let sendable = |name: Option<String>| match name {
+        Some(name) if name.len() <= wire::MAX_NAME => BString::from(name),
+        _ => BString::default(),
     };
+    let user_name = |uid| Some(User::from_uid(Uid::from_raw(uid)).ok()??.name);
+    let group_name = |gid| Some(Group::from_gid(Gid::from_raw(gid)).ok()??.name);
     Reply::Owners {
-        users: users.iter().map(|uid| name(user(uid))).collect(),
-        groups: groups.iter().map(|gid| name(group(gid))).collect(),
+        users: users.iter().map(|&uid| sendable(user_name(uid))).collect(),
+        groups: groups.iter().map(|&gid| sendable(group_name(gid))).collect(),
     }
 }

@@ -6,7 +6,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 /// What the server asks for. A shell starts with 1,024, and so does systemd unless the unit says otherwise.
 const WANTED_LIMIT: u64 = 8192;
 
-/// One for the connection, one for the stream between the two processes, one for a file.
+/// Descriptors for each client: one for the connection, one for the stream between the two processes, one for a file.
 const PER_CLIENT: u64 = 3;
 
 /// Everything that does not belong to a client.
@@ -36,7 +36,7 @@ pub(super) fn warn_if_too_few(max_connections: usize) {
     }
 }
 
-/// A quarter of the limit is reserved for pending connections, see `acceptor`.
+/// The number of clients that a limit allows. A quarter of the limit is reserved for pending connections, see `acceptor`.
 fn enough_for(limit: u64) -> u64 {
     (limit / 4 * 3).saturating_sub(OTHER_FILES) / PER_CLIENT
 }

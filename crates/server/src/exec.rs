@@ -13,7 +13,7 @@ use dsau_base::sys::{Paths, clock};
 use dsau_transfer::state::{CurrentPolicy, Runs, Store, Transcript};
 use dsau_transfer::wire::{MAX_TEXT, RESUME, RUN_ID, RunCounts};
 
-/// The client's text, whatever the reason is. The log has the reason.
+/// What a client that may not start the agent is told. Only the log has the reason.
 pub const REFUSED: &str = "this host and user are not allowed to start the agent here";
 
 /// Removes options that would run another policy or ignore locks: `-K`, `--no-lock`, `-A`, `--auto`, `-f FILE` and
@@ -24,19 +24,16 @@ pub fn strip_forbidden(args: &[BString]) -> Vec<BString> {
     let mut words = args.iter();
     while let Some(word) = words.next() {
         if let Some(long) = word.strip_prefix(b"--") {
-            let (name, joined) = match long.iter().position(|b| *b == b'=') {
+            let (name, has_joined_value) = match long.iter().position(|b| *b == b'=') {
                 Some(at) => (long.get(..at).unwrap_or_default(), true),
                 None => (long, false),
             };
             if is_file(name) || name == b"undo" || name == b"pause" {
-                if !joined {
+                if !has_joined_value {
+                    // The next word is the value of the option, and is removed with it.
                     words.next();
                 }
-            } else if !(name.len() >= 4 && b"no-lock".starts_with(name)
-                || is_force_undo(name)
-                || name == b"resume"
-                || !name.is_empty() && b"auto".starts_with(name))
-            {
+            } else if !is_forbidden_switch(name) {
                 kept.push(word.clone());
             }
         } else if word.len() > 1 && word.starts_with(b"-") {
@@ -62,17 +59,28 @@ pub fn changes_task(option: &BString) -> bool {
         return is_file(name) || matches!(name, b"undo" | b"pause" | b"resume") || is_force_undo(name);
     }
     let cluster = option.strip_prefix(b"-").unwrap_or_default();
-    matches!(split_at_value(cluster).1, [b'f', ..])
+    let (_, with_value) = split_at_value(cluster);
+    with_value.starts_with(b"f")
+}
+
+/// Whether a long name is that of a forbidden option without a value.
+fn is_forbidden_switch(name: &[u8]) -> bool {
+    abbreviates(name, b"no-lock", 4) || abbreviates(name, b"auto", 1) || is_force_undo(name) || name == b"resume"
+}
+
+/// Whether `name` is `full`, or a prefix of it with at least `min_len` bytes.
+fn abbreviates(name: &[u8], full: &[u8], min_len: usize) -> bool {
+    name.len() >= min_len && full.starts_with(name)
 }
 
 /// Whether a long name is `file` or short for it.
 fn is_file(name: &[u8]) -> bool {
-    !name.is_empty() && b"file".starts_with(name)
+    abbreviates(name, b"file", 1)
 }
 
 /// Whether a long name is `force-undo` or short for it.
 fn is_force_undo(name: &[u8]) -> bool {
-    name.len() >= 7 && b"force-undo".starts_with(name)
+    abbreviates(name, b"force-undo", 7)
 }
 
 /// Removes `K`, `A` and `f` from a cluster of short options. Also returns whether the next word is the value of `f`.
@@ -96,9 +104,9 @@ fn split_at_value(cluster: &[u8]) -> (&[u8], &[u8]) {
 
 /// The whole command; an option that the server adds is not repeated.
 pub fn command_line(command: &[BString], args: &[BString]) -> Vec<BString> {
-    let own = ["--no-splay", "--inform"].map(BString::from);
-    let more = args.iter().filter(|arg| !own.contains(arg));
-    command.iter().chain(&own).chain(more).cloned().collect()
+    let added = ["--no-splay", "--inform"].map(BString::from);
+    let other_args = args.iter().filter(|arg| !added.contains(arg));
+    command.iter().chain(&added).chain(other_args).cloned().collect()
 }
 
 /// Puts the launcher (`--launcher` of cfservd(8)) before a command.
@@ -129,25 +137,28 @@ pub fn report_mark() -> String {
     format!("report-{:016x}{:016x}", random(), random())
 }
 
-/// Which run a client asks for; with its mark.
+/// Which run a client asks for. The string is the run's mark: the word that starts the lines of its report and names its transcript.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RunName {
     Unnamed,
     New(String),
-    /// It was started on an earlier connection.
+    /// A run that was started on an earlier connection.
     Earlier(String),
 }
 
 impl RunName {
     /// Splits the name off the arguments of a request.
     pub fn take(args: &[BString]) -> (RunName, &[BString]) {
-        args.split_first()
-            .and_then(|(first, rest)| {
-                let mark = |prefix: &str| Transcript::mark_of(first.strip_prefix(prefix.as_bytes())?);
-                let name = mark(RUN_ID).map(RunName::New).or(mark(RESUME).map(RunName::Earlier));
-                Some((name?, rest))
-            })
-            .unwrap_or((RunName::Unnamed, args))
+        if let Some((first, rest)) = args.split_first() {
+            let mark_after = |prefix: &str| Transcript::mark_of(first.strip_prefix(prefix.as_bytes())?);
+            if let Some(mark) = mark_after(RUN_ID) {
+                return (RunName::New(mark), rest);
+            }
+            if let Some(mark) = mark_after(RESUME) {
+                return (RunName::Earlier(mark), rest);
+            }
+        }
+        (RunName::Unnamed, args)
     }
 }
 
@@ -157,9 +168,9 @@ pub enum AgentEvent {
     Line(Vec<u8>),
     /// The exit status.
     Exit(i32),
-    /// Its transcript ends without a status.
+    /// The transcript of an earlier run ends without a status.
     Killed,
-    /// It could not be started.
+    /// The agent could not be started.
     Failed(std::io::Error),
 }
 
@@ -216,7 +227,7 @@ pub fn run_summary(began: SystemTime) -> Option<RunCounts> {
         return None;
     }
 
-    let standing: CurrentPolicy = Store::peek(&state.join(CurrentPolicy::FILE))
+    let policy: CurrentPolicy = Store::peek(&state.join(CurrentPolicy::FILE))
         .ok()
         .flatten()
         .unwrap_or_default();
@@ -225,7 +236,7 @@ pub fn run_summary(began: SystemTime) -> Option<RunCounts> {
         kept: to_u32(run.kept),
         repaired: to_u32(run.repaired),
         failed: to_u32(run.failed),
-        policy: standing.id.into(),
+        policy: policy.id.into(),
     })
 }
 

@@ -20,7 +20,7 @@ use nix::unistd::User;
 use super::config::Config;
 use super::rules::{AccessRules, Decision, Peer, ResolvedPaths, covers};
 use super::session::{RequestRefusal, denied};
-use super::trees::{self, TreeCache, TreeSnapshot};
+use super::trees::{self, TreeCache, TreeSnapshot, WORLD_READABLE};
 use dsau_master::staging::RevisionView;
 use dsau_transfer::fsx::WORK_FILES;
 use dsau_transfer::fsx::{Digests, Dir, EntryRef, Manifest, PERSON, Select, is_work_file};
@@ -43,12 +43,10 @@ pub struct AccessView<'a> {
 
 /// The granted root of a request.
 pub enum Root {
+    /// A path in the file system of this machine.
     Live(OpenedPath),
-    /// `path` is below the top of the revision; `real` is that path on this machine.
-    Staged {
-        path: BString,
-        real: BString,
-    },
+    /// A path in a revision. `path` is below the top of the revision; `real` is that path on this machine.
+    Staged { path: BString, real: BString },
 }
 
 impl Root {
@@ -80,12 +78,24 @@ pub struct OpenedPath {
 /// A manifest as one client sees it. Clients that may see the whole tree share one snapshot.
 pub struct ClientManifest {
     tree: Arc<TreeSnapshot>,
-    own: Option<VisiblePart>,
+    /// `None` if the client may see the whole tree.
+    visible: Option<VisiblePart>,
     is_staged: bool,
 }
 
-/// Entries, and what could not be read: path below the root and cause.
-type VisiblePart = (Manifest, Vec<(BString, String)>);
+/// The part of a tree that one client may see. The fields are as in [`TreeSnapshot`].
+struct VisiblePart {
+    entries: Manifest,
+    unread: Vec<(BString, String)>,
+}
+
+/// What the access rules grant for a path.
+struct Grant<'a> {
+    /// The path of the admit rule.
+    base: &'a BStr,
+    /// Whether the client's root may read files that belong to others.
+    map_root: bool,
+}
 
 impl ClientManifest {
     /// Whether it comes from a revision.
@@ -94,17 +104,17 @@ impl ClientManifest {
     }
 
     pub fn entries(&self) -> &Manifest {
-        self.own.as_ref().map_or(&self.tree.entries, |(entries, _)| entries)
+        self.visible.as_ref().map_or(&self.tree.entries, |part| &part.entries)
     }
 
     /// What could not be read: path below the root and cause.
     pub fn unread(&self) -> &[(BString, String)] {
-        self.own.as_ref().map_or(&self.tree.unread, |(_, unread)| unread)
+        self.visible.as_ref().map_or(&self.tree.unread, |part| &part.unread)
     }
 
     pub fn digest(&self) -> Result<[u8; 32], WireError> {
-        match &self.own {
-            Some((entries, unread)) => trees::digest(entries, unread),
+        match &self.visible {
+            Some(part) => trees::digest(&part.entries, &part.unread),
             None => self.tree.digest(),
         }
     }
@@ -123,14 +133,17 @@ impl<'a> AccessView<'a> {
         }
     }
 
-    fn granted(&self, path: &BStr, asked: &BStr) -> Result<(&BStr, bool), RequestRefusal> {
+    /// Applies the access rules to `path`. `asked` is the path that the client requested, which a refusal names.
+    fn granted(&self, path: &BStr, asked: &BStr) -> Result<Grant<'_>, RequestRefusal> {
+        let has_work_file_below = |base: &BStr| path[base.len().min(path.len())..].split_str("/").any(is_work_file);
         match self.access.decide(&self.resolved, path, self.peer) {
-            Decision::Granted { base, .. }
-                if self.exclude_work_files && path[base.len().min(path.len())..].split_str("/").any(is_work_file) =>
-            {
+            Decision::Granted { base, .. } if self.exclude_work_files && has_work_file_below(base) => {
                 Err(refused(asked, format!("{asked}: excluded by ExcludeWorkFiles")))
             }
-            Decision::Granted { base, root } => Ok((base, root || self.has_owners_by_name(path))),
+            Decision::Granted { base, root } => Ok(Grant {
+                base,
+                map_root: root || self.has_owners_by_name(path),
+            }),
             other => {
                 let log = if path == asked {
                     format!("{asked}: {other}")
@@ -160,6 +173,7 @@ impl<'a> AccessView<'a> {
         Ok(())
     }
 
+    /// Opens a path of this machine. If its last component is a link, that link is followed only with a trailing slash.
     fn open_live(&self, asked: &BStr) -> Result<OpenedPath, RequestRefusal> {
         let follow = asked.ends_with(b"/");
         let path = match asked.strip_suffix(b"/") {
@@ -169,7 +183,7 @@ impl<'a> AccessView<'a> {
         // A link outside of the admitted trees may lead into one: then the resolved path alone counts.
         let base = match self.access.decide(&self.resolved, path, self.peer) {
             Decision::NotAdmitted => None,
-            _ => Some(self.granted(path, asked)?.0),
+            _ => Some(self.granted(path, asked)?.base),
         };
 
         let parent = if follow { path } else { parent(path) };
@@ -177,7 +191,7 @@ impl<'a> AccessView<'a> {
             Ok(real) => BString::from(real.into_os_string().into_encoded_bytes()),
             Err(error) => {
                 return Err(match base {
-                    Some(base) => self.absent(base, parent, asked, &error),
+                    Some(base) => self.unresolved_parent(base, parent, asked, &error),
                     // What exists elsewhere is not disclosed.
                     None => {
                         let log = format!("{asked}: {}", Decision::NotAdmitted);
@@ -199,9 +213,8 @@ impl<'a> AccessView<'a> {
         let whole = join(real.as_ref(), name.as_bstr());
         self.granted(whole.as_ref(), asked)?;
 
-        let dir = open_dir(real.as_ref());
         Ok(OpenedPath {
-            dir: dir.map_err(|e| failed(asked, &e))?,
+            dir: open_dir(real.as_ref()).map_err(|e| failed(asked, &e))?,
             name: Some(name.into()),
             real: whole,
         })
@@ -209,18 +222,14 @@ impl<'a> AccessView<'a> {
 
     /// The refusal for a path whose directory cannot be resolved. "Not found" is the answer only if no link was
     /// followed: otherwise links that lead out of the tree would reveal what exists outside.
-    fn absent(&self, base: &BStr, parent: &BStr, asked: &BStr, error: &io::Error) -> RequestRefusal {
+    fn unresolved_parent(&self, base: &BStr, parent: &BStr, asked: &BStr, error: &io::Error) -> RequestRefusal {
         if covers(base, parent)
             && error.kind() == io::ErrorKind::NotFound
             && beneath(base, parent).is_err_and(|e| e.kind() == io::ErrorKind::NotFound)
         {
             return missing(asked);
         }
-        RequestRefusal::request(
-            Code::Refused,
-            denied(asked),
-            format!("{asked}: cannot resolve a parent directory: {error}"),
-        )
+        refused(asked, format!("{asked}: cannot resolve a parent directory: {error}"))
     }
 
     /// The entries of a tree that the client may see. `tick` is called now and then while files are read.
@@ -250,24 +259,33 @@ impl<'a> AccessView<'a> {
         };
 
         let is_staged = matches!(root, Root::Staged { .. });
-        let is_whole = is_staged || !self.withheld().any(|withheld| covers(root.real(), withheld));
-        let own = match self.access.decide_tree(&self.resolved, root.real(), self.peer) {
-            Some(map_root)
-                if is_whole
-                    && tree
-                        .private_owners
-                        .iter()
-                        .all(|uid| self.readable(map_root || self.has_owners_by_name(root.real()), 0, *uid)) =>
-            {
-                None
-            }
-            _ => Some(self.part(root, asked, &tree)?),
+        let visible = if self.may_see_all(root, &tree) {
+            None
+        } else {
+            Some(self.part(root, asked, &tree)?)
         };
-        Ok(ClientManifest { tree, own, is_staged })
+        Ok(ClientManifest {
+            tree,
+            visible,
+            is_staged,
+        })
+    }
+
+    /// Whether the client may see every entry and every digest of a tree.
+    fn may_see_all(&self, root: &Root, tree: &TreeSnapshot) -> bool {
+        let top = root.real();
+        let has_withheld_part = matches!(root, Root::Live(_)) && self.withheld().any(|withheld| covers(top, withheld));
+        let Some(map_root) = self.access.decide_tree(&self.resolved, top, self.peer) else {
+            return false;
+        };
+
+        let may_read_private_files = |uid: &u32| self.readable(map_root || self.has_owners_by_name(top), 0, *uid);
+        !has_withheld_part && tree.private_owners.iter().all(may_read_private_files)
     }
 
     /// The visible part of a tree.
     fn part(&self, root: &Root, asked: &BStr, tree: &TreeSnapshot) -> Result<VisiblePart, RequestRefusal> {
+        // The last entry that the client may not see. Everything below that entry is hidden too.
         let mut hidden: Option<BString> = None;
         let mut visible = |path: &BStr| {
             if hidden.as_ref().is_some_and(|top| covers(top.as_ref(), path)) {
@@ -283,8 +301,8 @@ impl<'a> AccessView<'a> {
         let mut entries = Manifest::default();
         for mut entry in tree.entries.iter().filter(|entry| visible(entry.path)) {
             if entry.digest.is_some() {
-                let (_, map_root) = self.granted(join(root.real(), entry.path).as_ref(), asked)?;
-                if !self.shown(map_root, &entry) {
+                let map_root = self.granted(join(root.real(), entry.path).as_ref(), asked)?.map_root;
+                if !self.may_see_digest(map_root, &entry) {
                     entry.digest = None;
                 }
             }
@@ -295,13 +313,14 @@ impl<'a> AccessView<'a> {
             .unread
             .iter()
             .filter(|(path, _)| self.visible(root, path.as_ref()))
-            .cloned();
-        Ok((entries, unread.collect()))
+            .cloned()
+            .collect();
+        Ok(VisiblePart { entries, unread })
     }
 
     /// Whether the client may see the digest. The digest of a file that it may not read would confirm a guess at the
     /// content.
-    fn shown(&self, map_root: bool, entry: &EntryRef<'_>) -> bool {
+    fn may_see_digest(&self, map_root: bool, entry: &EntryRef<'_>) -> bool {
         !trees::is_private(entry) || self.readable(map_root, entry.mode, entry.uid)
     }
 
@@ -319,7 +338,7 @@ impl<'a> AccessView<'a> {
             return Err(refused(whole, format!("{whole} is not a path below the root")));
         }
 
-        let (_, map_root) = self.granted(whole, whole)?;
+        let map_root = self.granted(whole, whole)?.map_root;
         self.check_served(&root.top, whole)?;
         if let (Root::Staged { path, .. }, Some(revision)) = (&root.top, self.revision) {
             return self.staged_file((revision, path.as_ref()), whole, want, map_root);
@@ -338,7 +357,7 @@ impl<'a> AccessView<'a> {
         Ok(OpenedFile {
             file,
             want: Cow::Borrowed(want),
-            is_world_readable: meta.mode() & 0o004 != 0,
+            is_world_readable: meta.mode() & WORLD_READABLE != 0,
         })
     }
 
@@ -355,16 +374,17 @@ impl<'a> AccessView<'a> {
     /// root and `root=` names its host.
     fn readable(&self, map_root: bool, mode: u32, uid: u32) -> bool {
         let look_up = || User::from_name(self.user).ok().flatten().map(|user| user.uid.as_raw());
-        map_root && self.user == "root"
-            || mode & 0o004 != 0
-            || *self.uid.get_or_init(look_up) == Some(if uid == PERSON { 0 } else { uid })
+        let owner = if uid == PERSON { 0 } else { uid };
+        (map_root && self.user == "root") || mode & WORLD_READABLE != 0 || *self.uid.get_or_init(look_up) == Some(owner)
     }
 }
 
 /// Opens files below one root. The directory of the last file stays open for the next one.
 pub struct TreeReader {
     top: Root,
-    inner: Option<Dir>,
+    /// The root as a directory. It is opened for the first file below it.
+    top_dir: Option<Dir>,
+    /// The directory of the last file, with its path below the root.
     last: Option<(BString, Dir)>,
 }
 
@@ -372,7 +392,7 @@ impl TreeReader {
     pub fn new(top: Root) -> Self {
         TreeReader {
             top,
-            inner: None,
+            top_dir: None,
             last: None,
         }
     }
@@ -391,14 +411,14 @@ impl TreeReader {
 
         let (parent, name) = split(path);
         if self.last.as_ref().is_none_or(|(last, _)| *last != parent) {
-            if self.inner.is_none() {
-                self.inner = Some(match &top.name {
+            if self.top_dir.is_none() {
+                self.top_dir = Some(match &top.name {
                     Some(name) => top.dir.dir(name.as_ref())?,
                     None => top.dir.try_clone()?,
                 });
             }
-            let inner = self.inner.as_ref().ok_or(io::ErrorKind::NotFound)?;
-            self.last = Some((parent.into(), inner.dir_beneath(parent.as_bstr())?));
+            let top_dir = self.top_dir.as_ref().ok_or(io::ErrorKind::NotFound)?;
+            self.last = Some((parent.into(), top_dir.dir_beneath(parent.as_bstr())?));
         }
 
         match &self.last {

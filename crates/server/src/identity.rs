@@ -17,7 +17,7 @@ const MAX_KEYS_PER_ADDRESS: usize = 8;
 pub struct RecognizedClient {
     /// The key file.
     pub file: PathBuf,
-    /// The address in its name; unspecified for a key that is stored by name.
+    /// The address in the name of the key file; unspecified for a key that is stored by name.
     pub address: IpAddr,
     /// For the log: the key is new, or the address has changed.
     pub note: Option<String>,
@@ -58,7 +58,7 @@ pub fn identify_named(
     named: &NamedKey,
     now: i64,
 ) -> Result<RecognizedClient, IdentityError> {
-    // The first check knew only the names of the address.
+    // The check before the handshake knew only the names of the address, not the name of the key.
     if denies(&config.deny, peer) {
         return Err(IdentityError::Refused(ConnectionRefusal::Denied));
     }
@@ -101,7 +101,7 @@ pub fn identify(
     }
 
     let all = store.all_trusted()?;
-    let here = all.iter().filter(|trusted| trusted.address == address).count();
+    let keys_here = all.iter().filter(|trusted| trusted.address == address).count();
     let elsewhere = all
         .into_iter()
         .find(|trusted| trusted.user == user && trusted.key == *key);
@@ -128,7 +128,7 @@ pub fn identify(
             address,
         }),
         (None, None) if !grants(&config.trust, peer) => Err(IdentityError::Unknown { fingerprint, file }),
-        (None, None) if here >= MAX_KEYS_PER_ADDRESS => Err(IdentityError::TooManyKeys(here)),
+        (None, None) if keys_here >= MAX_KEYS_PER_ADDRESS => Err(IdentityError::TooManyKeys(keys_here)),
         (None, None) => match store.trust(user, address, key) {
             Ok(file) => Ok(RecognizedClient {
                 file,

@@ -1,4 +1,5 @@
-//! Finds the host that a key is stored for by name. A connection costs one stat(2) and the files of its own host.
+//! Finds the host name under which a client's key is stored. The key directory is indexed, so a connection costs one stat(2) and
+//! reads only the key files of its own host.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -14,7 +15,7 @@ pub(super) struct NamedKeys(Mutex<Index>);
 
 #[derive(Default)]
 struct Index {
-    /// The time of the directory when it was read; `None`: read it again.
+    /// The modification time that the directory had when it was read. With `None`, the next look-up reads it again.
     changed: Option<SystemTime>,
     names: HashMap<PublicKey, Vec<String>>,
 }
@@ -26,7 +27,7 @@ impl NamedKeys {
         let mut index = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if index.changed != Some(changed) {
             let age = changed.elapsed().unwrap_or_else(|ahead| ahead.duration());
-            index.changed = Some(changed).filter(|_| age > SETTLE);
+            index.changed = if age > SETTLE { Some(changed) } else { None };
             index.names.clear();
             for named in store.all_named() {
                 index.names.entry(named.key).or_default().push(named.name);
@@ -39,6 +40,8 @@ impl NamedKeys {
             .iter()
             .filter_map(|name| store.named(name))
             .filter(|named| named.key == *key);
-        valid.next().filter(|_| valid.next().is_none())
+        let first = valid.next()?;
+        let is_unique = valid.next().is_none();
+        is_unique.then_some(first)
     }
 }

@@ -89,10 +89,10 @@ impl PendingConnections {
                 .connections
                 .iter()
                 .filter(|(_, pending)| !crowded || client_network(pending.address) == network);
-            // One that was accepted at `now` has not been polled yet: its data may be there already.
-            let silent = |pending: &PendingConnection| pending.ready.is_none() && pending.accepted < now;
-            let oldest = candidates.clone().find(|(_, pending)| silent(pending));
-            if let Some(number) = oldest.or_else(|| candidates.next()).map(|(number, _)| *number) {
+            // A connection that was accepted at `now` has not been polled yet: its data may be there already.
+            let is_silent = |pending: &PendingConnection| pending.ready.is_none() && pending.accepted < now;
+            let oldest_silent = candidates.clone().find(|(_, pending)| is_silent(pending));
+            if let Some((&number, _)) = oldest_silent.or_else(|| candidates.next()) {
                 drop(self.remove(number));
             }
         }
@@ -164,25 +164,23 @@ impl PendingConnections {
                 peeked => break peeked,
             }
         };
-        let complete = match peeked {
-            Ok(0) => None,
-            Ok(count) => Some(is_complete(start.get(..count).unwrap_or_default())),
-            Err(error) => (error.kind() == io::ErrorKind::WouldBlock).then_some(false),
-        };
 
-        match complete {
-            Some(true) if pending.ready.is_none() => {
-                pending.ready = Some(now);
-                self.ready.push(number);
+        match peeked {
+            Ok(count) if count > 0 && is_complete(start.get(..count).unwrap_or_default()) => {
+                if pending.ready.is_none() {
+                    pending.ready = Some(now);
+                    self.ready.push(number);
+                }
             }
-            Some(false) if !closed => {}
-            Some(true) => {}
+            // The record, or the rest of it, may still arrive.
+            Ok(1..) if !closed => {}
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock && !closed => {}
             _ => drop(self.remove(number)),
         }
     }
 
-    /// Removes the ready connections for which `ask` has an answer, the oldest first. After `None` for one of a
-    /// network, the others of that network are not asked about.
+    /// Removes the ready connections for which `ask` has an answer, the oldest first. Once `ask` returns `None` for a
+    /// connection, the other connections of the same client network are skipped.
     pub fn take_ready<T>(
         &mut self,
         ask: &mut dyn FnMut(&PendingConnection) -> Option<T>,
@@ -199,7 +197,11 @@ impl PendingConnections {
                 continue;
             }
             match ask(pending) {
-                Some(answer) => taken.extend(self.remove(number).map(|pending| (pending, answer))),
+                Some(answer) => {
+                    if let Some(pending) = self.remove(number) {
+                        taken.push((pending, answer));
+                    }
+                }
                 None => full_networks.push(network),
             }
 
@@ -233,7 +235,8 @@ impl PendingConnections {
 fn is_complete(start: &[u8]) -> bool {
     match start {
         [HANDSHAKE, _, _, high, low, rest @ ..] => {
-            rest.len() >= usize::from(u16::from_be_bytes([*high, *low])).min(MAX_PEEK - RECORD_HEADER)
+            let record_len = usize::from(u16::from_be_bytes([*high, *low]));
+            rest.len() >= record_len.min(MAX_PEEK - RECORD_HEADER)
         }
         [HANDSHAKE, ..] => false,
         _ => true,

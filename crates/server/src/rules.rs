@@ -15,14 +15,14 @@ use dsau_base::hosts::AddrRange;
 
 type NameLookup = Box<dyn FnOnce() -> Vec<String> + Send>;
 
-/// The client, as far as rules ask.
+/// What the access rules know about a client.
 #[derive(Clone, Debug)]
 pub struct Peer {
     /// Never an IPv4 address mapped into IPv6.
     pub address: IpAddr,
     /// The name that its key is stored for, and names that lead to the address and back; in lower case.
     pub names: Vec<String>,
-    /// Further names of a client that has one already.
+    /// Further names of a client whose key already names it. They are looked up when a rule first needs them.
     aliases: Option<Arc<LazyLock<Vec<String>, NameLookup>>>,
 }
 
@@ -40,6 +40,7 @@ impl Peer {
         self.aliases = Some(Arc::new(LazyLock::new(Box::new(lookup))));
     }
 
+    /// `if_unnamed` is whether a name pattern matches a client that has no name.
     fn is_in(&self, patterns: &[HostPattern], if_unnamed: bool) -> bool {
         let by_alias = |pattern: &HostPattern| match (pattern, &self.aliases) {
             (HostPattern::Name(pattern), Some(aliases)) => any_name_matches(pattern, aliases),
@@ -106,41 +107,44 @@ fn parse_pattern(part: &[u8], domain: Option<&str>, patterns: &mut Vec<HostPatte
     let wrong = || InvalidPattern(dsau_base::text::visible(part));
     if text == "*" || text == "any" {
         patterns.push(HostPattern::Any);
-    } else if AddrRange::looks_like(text.trim_end_matches(".*")) {
-        // `10.1.*` means addresses. As a name pattern it would also match 10.1.evil.example, a name that its owner can
-        // confirm.
-        patterns.push(HostPattern::Range(
-            text.trim_end_matches(".*").parse().map_err(|_| wrong())?,
-        ));
-    } else if !text.contains(|c: char| c.is_ascii_alphabetic() || matches!(c, '-' | '_'))
-        && text.contains(|c: char| c.is_ascii_digit())
-    {
-        return Err(wrong());
-    } else if text
-        .chars()
-        .all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | '*' | '?'))
-    {
-        // A final dot says that the name is complete. Confirmed names have none.
-        let mut text = dsau_base::text::normalized_host_name(&text).into_owned();
-        // A domain, as hosts_access(5) writes it.
-        if text.starts_with('.') {
-            text.insert(0, '*');
-        }
+        return Ok(());
+    }
 
-        // No name has an empty label, so the pattern would match nobody.
-        if text.split('.').any(str::is_empty) {
-            return Err(wrong());
-        }
-        if let Some(domain) = domain
-            && !part.contains_str(".")
-            && !text.contains(['*', '?'])
-        {
-            patterns.push(HostPattern::Name(format!("{text}.{}", domain.to_ascii_lowercase())));
-        }
-        patterns.push(HostPattern::Name(text));
-    } else {
+    // `10.1.*` means addresses. As a name pattern it would also match 10.1.evil.example, a name that its owner can
+    // confirm.
+    let range = text.trim_end_matches(".*");
+    if AddrRange::looks_like(range) {
+        patterns.push(HostPattern::Range(range.parse().map_err(|_| wrong())?));
+        return Ok(());
+    }
+
+    let is_numeric = text.contains(|c: char| c.is_ascii_digit())
+        && !text.contains(|c: char| c.is_ascii_alphabetic() || matches!(c, '-' | '_'));
+    let has_valid_characters = text
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | '*' | '?'));
+    if is_numeric || !has_valid_characters {
         return Err(wrong());
     }
+
+    // A final dot says that the name is complete. Confirmed names have none.
+    let mut text = dsau_base::text::normalized_host_name(&text).into_owned();
+    // A domain, as hosts_access(5) writes it.
+    if text.starts_with('.') {
+        text.insert(0, '*');
+    }
+
+    // No name has an empty label, so the pattern would match nobody.
+    if text.split('.').any(str::is_empty) {
+        return Err(wrong());
+    }
+    if let Some(domain) = domain
+        && !part.contains_str(".")
+        && !text.contains(['*', '?'])
+    {
+        patterns.push(HostPattern::Name(format!("{text}.{}", domain.to_ascii_lowercase())));
+    }
+    patterns.push(HostPattern::Name(text));
     Ok(())
 }
 
@@ -186,7 +190,21 @@ pub struct ResolvedPaths {
 }
 
 impl AccessRule {
-    /// `resolved` is its place in [`ResolvedPaths`].
+    /// The rule's path, resolved or else as written, if it covers `path`.
+    fn base_of<'a>(&'a self, resolved: Option<&'a OnceCell<BString>>, path: &BStr) -> Option<&'a BStr> {
+        self.paths(resolved).into_iter().find(|base| covers(base, path))
+    }
+
+    /// Whether the rule's path, resolved or as written, is `top` or lies below it.
+    fn lies_in(&self, resolved: Option<&OnceCell<BString>>, top: &BStr) -> bool {
+        self.paths(resolved).into_iter().any(|base| covers(top, base))
+    }
+
+    fn paths<'a>(&'a self, resolved: Option<&'a OnceCell<BString>>) -> [&'a BStr; 2] {
+        [self.real(resolved).as_bstr(), self.path.as_bstr()]
+    }
+
+    /// The rule's path with links resolved. `resolved` is the rule's cell in [`ResolvedPaths`].
     fn real<'a>(&'a self, resolved: Option<&'a OnceCell<BString>>) -> &'a BString {
         resolved.map_or(&self.path, |real| {
             real.get_or_init(|| resolve_links(self.path.as_ref()))
@@ -203,7 +221,7 @@ pub enum Decision<'a> {
         root: bool,
     },
     NotAdmitted,
-    /// No rule for the first path that covers it names the host.
+    /// This is the first admit rule that covers the path, and no rule with the same path names the host.
     OtherHosts(&'a AccessRule),
     /// A deny rule covers the path and names the host.
     Denied(&'a AccessRule),
@@ -236,15 +254,9 @@ impl AccessRules {
 
     /// Decides whether a peer may read a path. The first path in the file that covers it counts, with all rules for that path.
     pub fn decide<'a>(&'a self, resolved: &'a ResolvedPaths, path: &BStr, peer: &Peer) -> Decision<'a> {
-        let covering = |rule: &'a AccessRule, real: Option<&'a OnceCell<BString>>| {
-            [rule.real(real), &rule.path]
-                .into_iter()
-                .find(|base| covers(base.as_ref(), path))
-                .map(|base| base.as_bstr())
-        };
         let mut first = None;
         for (i, rule) in self.admit.iter().enumerate() {
-            if let Some(base) = covering(rule, resolved.admit.get(i)) {
+            if let Some(base) = rule.base_of(resolved.admit.get(i), path) {
                 first = Some((i, rule, base));
                 break;
             }
@@ -254,8 +266,9 @@ impl AccessRules {
             return Decision::NotAdmitted;
         };
 
+        // The host may be listed in any rule that has the same path as the first one.
         let real = |i: usize| self.admit[i].real(resolved.admit.get(i));
-        let any_of_this_path = |list: fn(&AccessRule) -> &[HostPattern]| {
+        let is_listed_in = |list: fn(&AccessRule) -> &[HostPattern]| {
             self.admit
                 .iter()
                 .enumerate()
@@ -263,18 +276,18 @@ impl AccessRules {
                 .filter(|(_, other)| !list(other).is_empty())
                 .any(|(i, other)| (other.path == rule.path || real(i) == real(first)) && grants(list(other), peer))
         };
-        if !any_of_this_path(|rule| &rule.hosts) {
+        if !is_listed_in(|rule| &rule.hosts) {
             return Decision::OtherHosts(rule);
         }
         for (i, deny) in self.deny.iter().enumerate() {
-            if covering(deny, resolved.deny.get(i)).is_some() && denies(&deny.hosts, peer) {
+            if deny.base_of(resolved.deny.get(i), path).is_some() && denies(&deny.hosts, peer) {
                 return Decision::Denied(deny);
             }
         }
 
         Decision::Granted {
             base,
-            root: any_of_this_path(|rule| &rule.root),
+            root: is_listed_in(|rule| &rule.root),
         }
     }
 
@@ -285,27 +298,25 @@ impl AccessRules {
             return None;
         };
 
-        let touches = |rule: &AccessRule, real: Option<&OnceCell<BString>>, outside_too: bool| {
-            [rule.real(real), &rule.path]
-                .into_iter()
-                .any(|base| covers(top, base.as_ref()) || outside_too && covers(base.as_ref(), top))
-        };
-        let deciding = |(i, rule): &(usize, &AccessRule)| {
-            let real = rule.real(resolved.admit.get(*i));
-            covers(real.as_ref(), top) || covers(rule.path.as_ref(), top)
-        };
-        // An earlier rule for a path inside the tree decides there.
-        let mut inside = self
-            .admit
-            .iter()
-            .enumerate()
-            .take_while(|pair| !deciding(pair))
-            .map(|(i, rule)| touches(rule, resolved.admit.get(i), false));
+        // An admit rule for a path inside the tree decides there, if it comes before the first rule that covers the tree.
+        for (i, rule) in self.admit.iter().enumerate() {
+            let real = resolved.admit.get(i);
+            if rule.base_of(real, top).is_some() {
+                break;
+            }
+            if rule.lies_in(real, top) {
+                return None;
+            }
+        }
 
-        let mut denied = self.deny.iter().enumerate();
-        let whole = !inside.any(|touches| touches)
-            && !denied.any(|(i, deny)| touches(deny, resolved.deny.get(i), true) && denies(&deny.hosts, peer));
-        whole.then_some(root)
+        for (i, deny) in self.deny.iter().enumerate() {
+            let real = resolved.deny.get(i);
+            let overlaps = deny.lies_in(real, top) || deny.base_of(real, top).is_some();
+            if overlaps && denies(&deny.hosts, peer) {
+                return None;
+            }
+        }
+        Some(root)
     }
 
     pub fn names_needed(&self) -> bool {
@@ -319,10 +330,11 @@ impl AccessRules {
 /// Resolves the links in a path. Of a path that does not exist yet, the existing part is resolved, so a rule below a
 /// link covers what is created later.
 pub fn resolve_links(path: &BStr) -> BString {
-    let mut there = path.len();
+    let mut head_len = path.len();
     loop {
-        let (head, rest) = path.split_at(there);
-        if let Ok(found) = std::fs::canonicalize(if head.is_empty() { b"/" } else { head }.to_path_lossy()) {
+        let (head, rest) = path.split_at(head_len);
+        let dir = if head.is_empty() { b"/" } else { head };
+        if let Ok(found) = std::fs::canonicalize(dir.to_path_lossy()) {
             let mut whole = BString::from(found.into_os_string().into_encoded_bytes());
             if whole == "/" && !rest.is_empty() {
                 whole.clear();
@@ -331,7 +343,7 @@ pub fn resolve_links(path: &BStr) -> BString {
             return whole;
         }
         match head.rfind_byte(b'/') {
-            Some(at) if !head.is_empty() => there = at,
+            Some(at) if !head.is_empty() => head_len = at,
             _ => return path.to_owned(),
         }
     }

@@ -268,6 +268,7 @@ impl Session {
         }
     }
 
+    /// Checks a HELLO: the client's key, protocol versions and clock. Returns the version that both sides will use.
     fn greet(
         &mut self,
         config: &Config,
@@ -277,13 +278,12 @@ impl Session {
     ) -> Result<u16, RequestRefusal> {
         let user = hello.user.to_str_lossy();
         identify(&user)?;
+
         let (low, high) = hello.versions;
-        let version = high.min(VERSIONS.1);
-        if version < low.max(VERSIONS.0) {
-            let text = format!(
-                "no common protocol version: {low} to {high} offered, {} to {} supported",
-                VERSIONS.0, VERSIONS.1
-            );
+        let (oldest, newest) = VERSIONS;
+        let version = high.min(newest);
+        if version < low.max(oldest) {
+            let text = format!("no common protocol version: {low} to {high} offered, {oldest} to {newest} supported");
             return Err(RequestRefusal::fatal(Code::Protocol, text.clone(), text));
         }
 
@@ -318,14 +318,14 @@ impl Session {
             .into_iter()
             .partition(|arg| arg.starts_with(b"--withdraw") || arg == "--keep-newer");
         let mut argv = exec::command_line(&config.command, &args);
-        // The administrator has not typed these, so they are not announced.
+        // The master adds the withdrawals by itself. The administrator has not typed them, so they are not announced.
         let announce = (!args.is_empty()).then(|| {
             let mut line = BString::from("cfservd Executing ");
             line.extend_from_slice(&bstr::join(" ", &argv));
             line
         });
 
-        // A user who may start the agent may not revert a revision.
+        // A withdrawal reverts a revision, which takes more than the right to start the agent.
         if is_agent_user(&self.user) {
             argv.extend(withdrawals);
         }
@@ -333,11 +333,11 @@ impl Session {
     }
 }
 
-/// Whether runs of this user are runs of its host: those of root. If the server runs as another user, as in tests, those of that
-/// user count too.
+/// Whether a client's user speaks for its whole host, as root does. If the server runs as another user, as in tests, that
+/// user does too.
 pub(super) fn is_agent_user(user: &str) -> bool {
-    let own = || nix::unistd::User::from_uid(nix::unistd::geteuid()).ok().flatten();
-    user == "root" || own().is_some_and(|own| own.name == user)
+    let server_user = || nix::unistd::User::from_uid(nix::unistd::geteuid()).ok().flatten();
+    user == "root" || server_user().is_some_and(|server_user| server_user.name == user)
 }
 
 fn describe(request: &Request) -> &'static str {

@@ -18,12 +18,12 @@ pub(super) struct Sightings(Mutex<HashMap<IpAddr, Sighting>>);
 impl Sightings {
     /// Records a client at `at` (seconds since the epoch).
     pub fn add(&self, address: IpAddr, name: Option<&String>, at: i64) {
-        self.change(address, name, at, |sightings| sightings.at = at);
+        self.change(address, name, at, |sighting| sighting.at = at);
     }
 
     pub fn add_policy(&self, peer: &Peer, policy: RunningPolicy, at: i64) {
-        self.change(peer.address, peer.names.first(), at, |sightings| {
-            sightings.policy = Some(CurrentPolicy {
+        self.change(peer.address, peer.names.first(), at, |sighting| {
+            sighting.policy = Some(CurrentPolicy {
                 id: key_of(&policy.id),
                 since: policy.since,
                 version: key_of(&policy.version),
@@ -36,6 +36,7 @@ impl Sightings {
         self.change(address, None, 0, |sighting| sighting.refused = Some((at, reason)));
     }
 
+    /// Applies `change` to the entry of an address. A new entry starts with the time `at`.
     fn change(&self, address: IpAddr, name: Option<&String>, at: i64, change: impl FnOnce(&mut Sighting)) {
         let mut sightings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if sightings.len() >= MAX_CLIENTS && !sightings.contains_key(&address) {

@@ -73,7 +73,7 @@ impl<K: Clone + Eq + Hash, V> SingleFlightCache<K, V> {
         tick: &mut dyn FnMut() -> io::Result<()>,
     ) -> io::Result<Lookup<V>> {
         let asked = Instant::now();
-        let entry = Arc::clone(lock(&self.entries).entry(key).or_insert_with(|| {
+        let new_entry = || {
             Arc::new(CacheEntry {
                 state: Mutex::new(EntryState {
                     computing: false,
@@ -82,7 +82,9 @@ impl<K: Clone + Eq + Hash, V> SingleFlightCache<K, V> {
                 }),
                 computed: Condvar::new(),
             })
-        }));
+        };
+        let entry = Arc::clone(lock(&self.entries).entry(key).or_insert_with(new_entry));
+
         let mut state = lock(&entry.state);
         state.last_used = asked;
 
@@ -125,10 +127,10 @@ impl<K: Clone + Eq + Hash, V> SingleFlightCache<K, V> {
         let mut total = 0;
         let mut evicted = Vec::new();
         for (number, ((_, size), key)) in by_use.into_iter().enumerate() {
-            total += size;
-            if total > self.capacity.max_size || number >= self.capacity.max_entries {
-                total -= size;
+            if total + size > self.capacity.max_size || number >= self.capacity.max_entries {
                 evicted.push(key.clone());
+            } else {
+                total += size;
             }
         }
 

@@ -29,7 +29,7 @@ fn queue() -> MutexGuard<'static, Queue> {
     QUEUE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Runs `work` on a thread for a client; without one the connection is dropped, and the log says so.
+/// Runs `work` on a thread for a client. If no thread can be started, the connection is dropped, and the log says so.
 pub(super) fn spawn(address: IpAddr, work: impl FnOnce() + Send + 'static) {
     let mut queue = queue();
     if queue.jobs.len() < queue.idle_threads {
@@ -42,7 +42,9 @@ pub(super) fn spawn(address: IpAddr, work: impl FnOnce() + Send + 'static) {
     let thread = thread::Builder::new().name("client".to_string()).stack_size(STACK_SIZE);
     let started = thread.spawn(|| {
         work();
-        std::iter::from_fn(next_job).for_each(|job| job());
+        while let Some(job) = next_job() {
+            job();
+        }
     });
     if let Err(error) = started {
         ::log::error!("{address}: refused: cannot start a thread: {error}");

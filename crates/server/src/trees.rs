@@ -24,6 +24,8 @@ use dsau_transfer::wire::{self, Reply};
 /// Entries of all cached trees: about 40 MB.
 const MAX_ENTRIES: usize = 250_000;
 const MAX_TREES: usize = 256;
+/// The mode bit that lets everybody read a file.
+pub const WORLD_READABLE: u32 = 0o004;
 /// How long a request waits for another client's scan before it makes its own.
 const MAX_WAIT: Duration = Duration::from_secs(2);
 
@@ -36,7 +38,7 @@ pub struct TreeSnapshot {
     /// The owners of files that have a digest and are not world-readable. Whoever may read their files may see all entries.
     pub private_owners: BTreeSet<u32>,
     select: Select,
-    /// Equal stamps prove that the tree is equal.
+    /// Whether unchanged stamps prove that the tree is unchanged. Only then is the snapshot reused.
     stable: bool,
     clock: Moment,
     digest: OnceLock<Result<[u8; 32], wire::WireError>>,
@@ -44,7 +46,7 @@ pub struct TreeSnapshot {
 
 /// Whether an entry reveals something about content that not everybody may read.
 pub fn is_private(entry: &EntryRef<'_>) -> bool {
-    entry.digest.is_some() && entry.kind == Kind::File && entry.mode & 0o004 == 0
+    entry.digest.is_some() && entry.kind == Kind::File && entry.mode & WORLD_READABLE == 0
 }
 
 impl TreeSnapshot {
@@ -77,7 +79,7 @@ impl TreeSnapshot {
         *self.digest.get_or_init(|| digest(&self.entries, &self.unread))
     }
 
-    /// Compares the whole tree with this snapshot. `name` is as for the scan.
+    /// Compares the whole tree with this snapshot. The root is the entry `name` in `dir`, or `dir` itself without a name.
     pub fn is_current(&self, dir: &Dir, name: Option<&BStr>) -> bool {
         self.stable && Moment::now().follows(&self.clock) && self.matches(dir, name).unwrap_or(false)
     }
@@ -100,14 +102,15 @@ impl TreeSnapshot {
         }
 
         // Stat the opened directory, not its name: the stamp then belongs to the names that are read from it.
-        let open =
-            |dir: Dir, entry: &EntryRef<'_>| Ok::<_, std::io::Error>(is_same(entry, &dir.self_meta()?).then_some(dir));
         let top = match name {
             None => dir.try_clone()?,
             Some(name) => dir.dir(name)?,
         };
-        let Some(top) = open(top, root)? else { return Ok(false) };
+        if !is_same(root, &top.self_meta()?) {
+            return Ok(false);
+        }
 
+        // The open directories from the root down to the current entry, each with its path.
         let mut dirs: Vec<(&[u8], Dir)> = vec![(b"", top)];
         while let Some(entry) = &rest.next() {
             let path = entry.path.as_bytes();
@@ -125,13 +128,15 @@ impl TreeSnapshot {
             }
 
             // A directory that was empty need not be opened: a new name would have changed its stamp.
-            let entered = rest.peek().is_some_and(|next| {
-                next.path.len() > path.len() && next.path.starts_with(path) && next.path.get(path.len()) == Some(&b'/')
-            });
-            if entry.kind == Kind::Dir && entered {
-                let Some(inner) = open(dir.dir(name.as_bstr())?, entry)? else {
+            let has_children = rest
+                .peek()
+                .and_then(|next| next.path.strip_prefix(path))
+                .is_some_and(|below| below.starts_with(b"/"));
+            if entry.kind == Kind::Dir && has_children {
+                let inner = dir.dir(name.as_bstr())?;
+                if !is_same(entry, &inner.self_meta()?) {
                     return Ok(false);
-                };
+                }
                 dirs.push((path, inner));
             }
         }
@@ -192,7 +197,7 @@ impl Default for TreeCache {
 }
 
 impl TreeCache {
-    /// A tree that never changes, so that a request has nothing to compare or store.
+    /// Returns a tree that never changes, such as that of a revision. `list` makes the snapshot unless it is cached.
     pub fn fixed(
         &self,
         (key, select): (BString, &Select),

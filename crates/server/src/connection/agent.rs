@@ -1,7 +1,8 @@
 //! Runs the agent for cfrun(8) and sends its output line by line.
 
 use std::io;
-use std::sync::mpsc::RecvTimeoutError;
+use std::path::Path;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant, SystemTime};
 
 use bstr::{BStr, BString, ByteSlice};
@@ -21,7 +22,8 @@ use dsau_transfer::wire::{self, Code, Reply};
 const MAX_DELAY: Duration = Duration::from_millis(10);
 
 impl Connection<'_> {
-    /// The program must be admitted to the client like a file.
+    /// Starts the agent, or picks up a run that an earlier connection started, and relays its output. The access rules must admit
+    /// the agent's program to the client, as they must a file.
     pub(super) fn run_agent(
         &mut self,
         config: &Config,
@@ -69,15 +71,32 @@ impl Connection<'_> {
             self.send_line(id, &line)?;
         }
 
+        self.relay_output(id, &events, &mark, started, &state, program.as_ref())
+    }
+
+    /// Sends the agent's lines until it ends. Lines that begin with `mark` make up its report, which is sent at the end.
+    fn relay_output(
+        &mut self,
+        id: u32,
+        events: &Receiver<AgentEvent>,
+        mark: &str,
+        started: SystemTime,
+        state: &Path,
+        program: &BStr,
+    ) -> io::Result<()> {
         let mut report = Vec::new();
         let mut unsent_since: Option<Instant> = None;
         loop {
-            if unsent_since.take_if(|since| since.elapsed() >= MAX_DELAY).is_some() {
+            if unsent_since.is_some_and(|since| since.elapsed() >= MAX_DELAY) {
+                unsent_since = None;
                 self.channel.flush()?;
             }
-            match events
-                .recv_timeout(unsent_since.map_or(ALIVE_INTERVAL, |since| MAX_DELAY.saturating_sub(since.elapsed())))
-            {
+
+            let timeout = match unsent_since {
+                Some(since) => MAX_DELAY.saturating_sub(since.elapsed()),
+                None => ALIVE_INTERVAL,
+            };
+            match events.recv_timeout(timeout) {
                 Ok(AgentEvent::Line(line)) => {
                     if let Some(piece) = line.strip_prefix(mark.as_bytes()) {
                         let piece = piece.strip_prefix(b" ").unwrap_or(piece);
@@ -90,7 +109,9 @@ impl Connection<'_> {
                     unsent_since.get_or_insert_with(Instant::now);
                 }
                 Ok(AgentEvent::Exit(status)) => {
-                    if let Some(summary) = self.session.fleet().then(|| exec::run_summary(started)).flatten() {
+                    if self.session.fleet()
+                        && let Some(summary) = exec::run_summary(started)
+                    {
                         self.reply(id, &Reply::Ran(summary))?;
                     }
                     if self.session.reports() && !report.is_empty() {
@@ -98,18 +119,18 @@ impl Connection<'_> {
                     }
                     self.reply(id, &Reply::Exit { status })?;
                     self.channel.flush()?;
-                    Transcript::remove(&state, &mark);
+                    Transcript::remove(state, mark);
                     return Ok(());
                 }
                 Ok(AgentEvent::Killed) => return self.refuse_resume(id, "the agent ended without a result"),
-                Ok(AgentEvent::Failed(error)) => return self.refuse_start(id, program.as_ref(), &error),
+                Ok(AgentEvent::Failed(error)) => return self.refuse_start(id, program, &error),
                 Err(RecvTimeoutError::Timeout) if unsent_since.is_some() => {}
                 Err(RecvTimeoutError::Timeout) => {
                     self.reply(id, &Reply::Alive)?;
                     self.channel.flush()?;
                 }
                 Err(RecvTimeoutError::Disconnected) => {
-                    return self.refuse_start(id, program.as_ref(), &io::Error::other("the agent exited unexpectedly"));
+                    return self.refuse_start(id, program, &io::Error::other("the agent exited unexpectedly"));
                 }
             }
         }
@@ -132,7 +153,9 @@ impl Connection<'_> {
     }
 
     fn send_line(&mut self, id: u32, line: &[u8]) -> io::Result<()> {
-        line.chunks(wire::MAX_TEXT)
-            .try_for_each(|piece| self.reply(id, &Reply::Line(piece.into())))
+        for piece in line.chunks(wire::MAX_TEXT) {
+            self.reply(id, &Reply::Line(piece.into()))?;
+        }
+        Ok(())
     }
 }

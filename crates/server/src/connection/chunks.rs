@@ -1,4 +1,4 @@
-//! Sends the chunk list and the missing parts of a large file to a client that has something like it already.
+//! Sends the chunk list and the missing parts of a large file to a client that already has a similar file.
 
 use std::io;
 

@@ -1,4 +1,6 @@
 //! The revision of a connection. It is chosen once, so that a run sees one version of the policy and the files.
+//!
+//! A revision is a frozen copy of the master's tree. With staging, each host is assigned one; without, the working tree is served.
 
 use std::io;
 use std::sync::Arc;
@@ -27,11 +29,11 @@ const UNLISTED: &str = "this host is not in cfrun.hosts; add it with csync_wizar
 pub(super) enum Served {
     #[default]
     WorkingTree,
-    /// The view is made for the first request of files.
+    /// The revision that is assigned to the host. Its view is built when files are first requested.
     Revision(Box<Assignment>, Option<Arc<RevisionView>>),
-    /// No file is served: the working tree is never a substitute.
+    /// The host's revision is unavailable. No file is served, because the working tree is never a substitute.
     Nothing(RequestRefusal),
-    /// The key is that of a host on another machine. No file is served.
+    /// The client's key was first used on another machine. No file is served.
     Clone,
 }
 
@@ -70,18 +72,22 @@ impl Connection<'_> {
         };
     }
 
-    /// Members of the master's cluster share its key.
+    /// Whether the client has the same key as this server, as the members of the master's cluster do.
     pub(super) fn has_own_key(&self) -> bool {
         self.context.identity.public() == Some(self.key)
     }
 
+    /// Stops serving the client if its key was first used on another machine.
     pub(super) fn check_machine(&mut self, machine: Machine, now: i64) {
         let Served::Revision(assignment, _) = &self.served else {
             return;
         };
-        let Some(host) = assignment.host().filter(|_| !self.has_own_key()) else {
+        let Some(host) = assignment.host() else {
             return;
         };
+        if self.has_own_key() {
+            return;
+        }
 
         match machine.claim(&Paths::from_env(), host, &self.key) {
             Ok(true) => {}
@@ -93,6 +99,7 @@ impl Connection<'_> {
         }
     }
 
+    /// Serves the revision with this ID instead of the assigned one.
     pub(super) fn pin_revision(&mut self, id: &BStr) {
         let pinned = match &self.served {
             Served::Revision(assignment, _) => {
@@ -112,7 +119,7 @@ impl Connection<'_> {
 
     /// The revision for a request of files; `None` without staging.
     pub(super) fn revision_view(&mut self) -> Result<Option<Arc<RevisionView>>, RequestRefusal> {
-        // Staging may have been switched on, or the package may have come here, since the greeting.
+        // Staging may have been switched on, or the master's cluster package may have moved to this node, since the greeting.
         if matches!(self.served, Served::WorkingTree) {
             self.assign_revision();
         }
@@ -124,7 +131,7 @@ impl Connection<'_> {
             Served::Clone => Err(RequestRefusal::request(Code::Refused, CLONE, CLONE)),
             Served::Revision(_, Some(view)) => Ok(Some(Arc::clone(view))),
             Served::Revision(assignment, cached) => {
-                let view = self
+                let mut view = self
                     .context
                     .catalog
                     .view(assignment, !self.session.revisions())
@@ -133,7 +140,7 @@ impl Connection<'_> {
                     return Err(RequestRefusal::request(Code::Refused, UNLISTED, UNLISTED));
                 }
 
-                // It would remove the files that have moved from the site into its roles.
+                // An agent that does not know roles would remove the files that have moved from the site into its roles.
                 if !self.session.roles() && view.needs_roles() {
                     return Err(RequestRefusal::request(Code::Refused, TOO_OLD, TOO_OLD));
                 }
@@ -142,16 +149,13 @@ impl Connection<'_> {
                     return Err(RequestRefusal::request(Code::Refused, why, why));
                 }
 
-                let view = if self.session.strict() {
-                    view
-                } else {
-                    view.without_strict()
-                };
-                *cached = Some(Arc::new(if self.session.values() {
-                    view
-                } else {
-                    view.without_secrets()
-                }));
+                if !self.session.strict() {
+                    view = view.without_strict();
+                }
+                if !self.session.values() {
+                    view = view.without_secrets();
+                }
+                *cached = Some(Arc::new(view));
                 Ok(cached.clone())
             }
         }
@@ -195,6 +199,7 @@ impl Connection<'_> {
         for removed in delta.removed.chunks(wire::MAX_REMOVED) {
             self.reply(id, &Reply::Delta(removed.to_vec()))?;
         }
-        self.send_entries(id, &delta.changed).map(|()| true)
+        self.send_entries(id, &delta.changed)?;
+        Ok(true)
     }
 }

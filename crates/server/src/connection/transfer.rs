@@ -59,10 +59,17 @@ impl Connection<'_> {
             return self.reply(id, &Reply::Unchanged);
         }
 
-        let known = known.filter(|_| self.session.revisions() && manifest.is_staged() && manifest.unread().is_empty());
-        match known.and_then(|known| self.earlier_manifest(config, root, select, known)) {
-            Some(base) if self.send_delta(id, base.entries(), manifest.entries())? => {}
-            _ => self.send_entries(id, manifest.entries())?,
+        let allows_delta = self.session.revisions() && manifest.is_staged() && manifest.unread().is_empty();
+        let base = match known {
+            Some(known) if allows_delta => self.earlier_manifest(config, root, select, known),
+            _ => None,
+        };
+        let sent_delta = match base {
+            Some(base) => self.send_delta(id, base.entries(), manifest.entries())?,
+            None => false,
+        };
+        if !sent_delta {
+            self.send_entries(id, manifest.entries())?;
         }
         for (path, why) in manifest.unread() {
             self.reply(id, &unread_reply(path, why))?;
@@ -73,7 +80,7 @@ impl Connection<'_> {
         self.reply(id, &Reply::ManifestEnd { count, digest })
     }
 
-    /// The entries must be those of a manifest whose digest is known: that checks their limits.
+    /// The entries must come from a manifest whose digest has been computed, because that computation checks the protocol's limits.
     pub(super) fn send_entries(&mut self, id: u32, entries: &Manifest) -> io::Result<()> {
         let mut sent = 0;
         while sent < entries.len() {
@@ -84,6 +91,7 @@ impl Connection<'_> {
         Ok(())
     }
 
+    /// Answers one WANT request of a FETCH. The root stays open from one request to the next, until the `last` one.
     pub(super) fn send_files(
         &mut self,
         config: &Config,
@@ -118,12 +126,12 @@ impl Connection<'_> {
                     Ok(opened) => {
                         // The compression ratio leaks content (CRIME, BREACH). A file that is not world-readable never
                         // shares a compressed block with data from somebody else.
-                        let alone = self.session.packed() && !opened.is_world_readable;
-                        if alone {
+                        let needs_own_block = self.session.packed() && !opened.is_world_readable;
+                        if needs_own_block {
                             self.flush()?;
                         }
                         self.send_file(id, &opened.want, &opened.file, &mut buffer)?;
-                        if alone {
+                        if needs_own_block {
                             self.flush()?;
                         }
                     }

@@ -21,7 +21,7 @@ const GROUP: usize = 64;
 /// Reserves the place of a digest in an entry, from the walk until [`OpenedPath::add_digests`].
 const PLACEHOLDER: [u8; 32] = [0; 32];
 
-/// By their numbers, the files that are no longer as they were listed: their new entries, or why they cannot be read.
+/// The files that have changed since they were listed, by their index in the manifest. Each has its new entry, or why it cannot be read.
 type Corrections = BTreeMap<usize, io::Result<Entry>>;
 
 impl OpenedPath {
@@ -40,7 +40,7 @@ impl OpenedPath {
             key.push(b'/');
         }
 
-        // The wait for another client's scan and our own scan both need it.
+        // The wait for another client's scan and our own scan both call `tick`.
         let tick = RefCell::new(tick);
         trees.current(
             key.as_ref(),
@@ -62,7 +62,7 @@ impl OpenedPath {
         digests.invalidate_if_clock_stepped_back();
         let clock = Moment::now();
         let mut unread: Vec<(BString, String)> = Vec::new();
-        let mut trouble = |path: &BStr, error: io::Error| unread.push((path.to_owned(), error.to_string()));
+        let mut record_unread = |path: &BStr, error: io::Error| unread.push((path.to_owned(), error.to_string()));
         let scanned = scan_in(
             &self.dir,
             self.name.as_ref().map(|name| name.as_bstr()),
@@ -72,10 +72,10 @@ impl OpenedPath {
                 tick,
             },
             &mut |_, _, _| Ok(PLACEHOLDER),
-            &mut trouble,
+            &mut record_unread,
         );
         let with_digests = scanned.and_then(|mut entries| {
-            let stable = !select.digest || self.add_digests(&mut entries, digests, tick, &mut trouble)?;
+            let stable = !select.digest || self.add_digests(&mut entries, digests, tick, &mut record_unread)?;
             Ok((entries, stable))
         });
         match with_digests {
@@ -86,24 +86,27 @@ impl OpenedPath {
     }
 
     /// Replaces the placeholder of each plain file. The metadata of files that have changed since they were listed is read again,
-    /// because the mode decides who may see the digest. False: the entries are valid only for this request.
+    /// because the mode decides who may see the digest. Returns whether the entries may be cached for later requests.
     fn add_digests(
         &self,
         entries: &mut Manifest,
         digests: &Digests,
         tick: &mut Tick<'_>,
-        trouble: &mut dyn FnMut(&BStr, io::Error),
+        record_unread: &mut dyn FnMut(&BStr, io::Error),
     ) -> io::Result<bool> {
+        // Take the digests that are cached.
         let mut unknown = Vec::new();
         for number in 0..entries.len() {
-            let file = entries.get(number).filter(|entry| entry.kind == Kind::File);
-            match file.map(|file| digests.known_entry(&file)) {
-                Some(Some(digest)) => entries.replace_digest(number, &digest),
-                Some(None) => unknown.push(number),
-                None => {}
+            let Some(file) = entries.get(number).filter(|entry| entry.kind == Kind::File) else {
+                continue;
+            };
+            match digests.known_entry(&file) {
+                Some(digest) => entries.replace_digest(number, &digest),
+                None => unknown.push(number),
             }
         }
 
+        // Compute the others on several threads.
         let dir_of = |number: &usize| entries.get(*number).map(|entry| split(entry.path).0);
         let groups: Vec<&[usize]> = unknown
             .chunk_by(|one, next| dir_of(one) == dir_of(next))
@@ -121,6 +124,7 @@ impl OpenedPath {
             return Ok(settled);
         }
 
+        // Rebuild the manifest with the files that have changed meanwhile.
         let listed = std::mem::take(entries);
         for (number, entry) in listed.iter().enumerate() {
             match corrections.remove(&number) {
@@ -128,7 +132,7 @@ impl OpenedPath {
                 Some(Ok(changed)) => entries.push(changed.as_ref())?,
                 Some(Err(error)) if error.kind() == io::ErrorKind::NotFound => {}
                 Some(Err(error)) => {
-                    trouble(entry.path, error);
+                    record_unread(entry.path, error);
                     entries.push(Entry { digest: None, ..entry })?;
                 }
             }
@@ -270,8 +274,8 @@ mod tests {
         std::fs::rename(&secret, top.path().join("changed")).unwrap();
         std::fs::remove_file(top.path().join("gone")).unwrap();
 
-        let mut trouble = |path: &BStr, error: io::Error| panic!("{path}: {error}");
-        let stable = root.add_digests(&mut entries, &Digests::default(), &mut || Ok(()), &mut trouble);
+        let mut record_unread = |path: &BStr, error: io::Error| panic!("{path}: {error}");
+        let stable = root.add_digests(&mut entries, &Digests::default(), &mut || Ok(()), &mut record_unread);
         assert!(!stable.unwrap(), "the entries are not cached");
         let entries = entries.to_vec();
         let found: Vec<_> = entries[1..]
@@ -293,8 +297,8 @@ mod tests {
         std::fs::remove_file(top.path().join("f")).unwrap();
         std::fs::create_dir(top.path().join("f")).unwrap();
         let mut unread = Vec::new();
-        let mut trouble = |path: &BStr, _| unread.push(path.to_string());
-        let stable = root.add_digests(&mut entries, &Digests::default(), &mut || Ok(()), &mut trouble);
+        let mut record_unread = |path: &BStr, _| unread.push(path.to_string());
+        let stable = root.add_digests(&mut entries, &Digests::default(), &mut || Ok(()), &mut record_unread);
         assert!(!stable.unwrap());
         assert_eq!(unread, ["f"]);
         assert_eq!(entries.get(1).map(|entry| entry.digest), Some(None));

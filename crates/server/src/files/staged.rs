@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::{AccessView, OpenedFile, Root, changed, failed, join, missing, parent, refused};
+use super::{AccessView, OpenedFile, Root, WORLD_READABLE, changed, failed, join, missing, parent, refused};
 use crate::rules::{Decision, covers, resolve_links};
 use crate::session::RequestRefusal;
 use crate::trees::TreeSnapshot;
@@ -66,7 +66,7 @@ impl AccessView<'_> {
         self.withheld().any(|top| covers(top, real))
     }
 
-    /// Whether a path is served from a revision whose files no client gives to a user ID by its number. It needs no `root=`.
+    /// Whether a path is served from a revision whose clients map owners by name, never by number. Such a path needs no `root=`.
     pub(super) fn has_owners_by_name(&self, real: &BStr) -> bool {
         self.revision
             .is_some_and(|revision| revision.site_rules().owners_by_name && covers(revision.top(), real))
@@ -100,12 +100,13 @@ impl AccessView<'_> {
         Ok(OpenedFile {
             file,
             want: Cow::Owned(stored),
-            is_world_readable: entry.mode & 0o004 != 0,
+            is_world_readable: entry.mode & WORLD_READABLE != 0,
         })
     }
 }
 
-/// The key of a listing in the cache of trees, unless it is small, and how to make it. It never changes.
+/// Returns the cache key for the listing of a root, and a function that makes the listing. A small listing is not cached and has no key.
+/// The listing of a revision never changes.
 pub(super) fn listing<'a>(
     revision: &'a RevisionView,
     (root, asked): (&'a BStr, &'a BStr),

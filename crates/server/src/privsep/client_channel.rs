@@ -1,7 +1,7 @@
 //! A client as the process with the keys and files sees it: connected directly, or through the network process.
 //!
 //! Messages of the network process are checked as if they came from the client: expected kinds, bounded lengths, frames
-//! decoded anew. Its word about who the client is does not count, see `tls::handshake_proof`.
+//! decoded anew. The client's identity is verified here, not taken from that process; see `tls::handshake_proof`.
 
 use std::fs::File;
 use std::io::{self, BufReader, ErrorKind, Write};
@@ -9,7 +9,7 @@ use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use super::message::{HEADER, MessageKind, decode_error, read_message};
+use super::message::{HEADER, MessageKind, SIGNATURE_LEN, decode_error, read_message};
 use crate::timeouts::Timeouts;
 use dsau_base::sys::fd_passing;
 use dsau_transfer::keys::PublicKey;
@@ -17,7 +17,7 @@ use dsau_transfer::tls::{ClientProof, Deadline, HandshakeVerifier, Identity, Ser
 use dsau_transfer::wire::{self, Header};
 
 /// Replies are gathered up to this many bytes before they are sent.
-const GATHER: usize = 64 * 1024;
+const FLUSH_THRESHOLD: usize = 64 * 1024;
 
 /// Pieces that may be queued ahead of a file in the socket and the buffers of both processes. The client may take
 /// `Timeouts::write` for each, so the first progress message can be this many timeouts late.
@@ -58,7 +58,7 @@ impl ClientChannel {
     pub fn flush_when_large(&mut self) -> io::Result<()> {
         match self {
             ClientChannel::Direct(stream) => stream.flush_when_large(),
-            ClientChannel::Proxied(client) if client.out.len() >= GATHER => client.flush(&[]),
+            ClientChannel::Proxied(client) if client.out.len() >= FLUSH_THRESHOLD => client.flush(&[]),
             ClientChannel::Proxied(_) => Ok(()),
         }
     }
@@ -164,7 +164,7 @@ impl ProxiedClient {
                     self.send(&MessageKind::Sign.message(&signature))?;
                 }
                 Some(_) => {
-                    let (signature, transcript) = self.body.split_at_checked(64).unwrap_or_default();
+                    let (signature, transcript) = self.body.split_at_checked(SIGNATURE_LEN).unwrap_or_default();
                     let proof = ClientProof {
                         transcript: transcript.to_vec(),
                         signature: signature.to_vec(),
@@ -208,6 +208,7 @@ impl ProxiedClient {
         if len == 0 {
             return if next.is_empty() { Ok(()) } else { self.send(next) };
         }
+
         let mut out = std::mem::take(&mut self.out);
         if let Some(header) = out.get_mut(..HEADER) {
             header.copy_from_slice(&MessageKind::SendBytes.header(len));
@@ -267,13 +268,17 @@ impl ProxiedClient {
         let mut progress = 0;
         let answer = loop {
             match self.read(&answers)? {
-                Some(MessageKind::FileProgress) => match self.body.first_chunk().map(|now| u64::from_be_bytes(*now)) {
-                    Some(now) if now <= size && now >= progress + wire::MAX_DATA as u64 => progress = now,
-                    _ => {
-                        let why = "the network process reported invalid file progress";
-                        return Err(io::Error::new(ErrorKind::Unsupported, why));
+                Some(MessageKind::FileProgress) => {
+                    // Each message must report a full frame more, so that their number is bounded.
+                    let valid = progress + wire::MAX_DATA as u64..=size;
+                    match self.body.first_chunk().map(|bytes| u64::from_be_bytes(*bytes)) {
+                        Some(reported) if valid.contains(&reported) => progress = reported,
+                        _ => {
+                            let why = "the network process reported invalid file progress";
+                            return Err(io::Error::new(ErrorKind::Unsupported, why));
+                        }
                     }
-                },
+                }
                 answer => break answer,
             }
         };
@@ -281,14 +286,9 @@ impl ProxiedClient {
         self.set_socket_timeout(self.timeout + self.margin)?;
         match answer {
             Some(MessageKind::FileSent) => {
-                let parts = self
-                    .body
-                    .split_first_chunk()
-                    .map(|(size, digest)| (size, digest.try_into()));
-                match parts {
-                    Some((size, Ok(digest))) => Ok((u64::from_be_bytes(*size), digest)),
-                    _ => Err(ErrorKind::InvalidInput.into()),
-                }
+                let (size, digest) = self.body.split_first_chunk().ok_or(ErrorKind::InvalidInput)?;
+                let digest = digest.try_into().map_err(|_| ErrorKind::InvalidInput)?;
+                Ok((u64::from_be_bytes(*size), digest))
             }
             Some(_) => Err(decode_error(&self.body)),
             None => Err(ErrorKind::ConnectionReset.into()),

@@ -31,9 +31,9 @@ pub enum ControlMessage {
     Start = b'B',
     /// To the network process: the new MaxConnections (u32).
     SetMaxConnections = b'M',
-    /// To the monitor: it serves. The text names what the sandbox lacks on this kernel.
+    /// To the monitor: the network process serves. The text names what the sandbox lacks on this kernel.
     Ready = b'R',
-    /// To the monitor: it cannot serve. The text says why.
+    /// To the monitor: the network process cannot serve. The text says why.
     StartFailed = b'X',
     /// To the monitor: a level (u8) and a line for the log.
     Log = b'L',
@@ -158,6 +158,8 @@ pub enum MessageKind {
     FileSent = b'D',
 }
 
+/// The length of the signature at the start of a [`MessageKind::ClientProof`].
+pub const SIGNATURE_LEN: usize = 64;
 /// The most bytes in one [`MessageKind::SendBytes`].
 const MAX_SEND: usize = 4 * 1024 * 1024;
 /// The longest transcript with its signature; rustls accepts handshake messages of 64 KB.

@@ -75,8 +75,9 @@ struct Supervision {
     next_start: Instant,
     restart_delay: Duration,
     max_connections: usize,
-    /// The second that is counted, and the log lines in it.
-    log_lines: (Instant, u32),
+    /// The start of the second in which log lines are being counted.
+    log_second: Instant,
+    log_lines: u32,
 }
 
 struct RunningProcess {
@@ -128,6 +129,7 @@ impl NetworkProcess {
         }
     }
 
+    /// Starts the process and waits until it is ready. Returns its text about what the sandbox lacks.
     fn spawn(&self, state: &mut Supervision) -> io::Result<String> {
         let (control, theirs) = fd_passing::messages()?;
         setsockopt(&control, sockopt::ReceiveTimeout, &TimeVal::seconds(START_TIMEOUT))?;
@@ -193,6 +195,7 @@ impl NetworkProcess {
         {
             state.ending = None;
         }
+
         if state.running.is_none() {
             let wait = state.next_start.saturating_duration_since(Instant::now());
             if !wait.is_zero() {
@@ -268,7 +271,8 @@ impl Supervision {
             next_start: now,
             restart_delay: MIN_RESTART_DELAY,
             max_connections,
-            log_lines: (now, 0),
+            log_second: now,
+            log_lines: 0,
         }
     }
 
@@ -289,11 +293,12 @@ impl Supervision {
                 }
             }
             (Some((ControlMessage::Log, [level, text @ ..])), Err(fds)) if fds.is_empty() => {
-                if self.log_lines.0.elapsed() >= Duration::from_secs(1) {
-                    self.log_lines = (Instant::now(), 0);
+                if self.log_second.elapsed() >= Duration::from_secs(1) {
+                    self.log_second = Instant::now();
+                    self.log_lines = 0;
                 }
-                self.log_lines.1 = self.log_lines.1.saturating_add(1);
-                if self.log_lines.1 <= MAX_LOG_LINES {
+                self.log_lines = self.log_lines.saturating_add(1);
+                if self.log_lines <= MAX_LOG_LINES {
                     ::log::log!(decode_level(*level), "net: {}", String::from_utf8_lossy(text));
                 }
             }

@@ -18,7 +18,8 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
 
 use super::message::{
-    ControlMessage, FdStream, MAX_CONTROL, MessageKind, ReceivedFds, StartParameters, encode_error, read_message,
+    ControlMessage, FdStream, MAX_CONTROL, MessageKind, ReceivedFds, SIGNATURE_LEN, StartParameters, encode_error,
+    read_message,
 };
 use crate::acceptor::{Acceptor, ServeConnection};
 use crate::admission::ConnectionSlot;
@@ -67,7 +68,7 @@ fn send_control(control: &impl AsFd, kind: ControlMessage, text: &[u8]) -> io::R
     fd_passing::send(control.as_fd(), &kind.packet(text), &[], true).map(|_| ())
 }
 
-/// Enters the sandbox.
+/// Prepares to serve and enters the sandbox. The text in the result names what the sandbox lacks on this kernel.
 fn start(
     control: &OwnedFd,
     parameters: &StartParameters,
@@ -144,6 +145,7 @@ impl NetworkContext {
                 PollTimeout::try_from(wait).unwrap_or(PollTimeout::MAX)
             });
             let _ = poll(&mut polled, timeout);
+
             let mut buffer = [0; MAX_CONTROL];
             match fd_passing::receive(self.control.as_fd(), &mut buffer, false) {
                 Ok((0, _)) => return Ok(()),
@@ -248,7 +250,7 @@ impl ClientProxy<'_> {
         };
         let mut monitor = monitor.borrow_mut();
         let body = [&proof.signature[..], &proof.transcript].concat();
-        if proof.signature.len() != 64 || monitor.send(MessageKind::ClientProof, &body).is_err() {
+        if proof.signature.len() != SIGNATURE_LEN || monitor.send(MessageKind::ClientProof, &body).is_err() {
             return;
         }
 
@@ -342,7 +344,8 @@ impl ClientProxy<'_> {
         let mut frame = vec![0; wire::MAX_DATA];
         let mut hasher = Blake3::new();
         let mut sent = 0;
-        let mut last_progress = (0, Instant::now());
+        let mut reported = 0;
+        let mut reported_at = Instant::now();
         while sent < size {
             let Some((header, piece)) = frame.split_first_chunk_mut::<{ wire::HEADER }>() else {
                 break;
@@ -357,6 +360,7 @@ impl ClientProxy<'_> {
                 Err(e) if e.kind() == ErrorKind::Interrupted => continue,
                 Err(_) => break,
             };
+
             *header = Header::data(read, id);
             if with_digest {
                 hasher.update(piece.get(..read).unwrap_or_default());
@@ -364,11 +368,14 @@ impl ClientProxy<'_> {
             self.set_timeout(self.timeouts.write);
             self.stream.send(frame.get(..wire::HEADER + read).unwrap_or_default())?;
             sent += read as u64;
-            if last_progress.1.elapsed() >= PROGRESS_INTERVAL && sent >= last_progress.0 + wire::MAX_DATA as u64 {
+
+            if reported_at.elapsed() >= PROGRESS_INTERVAL && sent >= reported + wire::MAX_DATA as u64 {
                 monitor.send(MessageKind::FileProgress, &sent.to_be_bytes())?;
-                last_progress = (sent, Instant::now());
+                reported = sent;
+                reported_at = Instant::now();
             }
         }
+
         let digest = if with_digest { hasher.finish() } else { [0; 32] };
         monitor.send(MessageKind::FileSent, &[&sent.to_be_bytes()[..], &digest].concat())
     }
