@@ -60,8 +60,8 @@ fn parse(cursor: &str) -> Option<Cursor<'_>> {
 }
 
 impl Sequence {
-    /// `last`: the cursor of the last stored entry. `is_live`: the next one was written after the login; a hole before an older one
-    /// is in the journal itself, as after a vacuum that left a user's file.
+    /// Judges the entry at the cursor `next`. `last` is the cursor of the last stored entry. `is_live` says that the new entry was written
+    /// after the login. A hole before an older entry is in the journal itself, as after a vacuum that left a user's file.
     pub fn judge(&mut self, last: Option<&str>, next: &str, is_live: bool) -> Verdict {
         let last = last.map(|last| split(last).0);
         let next = split(next).0;
@@ -78,9 +78,15 @@ impl Sequence {
         };
 
         let same_series = last.series == next.series;
-        let distance = next.number.checked_sub(last.number);
-        let skipped = distance.and_then(|distance| distance.checked_sub(1));
-        match skipped.filter(|_| same_series || last.boot == next.boot) {
+        // The number of entries between the two, if their numbers can be compared.
+        let skipped = if same_series || last.boot == next.boot {
+            next.number
+                .checked_sub(last.number)
+                .and_then(|distance| distance.checked_sub(1))
+        } else {
+            None
+        };
+        match skipped {
             Some(0) => Verdict::Store,
             Some(_) if advanced && is_live => Verdict::Reconnect,
             Some(count) if same_series || !self.anchored => Verdict::Gap(Some(count)),

@@ -138,7 +138,7 @@ impl Entry {
         for (_, field) in NAMES {
             match field {
                 Field::Cursor => {}
-                // The next parser must cut it too.
+                // One more byte makes the next parser mark the message as truncated too.
                 Field::Message if self.truncated => put(field, &[self.get(field), b"."].concat(), &mut out),
                 _ => put(field, self.get(field), &mut out),
             }
@@ -151,7 +151,8 @@ impl Entry {
         let Some(field) = field else { return };
         let is_message = field == Field::Message;
         let value = &mut self.values[field as usize];
-        let room = if is_message { MAX_MESSAGE } else { MAX_VALUE } - value.len();
+        let limit = if is_message { MAX_MESSAGE } else { MAX_VALUE };
+        let room = limit - value.len();
         value.extend_from_slice(&bytes[..bytes.len().min(room)]);
         self.truncated |= is_message && bytes.len() > room;
     }
@@ -206,7 +207,7 @@ impl Parser {
                     end.map_or(input.len(), |end| end + 1)
                 }
                 Expect::Length { value, read } => {
-                    let value = value | u64::from(first) << (8 * read);
+                    let value = value | (u64::from(first) << (8 * read));
                     self.expect = match read {
                         7 => Expect::Binary(value),
                         _ => Expect::Length { value, read: read + 1 },
@@ -214,7 +215,9 @@ impl Parser {
                     1
                 }
                 Expect::Binary(0) => {
-                    (self.field, self.expect) = (None, Expect::Text);
+                    // Skip the line feed after the value.
+                    self.field = None;
+                    self.expect = Expect::Text;
                     0
                 }
                 Expect::Binary(left) => {

@@ -104,7 +104,7 @@ pub fn encode(entry: &Entry, time: Timestamp, host: &str, out: &mut Vec<u8>) {
         identifier => escape_word(identifier, out),
     }
 
-    // The process of a relayed line is that of the relay.
+    // For a line of a text log or a device, the journal has only the PID of the program that passed the line on.
     let is_relayed = from_root(Field::File) || from_root(Field::Device);
     if let Some(pid) = entry.number::<u32>(Field::Pid)
         && !is_relayed
@@ -208,7 +208,7 @@ pub fn unescape(mut text: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(out)
 }
 
-/// A message without the sequences that set colours, and that erase the rest of the line in them.
+/// A message without the ANSI escape sequences that set colours (`m`) or erase the rest of the line (`K`).
 pub(crate) fn without_colours(message: &[u8]) -> Cow<'_, [u8]> {
     if message.find_byte(0x1b).is_none() {
         return Cow::Borrowed(message);

@@ -9,7 +9,7 @@ const MAX_TEXT: usize = 250;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// The first of the logs that clog_tail follows.
+    /// The logs that clog_tail follows; a long list is cut.
     pub text_logs: Vec<String>,
     /// Why something that is configured does not arrive.
     pub problems: Vec<String>,
@@ -55,7 +55,7 @@ impl Report {
     }
 }
 
-/// Whether a reported problem stops the main journal, and not just a part of the logs. Released versions send only these words.
+/// Whether a reported problem stops the main journal, and not just a part of the logs. Hosts send problems only as text.
 pub(crate) fn stops_journal(problem: &str) -> bool {
     problem.starts_with("journald does not listen")
         || problem.starts_with("the journal stores nothing")

@@ -13,7 +13,7 @@ use crate::Error;
 use crate::error::optional;
 
 pub const RC_FILE: &str = "/etc/rc.config.d/clog";
-/// Its files `*.conf` name further text logs.
+/// The directory of drop-in files, `*.conf`, which name further text logs.
 pub const DROP_INS: &str = "/etc/dsau/clog.d";
 const LOG_DIRS: &str = "CLOG_ADDITIONAL_LOG_DIRS";
 const LOG_START: &str = "CLOG_ADDITIONAL_LOG_START";
@@ -27,7 +27,7 @@ const KEYS: [&str; 11] = [
     "CLOG_SPOOL_SIZE",
     LOG_DIRS,
     LOG_START,
-    // HP's; accepted and ignored.
+    // Settings of HP's DSAU, which are accepted and ignored.
     "CLOG_TCP_PORT",
     "CLOG_LAYOUTS_DIR",
 ];
@@ -46,7 +46,7 @@ pub struct Settings {
     /// clogd.service runs here. False in a cluster, where the package runs clogd.
     pub server: bool,
     pub dir: PathBuf,
-    /// `None`: no limit, here and below.
+    /// For this limit and the next two, `None` means no limit.
     pub keep_days: Option<u64>,
     /// Bytes of all day files.
     pub max_use: Option<u64>,
@@ -136,12 +136,12 @@ impl Settings {
                 "0" | "1" => Ok(value == "1"),
                 _ => Err(invalid("0 or 1")),
             };
-            let path = || {
-                Some(PathBuf::from(&*value))
-                    .filter(|path| path.is_absolute())
-                    .ok_or_else(|| invalid("an absolute path"))
+            let path = || match Path::new(&*value) {
+                path if path.is_absolute() => Ok(path.to_path_buf()),
+                _ => Err(invalid("an absolute path")),
             };
 
+            // An empty value and 0 both mean no limit.
             let limit = |parse: fn(&str) -> Option<u64>, expected| match parse(&value) {
                 None if !value.is_empty() => Err(invalid(expected)),
                 limit => Ok(limit.filter(|limit| *limit > 0)),
@@ -166,7 +166,7 @@ impl Settings {
                 }),
                 LOG_START if !["", "beginning", "end"].contains(&&*value) => return Err(invalid("beginning or end")),
                 name if KEYS.contains(&name) => {}
-                // A misspelled limit would delete logs by the default.
+                // If a misspelled limit were ignored, the default limit would delete logs.
                 name => {
                     let similar = did_you_mean(name.as_bytes(), KEYS).map(|hint| format!("; {hint}"));
                     let message = format!("unknown setting {name}{}", similar.unwrap_or_default());
@@ -204,7 +204,9 @@ pub fn change_text_logs(paths: &Paths, add: &[TextLogSetting], remove: &[PathBuf
                 file: RC_FILE,
             });
         }
-        keys.iter().try_for_each(|key| file.set(key, ""))?;
+        for key in &keys {
+            file.set(key, "")?;
+        }
     }
 
     for log in add {
@@ -218,6 +220,8 @@ pub fn change_text_logs(paths: &Paths, add: &[TextLogSetting], remove: &[PathBuf
             file.set(&start, if log.from_end { "end" } else { "beginning" })?;
         }
     }
+
+    // The changed file must still be valid.
     Settings::default().with(&file)?;
     dsau_base::sys::replace(&path, &file.to_bytes(), 0o644).map_err(Error::io("write", &path))
 }

@@ -2,12 +2,15 @@
 
 use std::path::Path;
 
-/// Bytes of the file system.
+const MIB: u64 = 1 << 20;
+const GIB: u64 = 1 << 30;
+
+/// The size and free space of a file system, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Space {
     pub free: u64,
     pub total: u64,
-    /// The system needs room on it too.
+    /// Whether the system needs room on this file system too. More is then kept free.
     pub(crate) is_shared: bool,
 }
 
@@ -25,11 +28,13 @@ impl Space {
 
     /// Collection stops while some room is left for state files and compression.
     pub fn is_full(self) -> bool {
-        self.free < (self.total / 20).min(if self.is_shared { 1 << 30 } else { 64 << 20 })
+        let max_reserve = if self.is_shared { GIB } else { 64 * MIB };
+        self.free < (self.total / 20).min(max_reserve)
     }
 
     pub fn is_low(self) -> bool {
-        self.free < (self.total / 10).min(if self.is_shared { 2 << 30 } else { 1 << 30 })
+        let max_reserve = if self.is_shared { 2 * GIB } else { GIB };
+        self.free < (self.total / 10).min(max_reserve)
     }
 }
 

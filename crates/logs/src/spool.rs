@@ -23,7 +23,7 @@ use crate::export::{Field, Parser, put};
 pub const DIR: &str = "/var/opt/dsau/clog/spool";
 /// The size at which a new file is begun.
 const SEGMENT: u64 = 1 << 20;
-/// Bytes that stay after they were sent, at most: a server that fails before it has stored them asks again.
+/// The most bytes that are kept after they were sent, because a server that fails before it has stored them asks again.
 const KEEP: u64 = 32 << 20;
 /// The smallest limit, which also applies while the file system is almost full. Half of it exceeds what ssh buffers.
 pub const MIN_LIMIT: u64 = 16 << 20;
@@ -95,6 +95,7 @@ pub(crate) fn put_loss(message: &str, out: &mut Vec<u8>) {
         Timestamp::now().as_microsecond().to_string().as_bytes(),
         out,
     );
+    // syslog.warning
     put(Field::Priority, b"4", out);
     put(Field::Facility, b"5", out);
     put(Field::Identifier, b"clog_tail", out);
@@ -171,11 +172,12 @@ impl Writer {
             return Ok(self.end);
         }
 
-        let is_open = |start: &u64| {
+        // The last file is continued if it has room and ends where the spool ends.
+        let can_continue = |start: &u64| {
             let file = fs::metadata(segment(&self.dir, *start));
             file.is_ok_and(|file| file.len() < SEGMENT && start + file.len() == self.end.offset)
         };
-        let last = segments(&self.dir)?.pop().filter(is_open);
+        let last = segments(&self.dir)?.pop().filter(can_continue);
         let path = segment(&self.dir, last.unwrap_or(self.end.offset));
         let mut file = File::options().append(true).create(true).open(path)?;
         file.write_all(&self.pending)?;
@@ -265,7 +267,7 @@ impl Reader {
         Ok(lines)
     }
 
-    /// Lets the writer go on.
+    /// Records how far the server has read, so that the writer may remove old files.
     pub fn note_sent(&self, position: Position) -> io::Result<()> {
         let mut options = File::options();
         let file = options.write(true).create(true).truncate(false);

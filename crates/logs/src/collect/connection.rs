@@ -2,6 +2,7 @@
 
 use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -31,11 +32,11 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(120);
 /// A host may exceed its rate by this much traffic at once.
 const BURST: Duration = Duration::from_secs(10);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(15);
-/// ssh keeps the memory in which it buffered a backlog, up to 3 MiB. It is replaced when a backlog of this size has been over for
-/// this long.
+/// ssh keeps the memory in which it has buffered a backlog, up to 3 MiB. So the connection is renewed once a backlog of at least
+/// `BACKLOG_BYTES` has been over for `BACKLOG_SETTLE_TIME`.
 const BACKLOG_BYTES: usize = 256 << 10;
 const BACKLOG_SETTLE_TIME: Duration = Duration::from_secs(10);
-/// An upgrade of a host does not replace the program at its end of the connection; only a new login does.
+/// How often the connection to a host with an old dsau is renewed. After an upgrade, only a new login starts the new program there.
 const OLD_HOST_RENEWAL: Duration = Duration::from_secs(900);
 /// Bytes of ssh's standard error that are kept.
 const MAX_MESSAGES: usize = 4096;
@@ -76,7 +77,7 @@ pub(super) struct Connection<'a> {
     stop: &'a AtomicBool,
     /// The last logged failure, which is not logged again.
     failure: Option<String>,
-    /// When the bytes stored so far are within the rate limit.
+    /// The time at which the bytes stored so far would have arrived at the rate limit.
     within_rate: Instant,
     /// The collector ended the last connection itself, so the host still counts as connected.
     is_renewal: bool,
@@ -121,7 +122,8 @@ impl<'a> Connection<'a> {
         if let Ok(mut writer) = Writer::open(&self.shared.store.host_dir(&self.host.name))
             && writer.state.error != message
         {
-            (writer.state.connected, writer.state.error) = (false, message.clone());
+            writer.state.connected = false;
+            writer.state.error = message.clone();
             // On a full disk this fails too; readers look at the space and at the heartbeat.
             let _ = writer.commit();
         }
@@ -138,26 +140,32 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// One connection. `Ok`: the collector ended it.
-    fn fetch(&mut self) -> Result<(), Interruption> {
-        self.check_room()?;
-        let dir = self.shared.store.host_dir(&self.host.name);
-        let mut writer = Writer::open(&dir)?;
+    /// Opens the host's files, and prepares its state for a new connection.
+    fn open_writer(&self, dir: &Path) -> Result<Writer, Error> {
+        let mut writer = Writer::open(dir)?;
         writer.state.heartbeat = true;
         writer.state.cursor.take_if(|cursor| !cursor::is_valid(cursor));
         if self.shared.store.is_reinstalled(&self.host.name, &writer.state) {
-            writer.state.start_over(&self.shared.store.host_dir(&self.host.name))?;
+            writer.state.start_over(dir)?;
         }
         writer.state.endpoint = Some(self.host.endpoint());
-        if std::mem::take(&mut writer.state.connected) && !self.is_renewal {
+        let was_connected = std::mem::take(&mut writer.state.connected);
+        if was_connected && !self.is_renewal {
             writer.commit()?;
         }
+        Ok(writer)
+    }
+
+    /// Connects once, and stores what arrives. Returns `Ok` if the collector itself has ended the connection.
+    fn fetch(&mut self) -> Result<(), Interruption> {
+        self.check_room()?;
+        let dir = self.shared.store.host_dir(&self.host.name);
+        let writer = self.open_writer(&dir)?;
 
         let request = request(&writer.state)?;
         let mut ssh = Ssh(self.command(writer.state.cursor.as_deref()).stdin(request).spawn()?);
-        let (Some(mut stdout), mut stderr) = (ssh.0.stdout.take(), ssh.0.stderr.take()) else {
-            return Err(Interruption::Silent);
-        };
+        let mut stderr = ssh.0.stderr.take();
+        let mut stdout = ssh.0.stdout.take().ok_or(Interruption::Silent)?;
 
         let mut ingest = Ingest::new(self.host, writer);
         let mut parser = Parser::default();
@@ -171,9 +179,11 @@ impl<'a> Connection<'a> {
         let mut last_beat = start;
 
         while !self.stop.load(Ordering::Relaxed) {
+            // Commit what has arrived, or show that the idle connection is alive.
             if is_dirty && Instant::now() >= next_commit {
                 ingest.writer.commit()?;
-                (next_commit, is_dirty) = (Instant::now() + COMMIT_INTERVAL, false);
+                next_commit = Instant::now() + COMMIT_INTERVAL;
+                is_dirty = false;
                 if ingest.writer.state.connected && self.failure.take().is_some() {
                     log::info!("{}: collecting again", self.host.name);
                 }
@@ -181,9 +191,12 @@ impl<'a> Connection<'a> {
             }
 
             if !is_dirty && ingest.writer.state.connected && last_beat.elapsed() >= HEARTBEAT {
-                // A commit restores a state that was removed, or says why it cannot.
-                (is_dirty, last_beat) = (State::touch(&dir).is_err(), Instant::now());
+                // If the state file cannot be touched, a commit either restores it or reports why it cannot.
+                is_dirty = State::touch(&dir).is_err();
+                last_beat = Instant::now();
             }
+
+            // End a login that hangs, and a connection that is due for renewal.
             if !ingest.writer.state.connected && start.elapsed() > LOGIN_TIMEOUT {
                 return Err(Interruption::Silent);
             }
@@ -194,6 +207,7 @@ impl<'a> Connection<'a> {
                 return Ok(ingest.writer.commit()?);
             }
 
+            // Wait for ssh, and keep the end of its standard error.
             let until_commit = next_commit.saturating_duration_since(Instant::now());
             let timeout = if is_dirty {
                 until_commit.as_millis() as u16 + 1
@@ -212,11 +226,13 @@ impl<'a> Connection<'a> {
             }
 
             if !has_output {
+                // The host has nothing to send, so collection has caught up.
                 if !is_dirty {
                     is_dirty = ingest.summarize_gaps()?;
                 }
                 if !is_dirty && ingest.writer.state.delay > 1 {
-                    (ingest.writer.state.delay, is_dirty) = (0, true);
+                    ingest.writer.state.delay = 0;
+                    is_dirty = true;
                 }
                 continue;
             }
@@ -227,11 +243,12 @@ impl<'a> Connection<'a> {
                     ingest.writer.commit()?;
                 }
                 // ssh prints its reason after it has closed the output.
-                if let Some(mut pipe) = stderr
-                    && wait(&pipe, None::<&io::Stdin>, 1000).0
-                {
-                    let length = pipe.read(&mut buffer)?;
-                    messages.extend_from_slice(&buffer[..length]);
+                if let Some(mut pipe) = stderr {
+                    let (has_reason, _) = wait(&pipe, None::<&io::Stdin>, 1000);
+                    if has_reason {
+                        let length = pipe.read(&mut buffer)?;
+                        messages.extend_from_slice(&buffer[..length]);
+                    }
                 }
                 return Err(explain(&messages));
             }
@@ -246,27 +263,30 @@ impl<'a> Connection<'a> {
                 }
             }
 
-            // Input that yields no lines counts too; the export format has about four times the bytes of the lines.
-            let pause = self.pause_after(std::mem::take(&mut ingest.written).max(length as u64 / 8));
+            // Keep to the rate limit. Input that yields no lines counts too; the export format has about four times the bytes of the lines.
+            let stored = std::mem::take(&mut ingest.written);
+            let pause = self.pause_after(stored.max(length as u64 / 8));
             if pause > COMMIT_INTERVAL {
                 ingest.writer.commit()?;
             }
             sleep(pause, self.stop);
             if length == buffer.len() {
-                (backlog, last_backlog) = (backlog.saturating_add(length), Instant::now());
+                backlog = backlog.saturating_add(length);
+                last_backlog = Instant::now();
             }
         }
         ingest.writer.state.connected = false;
         Ok(ingest.writer.commit()?)
     }
 
-    /// How long the host is above its rate. Its entries stay in its journal meanwhile.
+    /// Counts `bytes` against the rate limit, and returns how long to pause. The host's entries stay in its journal meanwhile.
     fn pause_after(&mut self, bytes: u64) -> Duration {
-        self.shared.settings.max_rate.map_or(Duration::ZERO, |rate| {
-            let now = Instant::now();
-            self.within_rate = self.within_rate.max(now) + Duration::from_secs_f64(bytes as f64 / rate as f64);
-            self.within_rate.saturating_duration_since(now + BURST)
-        })
+        let Some(rate) = self.shared.settings.max_rate else {
+            return Duration::ZERO;
+        };
+        let now = Instant::now();
+        self.within_rate = self.within_rate.max(now) + Duration::from_secs_f64(bytes as f64 / rate as f64);
+        self.within_rate.saturating_duration_since(now + BURST)
     }
 
     fn command(&self, cursor: Option<&str>) -> Command {
@@ -325,6 +345,7 @@ fn wait(first: &impl AsFd, second: Option<&impl AsFd>, timeout: u16) -> (bool, b
     (is_ready(0), is_ready(1))
 }
 
+/// Why the connection has ended, judged by ssh's standard error.
 fn explain(messages: &[u8]) -> Interruption {
     let last = messages.lines().map(<[u8]>::trim).rfind(|line| !line.is_empty());
     match (ssh::explain(messages), last) {

@@ -1,4 +1,7 @@
-//! Turns the entries of one connection into lines and state.
+//! Turns the journal entries that one host sends into lines of its day files, and keeps the host's [`State`] up to date.
+//!
+//! A *gap* is a run of entries that left the host's journal before they were collected. A *relay* is a host that also receives
+//! syslog messages from *devices*, each of which gets a log of its own.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::ControlFlow;
@@ -10,7 +13,7 @@ use crate::cursor::{self, Sequence, Verdict};
 use crate::export::{Entry, Field};
 use crate::report::{Report, printable};
 use crate::source::{MAX_NAMESPACES, is_valid_namespace};
-use crate::store::{DAY_SECONDS, Gap, HostEntry, OWN_LOG, Writer, day_of, is_valid_name};
+use crate::store::{DAY_SECONDS, Gap, HostEntry, OWN_LOG, State, Writer, day_of, is_valid_name};
 use crate::{Error, record};
 use dsau_base::hosts::HostName;
 
@@ -26,7 +29,7 @@ pub struct Ingest<'a> {
     sequences: HashMap<String, Sequence>,
     /// The host's clock in seconds at the login.
     login: i64,
-    /// `Some`: this connection has warned of a gap. The entries missing in later gaps, which get one warning together.
+    /// `None` until the first gap, which gets a warning at once. Then it counts the entries of later gaps, which share one warning.
     unreported: Option<u64>,
     /// Entries up to this time are stored already, although the cursor is lost.
     stored_until: Option<i64>,
@@ -37,9 +40,14 @@ pub struct Ingest<'a> {
 
 impl<'a> Ingest<'a> {
     pub fn new(host: &'a HostEntry, writer: Writer) -> Self {
+        let stored_until = if writer.state.cursor.is_none() {
+            writer.state.newest
+        } else {
+            None
+        };
         Ingest {
             host,
-            stored_until: writer.state.newest.filter(|_| writer.state.cursor.is_none()),
+            stored_until,
             writer,
             sequences: HashMap::new(),
             login: 0,
@@ -49,28 +57,21 @@ impl<'a> Ingest<'a> {
         }
     }
 
-    /// `collected`: the short names of all collected hosts, which no device may have. `Break`: commit and connect again.
+    /// Stores an entry. `collected` has the short names of all collected hosts, which no device may have. On `Break`, the caller must
+    /// commit and connect again.
     pub fn add(
         &mut self,
         entry: &Entry,
         now: Timestamp,
         collected: &HashSet<String>,
     ) -> Result<ControlFlow<()>, Error> {
-        let state = &mut self.writer.state;
         let cursor = entry.get(Field::Cursor).to_str().ok();
         let Some(cursor) = cursor.filter(|cursor| cursor::is_valid(cursor)) else {
-            if let Some(clock) = entry.number::<i64>(Field::Clock) {
-                state.clock_offset = clock.saturating_sub(now.as_second());
-                (state.connected, state.error, state.report, self.login) = (true, None, None, clock);
-                if state.newest.is_none() {
-                    state.began = Some(clock);
-                }
-            }
-            if !entry.get(Field::Report).is_empty() {
-                state.report = Some(Report::parse(entry.get(Field::Message)));
-            }
+            self.handle_status(entry, now);
             return Ok(ControlFlow::Continue(()));
         };
+
+        let state = &self.writer.state;
 
         let time = entry
             .number(Field::Time)
@@ -91,12 +92,18 @@ impl<'a> Ingest<'a> {
         let corrected = time.checked_sub(SignedDuration::from_secs(state.clock_offset));
         let corrected = corrected.unwrap_or(now).clamp(Timestamp::UNIX_EPOCH, now);
         let is_clock_wrong = state.clock_offset.saturating_abs() > DAY_SECONDS;
-        let day = day_of(if is_clock_wrong { corrected } else { time.min(now) }.max(Timestamp::UNIX_EPOCH));
+        let filed_at = if is_clock_wrong { corrected } else { time.min(now) };
+        let day = day_of(filed_at.max(Timestamp::UNIX_EPOCH));
 
         let sequence = self.sequences.entry(namespace.to_string()).or_default();
-        let verdict = match (!is_text).then(|| sequence.judge(last, cursor, time.as_second() >= self.login)) {
-            Some(Verdict::Gap(Some(_))) if state.began > Some(time.as_second()) => Verdict::Store,
-            verdict => verdict.unwrap_or(Verdict::Store),
+        let verdict = if is_text {
+            Verdict::Store
+        } else {
+            match sequence.judge(last, cursor, time.as_second() >= self.login) {
+                // What the journal had lost before collection began is not reported.
+                Verdict::Gap(Some(_)) if state.began > Some(time.as_second()) => Verdict::Store,
+                verdict => verdict,
+            }
         };
         if self.sequences.len() > 2 * MAX_NAMESPACES {
             self.sequences.clear();
@@ -133,10 +140,7 @@ impl<'a> Ingest<'a> {
             set_namespace_cursor(&mut state.namespaces, &namespace, cursor);
         }
         if is_text && !entry.get(Field::Loss).is_empty() {
-            let message = printable(&entry.get(Field::Message).to_str_lossy());
-            state.text_losses.retain(|(_, known)| *known != message);
-            state.text_losses.insert(0, (now.as_second(), message));
-            state.text_losses.truncate(MAX_TEXT_LOSSES);
+            add_text_loss(state, entry, now);
         }
 
         state.newest = Some(time.as_microsecond());
@@ -152,6 +156,24 @@ impl<'a> Ingest<'a> {
         Ok(ControlFlow::Continue(()))
     }
 
+    /// Handles an entry without a cursor: the host's greeting with its clock, or its report of problems.
+    fn handle_status(&mut self, entry: &Entry, now: Timestamp) {
+        let state = &mut self.writer.state;
+        if let Some(clock) = entry.number::<i64>(Field::Clock) {
+            self.login = clock;
+            state.clock_offset = clock.saturating_sub(now.as_second());
+            state.connected = true;
+            state.error = None;
+            state.report = None;
+            if state.newest.is_none() {
+                state.began = Some(clock);
+            }
+        }
+        if !entry.get(Field::Report).is_empty() {
+            state.report = Some(Report::parse(entry.get(Field::Message)));
+        }
+    }
+
     /// Writes the warning for the gaps after the first one. Returns whether there were any.
     pub fn summarize_gaps(&mut self) -> Result<bool, Error> {
         let Some(count) = self.unreported.take().filter(|count| *count > 0) else {
@@ -163,7 +185,7 @@ impl<'a> Ingest<'a> {
         log::warn!("{message}");
         self.line.clear();
         record::encode_warning(time, &self.host.name, &message, &mut self.line);
-        // An earlier day stands for the current file.
+        // The writer puts lines of an earlier day into the current file.
         self.writer.append(OWN_LOG, day_of(Timestamp::UNIX_EPOCH), &self.line)?;
         Ok(true)
     }
@@ -181,6 +203,14 @@ impl<'a> Ingest<'a> {
         let is_free = is_valid_name(&name) && !is_file && !collected.contains(HostName::new(&name).short());
         (is_free && (logs.len() <= MAX_DEVICES || logs.contains_key(&name))).then_some(name)
     }
+}
+
+/// Records the host's message that lines of text logs were lost. The newest comes first.
+fn add_text_loss(state: &mut State, entry: &Entry, now: Timestamp) {
+    let message = printable(&entry.get(Field::Message).to_str_lossy());
+    state.text_losses.retain(|(_, known)| *known != message);
+    state.text_losses.insert(0, (now.as_second(), message));
+    state.text_losses.truncate(MAX_TEXT_LOSSES);
 }
 
 /// Beyond the limit, the namespace with the oldest last entry is forgotten.

@@ -31,6 +31,7 @@ const COMPRESSION_INTERVAL: Duration = Duration::from_secs(600);
 struct Control {
     /// The short names of all hosts.
     collected: HashSet<String>,
+    /// The hosts that have exceeded their share of the log directory.
     paused: HashSet<String>,
 }
 
@@ -80,15 +81,15 @@ impl Collector {
         let store = &shared.store;
         thread::scope(|scope| {
             scope.spawn(|| {
-                let mut warning = Warning::default();
+                let mut warning = ErrorLog::default();
                 while !stop.load(Ordering::Relaxed) {
                     warning.check(expiry::compress_finished(store, Timestamp::now(), stop));
                     sleep(COMPRESSION_INTERVAL, stop);
                 }
             });
 
-            let mut list_warning = Warning::default();
-            let mut expiry_warning = Warning::default();
+            let mut list_warning = ErrorLog::default();
+            let mut expiry_warning = ErrorLog::default();
             let mut next_expiry = Instant::now();
             let mut paused = HashSet::new();
             while !stop.load(Ordering::Relaxed) {
@@ -105,12 +106,12 @@ impl Collector {
                     next_expiry = start + EXPIRY_INTERVAL.max(start.elapsed() * 100).min(COMPRESSION_INTERVAL);
                 }
 
-                let labels = self
+                let short_names = self
                     .hosts
                     .iter()
                     .map(|host| HostName::new(&host.name).short().to_ascii_lowercase());
                 *shared.control.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(Control {
-                    collected: labels.collect(),
+                    collected: short_names.collect(),
                     paused: paused.clone(),
                 });
                 self.update_workers();
@@ -141,9 +142,9 @@ impl Collector {
 
             let stop = Arc::new(AtomicBool::new(false));
             let shared = Arc::clone(&self.shared);
-            let own_host = host.clone();
-            let own_stop = Arc::clone(&stop);
-            match thread::Builder::new().spawn(move || Connection::new(&shared, &own_host, &own_stop).run()) {
+            let thread_host = host.clone();
+            let thread_stop = Arc::clone(&stop);
+            match thread::Builder::new().spawn(move || Connection::new(&shared, &thread_host, &thread_stop).run()) {
                 Ok(thread) => {
                     let host = host.clone();
                     self.workers.insert(host.name.clone(), Worker { host, stop, thread });
@@ -154,15 +155,17 @@ impl Collector {
     }
 }
 
-/// Logs an error that repeats only once.
+/// Logs errors, but not the same error twice in a row.
 #[derive(Default)]
-struct Warning(Option<String>);
+struct ErrorLog(Option<String>);
 
-impl Warning {
+impl ErrorLog {
     fn check<T>(&mut self, result: Result<T, Error>) -> Option<T> {
         let message = result.as_ref().err().map(Error::to_string);
-        if let Some(message) = message.as_ref().filter(|_| message != self.0) {
-            log::warn!("{message}");
+        if message != self.0
+            && let Some(text) = &message
+        {
+            log::warn!("{text}");
         }
         self.0 = message;
         result.ok()

@@ -52,10 +52,10 @@ pub enum LogProblem {
     Missing(Option<u64>),
     #[error("{} dropped by journald's rate limit", count(*.0, "message", "messages"))]
     Suppressed(Option<u64>),
-    /// In the host's words: about its text logs or the settings of its journal.
+    /// The host's own message about its text logs or the settings of its journal.
     #[error("{0}")]
     Reported(String),
-    /// In the host's words too.
+    /// The host's own message that lines of text logs were lost.
     #[error("{0}")]
     TextLost(String),
     #[error("the logs up to {0} have expired")]
@@ -109,7 +109,7 @@ pub struct HostStatus {
     /// Seconds by which collection is behind.
     pub delay: i64,
     pub connected: bool,
-    /// The first of the text logs that the host follows. `None`: it has not said, as version 0.3.0 never does.
+    /// The text logs that the host follows; a long list is cut. `None` if the host has not reported them; version 0.3.0 never does.
     pub text_logs: Option<Vec<String>>,
     /// Losses are listed for a day.
     pub problems: Vec<LogProblem>,
@@ -121,7 +121,7 @@ pub struct HostSummary {
     pub host: String,
     pub ok: bool,
     pub connected: bool,
-    /// New entries arrive, whatever was lost before. Up to version 0.5.0 it is missing.
+    /// New entries arrive, whatever was lost before. Servers up to version 0.5.0 omit this field.
     pub collected: Option<bool>,
     pub newest: Option<String>,
     pub delay: i64,
@@ -141,7 +141,11 @@ impl HostStatus {
             collected: Some(!self.problems.iter().any(LogProblem::is_outage)),
             newest: self.newest.map(|time| time.to_string()),
             delay: self.delay,
-            problems: Vec::from_iter(self.problems.iter().map(|problem| plain(&problem.to_string()))),
+            problems: self
+                .problems
+                .iter()
+                .map(|problem| plain(&problem.to_string()))
+                .collect(),
             faults: self
                 .problems
                 .iter()
@@ -155,18 +159,19 @@ impl HostStatus {
 
 pub fn server_problems(store: &Store) -> Result<Vec<ServerProblem>, Error> {
     let space = store.space()?;
-    let problems = [
-        (!store.try_is_collecting()?, ServerProblem::NotRunning),
-        (space.is_full(), ServerProblem::DiskFull),
-        (space.is_low() && !space.is_full(), ServerProblem::DiskLow),
-    ];
-    Ok(problems
-        .into_iter()
-        .filter_map(|(holds, problem)| holds.then_some(problem))
-        .collect())
+    let mut problems = Vec::new();
+    if !store.try_is_collecting()? {
+        problems.push(ServerProblem::NotRunning);
+    }
+    if space.is_full() {
+        problems.push(ServerProblem::DiskFull);
+    } else if space.is_low() {
+        problems.push(ServerProblem::DiskLow);
+    }
+    Ok(problems)
 }
 
-/// The selected hosts of the list, sorted.
+/// The status of each selected host of the host list, sorted by name. Waits a moment for hosts that clogd is just logging in to.
 pub fn settled_statuses(store: &Store, is_selected: &dyn Fn(&str) -> bool) -> Result<Vec<HostStatus>, Error> {
     let look = || {
         let mut hosts = store.hosts()?;
@@ -199,7 +204,8 @@ pub fn incomplete(store: &Store, scope: &Scope<'_>, now: Timestamp) -> Result<Ve
     names.sort_by(|a, b| dsau_base::hosts::natural(a.as_bytes(), b.as_bytes()));
     names.dedup();
 
-    let [since, until] = [scope.filter.since, scope.filter.until].map(|stamp| record::time_of(&stamp?));
+    let since = scope.filter.since.as_ref().and_then(record::time_of);
+    let until = scope.filter.until.as_ref().and_then(record::time_of);
     let mut hosts = Vec::new();
     for name in names.iter().filter(|name| (scope.is_selected)(name)) {
         let expired = expiry::last_expired(store, name);
@@ -211,25 +217,32 @@ pub fn incomplete(store: &Store, scope: &Scope<'_>, now: Timestamp) -> Result<Ve
         let mut host = status_since(store, name, is_collecting, start, now);
         if !listed.contains(name) {
             host.problems.retain(|problem| problem.fault().is_none());
-            host.problems.extend(scope.names_hosts.then_some(LogProblem::Unlisted));
+            if scope.names_hosts {
+                host.problems.push(LogProblem::Unlisted);
+            }
         }
-        if until.zip(host.newest).is_some_and(|(until, newest)| until < newest) {
+
+        // An outage does not matter if the searched period has been collected to its end.
+        if let Some(until) = until
+            && host.newest.is_some_and(|newest| until < newest)
+        {
             host.problems.retain(|problem| !problem.is_outage());
         }
 
         if scope.filter.needs_labels()
             && listed.contains(name)
-            && State::load(&store.host_dir(name))
-                .ok()
-                .flatten()
-                .is_some_and(|state| state.is_old_host())
+            && let Ok(Some(state)) = State::load(&store.host_dir(name))
+            && state.is_old_host()
         {
             host.problems.push(LogProblem::NoLabels);
         }
 
         if let Some(earliest) = since.or(until) {
-            host.problems
-                .extend(expired.filter(|day| day_of(earliest) <= *day).map(LogProblem::Expired));
+            if let Some(day) = expired
+                && day_of(earliest) <= day
+            {
+                host.problems.push(LogProblem::Expired(day));
+            }
         } else {
             host.problems.retain(|problem| !matches!(problem, LogProblem::Clock(_)));
         }
@@ -241,20 +254,22 @@ pub fn incomplete(store: &Store, scope: &Scope<'_>, now: Timestamp) -> Result<Ve
     Ok(hosts)
 }
 
-/// `is_collecting`: clogd runs; otherwise the state of the connection is stale.
+/// The status of a host, with the losses of the last day. `is_collecting` says whether clogd runs; if not, the saved state is stale.
 pub fn host_status(store: &Store, name: &str, is_collecting: bool, now: Timestamp) -> HostStatus {
     status_since(store, name, is_collecting, now.as_second() - DAY_SECONDS, now)
 }
 
-/// With the losses that were noticed from `since` on, in seconds since the epoch.
+/// The status of a host, with the losses that were noticed from `since` on, in seconds since the epoch.
 fn status_since(store: &Store, name: &str, is_collecting: bool, since: i64, now: Timestamp) -> HostStatus {
     let dir = store.host_dir(name);
     let mut problems = Vec::new();
-    let state = State::load(&dir)
-        .map_err(|error| problems.push(LogProblem::Unreadable(error)))
-        .ok()
-        .flatten()
-        .unwrap_or_default();
+    let state = match State::load(&dir) {
+        Ok(state) => state.unwrap_or_default(),
+        Err(error) => {
+            problems.push(LogProblem::Unreadable(error));
+            State::default()
+        }
+    };
     let is_stale = |confirmed: i64| now.as_second().saturating_sub(confirmed) > MAX_SILENCE;
     if !is_collecting {
         problems.push(LogProblem::Server(ServerProblem::NotRunning));
@@ -282,16 +297,17 @@ fn status_since(store: &Store, name: &str, is_collecting: bool, since: i64, now:
     let recent = |gap: Option<Gap>| Some(gap.filter(|gap| gap.noticed >= since)?.entries);
     problems.extend(recent(state.missing).map(LogProblem::Missing));
     problems.extend(recent(state.suppressed).map(LogProblem::Suppressed));
-    let losses = state.text_losses.into_iter();
-    problems.extend(
-        losses
-            .filter(|(noticed, _)| *noticed >= since)
-            .map(|(_, message)| LogProblem::TextLost(message)),
-    );
+    for (noticed, message) in state.text_losses {
+        if noticed >= since {
+            problems.push(LogProblem::TextLost(message));
+        }
+    }
 
-    let report = state.report.filter(|_| connected);
-    let (text_logs, reported) = report.map(|report| (report.text_logs, report.problems)).unzip();
-    problems.extend(reported.into_iter().flatten().map(LogProblem::Reported));
+    let mut text_logs = None;
+    if connected && let Some(report) = state.report {
+        text_logs = Some(report.text_logs);
+        problems.extend(report.problems.into_iter().map(LogProblem::Reported));
+    }
     HostStatus {
         text_logs,
         name: name.to_string(),

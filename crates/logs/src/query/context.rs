@@ -11,7 +11,7 @@ pub struct Shown<'a> {
     pub log: &'a str,
     pub line: &'a [u8],
     pub is_match: bool,
-    /// It does not continue what was last shown of its log.
+    /// Whether the line does not directly follow the last line that was shown of its log.
     pub starts_group: bool,
 }
 
@@ -21,7 +21,7 @@ struct Window {
     /// The newest lines that were not shown.
     hidden: VecDeque<Vec<u8>>,
     /// How many more lines belong to the last match.
-    owed: usize,
+    context_left: usize,
     /// `hidden` has all lines since the last one that was shown.
     is_joined: bool,
 }
@@ -62,7 +62,7 @@ impl Context {
         let wanted = self.before.saturating_add(self.after);
         for log in logs {
             let mut last = Vec::new();
-            // The listing before has reported unreadable files.
+            // Errors are ignored here: the search before this call has already reported unreadable files.
             search(std::slice::from_ref(log), &surroundings, true, &mut |_, line| {
                 last.push(line.to_vec());
                 last.len() < wanted
@@ -73,7 +73,7 @@ impl Context {
         }
     }
 
-    /// False if nothing more is to be shown.
+    /// Handles the next line of a log. Returns false if nothing more is to be shown.
     fn take(&mut self, log: &str, line: &[u8], show: &mut dyn FnMut(Shown<'_>) -> bool) -> bool {
         if !self.windows.contains_key(log) {
             self.windows.insert(log.to_string(), Window::default());
@@ -84,7 +84,7 @@ impl Context {
         };
 
         let is_match = self.matches_left > 0 && self.filter.matches(line);
-        if is_match || window.owed > 0 {
+        if is_match || window.context_left > 0 {
             let neighbours = window.hidden.iter().map(|line| (line.as_slice(), false));
             for (line, is_match) in neighbours.chain([(line, is_match)]) {
                 let starts_group = !std::mem::replace(&mut window.is_joined, true);
@@ -99,8 +99,10 @@ impl Context {
                 }
             }
             window.hidden.clear();
-            window.owed = if is_match { self.after } else { window.owed - 1 };
-            self.matches_left -= usize::from(is_match);
+            window.context_left = if is_match { self.after } else { window.context_left - 1 };
+            if is_match {
+                self.matches_left -= 1;
+            }
         } else {
             window.hidden.push_back(line.to_vec());
             if window.hidden.len() > self.before {
@@ -108,7 +110,7 @@ impl Context {
                 window.is_joined = false;
             }
         }
-        self.matches_left > 0 || self.windows.values().any(|window| window.owed > 0)
+        self.matches_left > 0 || self.windows.values().any(|window| window.context_left > 0)
     }
 }
 

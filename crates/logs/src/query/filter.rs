@@ -12,7 +12,7 @@ use crate::record::{self, KERNEL, PACKAGE, Record, Stamp, unescape, without_colo
 #[derive(Clone, Debug)]
 pub struct Pattern {
     message: Regex,
-    /// Matches somewhere in each stored line without escapes whose message matches, so it can search a whole block at once.
+    /// A prefilter that searches a whole block of stored lines at once. It finds every matching line that has no escape sequences.
     block: Option<Regex>,
 }
 
@@ -30,7 +30,7 @@ impl Pattern {
         let is_simple = !["^", "\\A", "\\z", "(?"].iter().any(|part| rest.contains(part));
         Ok(Pattern {
             message: build(pattern, false)?,
-            block: is_simple.then(|| build(unanchored, true).ok()).flatten(),
+            block: if is_simple { build(unanchored, true).ok() } else { None },
         })
     }
 
@@ -63,9 +63,10 @@ pub struct Filter {
 pub fn unit_pattern(unit: &str) -> Result<Regex, regex::Error> {
     let plain = regex::escape(unit).replace("\\*", ".*").replace("\\?", ".");
     let sets = [("\\[!", "[^"), ("\\[", "["), ("\\]", "]"), ("\\-", "-")];
-    let with_sets = sets
-        .iter()
-        .fold(plain.clone(), |text, (from, to)| text.replace(from, to));
+    let mut with_sets = plain.clone();
+    for (from, to) in sets {
+        with_sets = with_sets.replace(from, to);
+    }
     // The path of a text log can have brackets of its own.
     let build = |pattern: &str| Regex::new(&format!("^({pattern})(\\.service)?$"));
     build(&format!("{plain}|{with_sets}")).or_else(|_| build(&plain))
@@ -91,12 +92,15 @@ impl Filter {
     pub(super) fn select(&self, block: &[u8], selected: &mut Vec<Range<usize>>) -> bool {
         // Zero bytes are what a file system leaves of lost data.
         let mut is_damaged = block.find_byte(0).is_some();
+
+        // Only candidates are judged: lines that the prefilter finds, and lines with an escape, which it may miss. Without a prefilter,
+        // every line is a candidate.
         let regex = self.pattern.as_ref().and_then(|pattern| pattern.block.as_ref());
         let next_match = |from: usize| regex.map_or(Some(from), |regex| regex.shortest_match_at(block, from));
         let next_escape = |from: usize| Some(from + block[from..].find_byte(b'\\')?);
         let mut start = 0;
         let mut matched = next_match(0);
-        let mut escape = regex.and_then(|_| next_escape(0));
+        let mut escape = if regex.is_some() { next_escape(0) } else { None };
         while let Some(candidate) = matched.into_iter().chain(escape).min() {
             start += block[start..candidate].rfind_byte(b'\n').map_or(0, |end| end + 1);
             let end = block[candidate..]
@@ -114,8 +118,12 @@ impl Filter {
             if start >= block.len() {
                 break;
             }
-            matched = matched.and_then(|at| if at < start { next_match(start) } else { Some(at) });
-            escape = escape.and_then(|at| if at < start { next_escape(start) } else { Some(at) });
+            if matched.is_some_and(|at| at < start) {
+                matched = next_match(start);
+            }
+            if escape.is_some_and(|at| at < start) {
+                escape = next_escape(start);
+            }
         }
         is_damaged
     }
@@ -124,7 +132,7 @@ impl Filter {
         self.judge(line) == Some(true)
     }
 
-    /// `None`: the line is damaged, and what is left of it does not match.
+    /// Whether a line is selected. `None` if the line is damaged, and what is left of it does not match.
     fn judge(&self, line: &[u8]) -> Option<bool> {
         if let Some(stamp) = record::stamp_of(line)
             && (self.since.is_some_and(|since| *stamp < since) || self.until.is_some_and(|until| *stamp > until))
@@ -132,9 +140,14 @@ impl Filter {
             return Some(false);
         }
 
-        let lists = self.facilities.len() + self.units.len() + self.programs.len() + self.packages.len();
-        let lists = lists + self.user_units.len() + self.fields.len();
-        let needs_fields = lists > 0 || self.kernel || self.priorities.is_some();
+        let needs_fields = self.kernel
+            || self.priorities.is_some()
+            || !self.facilities.is_empty()
+            || !self.units.is_empty()
+            || !self.user_units.is_empty()
+            || !self.programs.is_empty()
+            || !self.packages.is_empty()
+            || !self.fields.is_empty();
         if !needs_fields && self.pattern.is_none() {
             return Some(true);
         }
@@ -174,6 +187,7 @@ impl Filter {
     }
 
     fn has_fields(&self, record: Record<'_>) -> bool {
+        // Each field must have one of the values that are given for it.
         let holds = |(field, wanted): &(Field, String)| {
             field
                 .values("", record)

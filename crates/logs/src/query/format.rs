@@ -37,9 +37,10 @@ const SECOND: usize = 19;
 pub struct Formatter {
     format: Format,
     zone: TimeZone,
-    /// The last stored second, and its text before and after the fraction.
+    /// The second of the last record, as it is stored. It is formatted once, into the two following fields.
     second: [u8; SECOND],
-    text: (String, String),
+    before_fraction: String,
+    after_fraction: String,
 }
 
 impl Formatter {
@@ -48,13 +49,17 @@ impl Formatter {
             format,
             zone,
             second: [0; SECOND],
-            text: Default::default(),
+            before_fraction: String::new(),
+            after_fraction: String::new(),
         }
     }
 
     /// Appends a stored line of the log `name`.
     pub fn write(&mut self, name: &str, line: &[u8], out: &mut Vec<u8>) {
-        let record = Record::parse(line).filter(|record| self.set_time(record));
+        let record = match Record::parse(line) {
+            Some(record) if self.set_time(&record) => Some(record),
+            _ => None,
+        };
         match (record, self.format) {
             (Some(record), Format::Json) => self.json(name, &record, out),
             (Some(record), Format::Cat) => escape(&without_colours(&unescape(record.message)), b"", out),
@@ -88,7 +93,7 @@ impl Formatter {
         }
     }
 
-    /// False if the time is invalid.
+    /// Formats the time of a record, unless it is in the same second as the last one. Returns false if the time is invalid.
     fn set_time(&mut self, record: &Record<'_>) -> bool {
         if self.second != record.stamp[..SECOND] {
             let Some(time) = record::time_of(record.stamp) else {
@@ -100,7 +105,8 @@ impl Formatter {
                 _ => ("%s", ""),
             };
             let time = time.to_zoned(self.zone.clone());
-            self.text = (time.strftime(before).to_string(), time.strftime(after).to_string());
+            self.before_fraction = time.strftime(before).to_string();
+            self.after_fraction = time.strftime(after).to_string();
             self.second.copy_from_slice(&record.stamp[..SECOND]);
         }
         fraction(record)[0] == b'.' && fraction(record)[1..].iter().all(u8::is_ascii_digit)
@@ -108,11 +114,11 @@ impl Formatter {
 
     fn short(&self, name: &str, record: &Record<'_>, out: &mut Vec<u8>) {
         let start = out.len();
-        out.extend_from_slice(self.text.0.as_bytes());
+        out.extend_from_slice(self.before_fraction.as_bytes());
         if !matches!(self.format, Format::Short | Format::ShortIso) {
             out.extend_from_slice(fraction(record));
         }
-        for part in [&self.text.1, " ", name, " "] {
+        for part in [&self.after_fraction, " ", name, " "] {
             out.extend_from_slice(part.as_bytes());
         }
         escape(&unescape(record.program), b"\n", out);
@@ -137,7 +143,7 @@ impl Formatter {
     }
 
     fn json(&self, name: &str, record: &Record<'_>, out: &mut Vec<u8>) {
-        let second = &self.text.0;
+        let second = &self.before_fraction;
         let fraction = fraction(record)[1..].as_bstr();
         let priority = record.priority;
         let _ = write!(out, "{{\"__REALTIME_TIMESTAMP\":\"{second}{fraction}\",");

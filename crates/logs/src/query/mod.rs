@@ -37,6 +37,7 @@ pub struct Log {
     /// The host that it is collected from: itself, or the relay of a device.
     pub host: String,
     dir: PathBuf,
+    /// Where reading begins; `None` for the oldest file.
     start: Option<Position>,
     /// The committed end. `None`: there is no state, as in a copy of the files, and everything is read.
     end: Option<Position>,
@@ -50,9 +51,11 @@ pub fn logs(store: &Store) -> Result<Vec<Log>, Error> {
         // Errors show when the files are read, and in the check.
         let ends: Vec<(String, Option<Position>)> = match State::load(&dir) {
             Ok(Some(State { mut logs, .. })) => {
-                let day = Date::MIN;
-                let offset = 0;
-                logs.entry(OWN_LOG.to_string()).or_insert(Position { day, offset });
+                let nothing_committed = Position {
+                    day: Date::MIN,
+                    offset: 0,
+                };
+                logs.entry(OWN_LOG.to_string()).or_insert(nothing_committed);
                 logs.retain(|log, _| log == OWN_LOG || store::is_valid_name(log));
                 logs.into_iter().map(|(log, end)| (log, Some(end))).collect()
             }
@@ -107,7 +110,7 @@ struct Reader<'a> {
     /// Orders lines of the same time.
     index: usize,
     reverse: bool,
-    /// What is left to read; the next is the last, here and in `lines`.
+    /// The days that are left to read. Like `lines` and `stamps`, this is a stack: the next item is the last one.
     days: Vec<Date>,
     file: Option<Blocks>,
     /// The day of `file`, until damage in it has been reported.
@@ -116,6 +119,7 @@ struct Reader<'a> {
     lines: Vec<Range<usize>>,
     /// The place of each of `lines` in the merge; for a damaged line, that of the one before.
     stamps: Vec<Stamp>,
+    /// The current line in `block`, and its place in the merge.
     line: Range<usize>,
     stamp: Stamp,
 }
@@ -134,18 +138,18 @@ impl Reader<'_> {
         }
     }
 
-    /// False at the end. A file that cannot be read is skipped and added to `errors`.
+    /// Moves to the next selected line; false at the end. A file that cannot be read is skipped and added to `errors`.
     fn advance(&mut self, filter: &Filter, errors: &mut Vec<Error>) -> bool {
         loop {
-            if let Some(next) = self.lines.pop().zip(self.stamps.pop()) {
-                (self.line, self.stamp) = next;
+            if let (Some(line), Some(stamp)) = (self.lines.pop(), self.stamps.pop()) {
+                self.line = line;
+                self.stamp = stamp;
                 return true;
             }
             match self.file.as_mut().map(|file| file.next(&mut self.block)) {
                 Some(Ok(true)) => {
-                    if filter.select(&self.block, &mut self.lines)
-                        && let Some(day) = self.intact_day.take()
-                    {
+                    let is_damaged = filter.select(&self.block, &mut self.lines);
+                    if is_damaged && let Some(day) = self.intact_day.take() {
                         let dir = self.log.dir.clone();
                         errors.push(Error::Damaged { dir, day });
                     }
@@ -160,8 +164,10 @@ impl Reader<'_> {
             let offset = |position: Option<Position>| Some(position.filter(|position| position.day == day)?.offset);
             let range = offset(self.log.start).unwrap_or(0)..offset(self.log.end).unwrap_or(u64::MAX);
             self.intact_day = Some(day);
-            let file = Blocks::open(&self.log.dir, day, range, self.reverse);
-            self.file = file.map_err(|error| errors.push(error)).ok().flatten();
+            self.file = Blocks::open(&self.log.dir, day, range, self.reverse).unwrap_or_else(|error| {
+                errors.push(error);
+                None
+            });
         }
     }
 }
@@ -203,12 +209,15 @@ pub fn search<'a>(
     let mut errors = Vec::new();
     let mut readers = BinaryHeap::new();
     for (index, log) in logs.iter().enumerate() {
-        let mut days = store::days(&log.dir)
-            .map_err(|error| errors.push(error))
-            .unwrap_or_default();
+        let mut days = store::days(&log.dir).unwrap_or_else(|error| {
+            errors.push(error);
+            Vec::new()
+        });
         let first = first.max(log.start.map(|start| start.day));
         let end = log.end.map(|end| end.day);
-        days.retain(|day| Some(*day) >= first && last.into_iter().chain(end).all(|last| *day <= last));
+        days.retain(|day| {
+            Some(*day) >= first && last.is_none_or(|last| *day <= last) && end.is_none_or(|end| *day <= end)
+        });
         if !reverse {
             days.reverse();
         }

@@ -1,4 +1,4 @@
-//! The times by which the lines of one log take their turns in the merge.
+//! Corrects the times by which the lines of one log are merged with those of other logs.
 //!
 //! A log keeps its order, so a few lines from a clock that was ahead would hold back all that follow them.
 
@@ -7,8 +7,8 @@ use crate::record::Stamp;
 /// The length of a stamp up to its minutes. Smaller steps back are usual, because a host has several sources.
 const MINUTE: usize = 16;
 
-/// Gives lines that were ahead the time of the line that follows them. Where the time steps back, the lines before the step count
-/// as wrong if they are later than `now`, or no more than the earlier ones after it.
+/// Finds the places where the time steps back, and gives the lines that were ahead the time of the line that follows them. The run of
+/// lines before a step counts as wrong if it ends later than `now`, or if it is no longer than the run of earlier lines after the step.
 pub(super) fn level(stamps: &mut [Stamp], now: &Stamp) {
     for at in 1..stamps.len() {
         let high = stamps[at - 1];

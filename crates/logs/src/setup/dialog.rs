@@ -73,11 +73,8 @@ impl Wizard<'_> {
         ))?;
 
         let prompt = format!("Do you want to configure {own} as a Consolidation Server? (y/n) [y]:");
-        if !self.confirm(&question(
-            prompt.leak(),
-            "y",
-            "Answer n to let another server collect this system's logs.",
-        ))? {
+        let help = "Answer n to let another server collect this system's logs.";
+        if !self.confirm(&question(prompt.leak(), "y", help))? {
             return self.interview_client(&own);
         }
 
@@ -94,12 +91,15 @@ impl Wizard<'_> {
         let is_package = self.has_package()?;
         if !is_package && !settings.server && !self.members()?.is_empty() && self.confirm(&PACKAGE)? {
             let word = |answer: &str| {
-                is_plain(answer)
-                    .then(|| answer.to_string())
-                    .ok_or("Use only letters, digits and /._-:")
+                if is_plain(answer) {
+                    Ok(answer.to_string())
+                } else {
+                    Err("Use only letters, digits and /._-:")
+                }
             };
+            let volume_group = self.ask_until(&VOLUME_GROUP, word)?;
             server.storage = Some(Storage {
-                volume_group: Some(self.ask_until(&VOLUME_GROUP, word)?).filter(|group| group != "none"),
+                volume_group: (volume_group != "none").then_some(volume_group),
                 device: self.ask_until(&DEVICE, word)?,
                 fs_type: self.ask_until(&FS_TYPE, word)?,
             });

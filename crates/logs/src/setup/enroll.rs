@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use super::probe::Probe;
 use super::{HostError, SetupError, Wizard, fold, host};
 use crate::query::check;
-use crate::store::{HostEntry, Roster, State, Store, is_valid_name};
+use crate::store::{HostEntry, Roster, SSH_PORT, State, Store, is_valid_name};
 
 /// How long clogd may take to log in to the new hosts.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -22,16 +22,17 @@ pub struct Addition {
     /// The host has authorized the server itself, and has this key.
     pub host_key: Option<PublicKey>,
     pub relay: bool,
-    /// They are members of the cluster, whose package has this log directory.
+    /// Set if the hosts are members of the cluster: the log directory of its package.
     pub member_dir: Option<String>,
-    /// They are hosts of csync, and get the names that they have there. These are all such names; no two of them are one machine.
+    /// Set if the hosts are hosts of csync, which are stored under the names that they have there. It lists the names of all hosts of
+    /// csync; no two of these are one machine.
     pub site: Option<Vec<String>>,
 }
 
 /// A host that has answered.
 struct Candidate {
     host: Host,
-    /// As it was typed, in lower case.
+    /// The name as it was typed, in lower case.
     name: String,
     address: String,
     port: u16,
@@ -42,22 +43,30 @@ impl Candidate {
     /// The hosts of the store that are this machine.
     fn known_as(&self, roster: &Roster, addition: &Addition) -> Result<Vec<String>, SetupError> {
         let mut names = roster.identify(&self.name, &self.address, self.port, &self.probe.identity)?;
-        let others = addition.site.iter().flatten().filter(|other| **other != self.host.name);
-        names.retain(|name| *name == self.name || !others.clone().any(|other| HostName::new(other).is_same_host(name)));
+        names.retain(|name| *name == self.name || !self.is_other_client(name, addition));
         Ok(names)
     }
 
-    /// For a new client: another one that is collected from the same place, if one of the two is named by its address.
+    /// Whether `name` belongs to another host of csync than this one.
+    fn is_other_client(&self, name: &str, addition: &Addition) -> bool {
+        addition
+            .site
+            .iter()
+            .flatten()
+            .any(|other| *other != self.host.name && HostName::new(other).is_same_host(name))
+    }
+
+    /// For a client of csync that is not listed yet, finds another client that is collected from the same address and port. One of the
+    /// two must be named by an IP address.
     fn same_address_as<'r>(&self, roster: &'r Roster, addition: &Addition) -> Option<&'r HostEntry> {
-        let site = addition.site.as_ref().filter(|_| roster.entry(&self.name).is_none())?;
+        if addition.site.is_none() || roster.entry(&self.name).is_some() {
+            return None;
+        }
+        let is_address = |name: &str| name.parse::<IpAddr>().is_ok();
         roster.hosts.iter().find(|entry| {
-            [&self.name, &entry.name]
-                .iter()
-                .any(|name| name.parse::<IpAddr>().is_ok())
+            (is_address(&self.name) || is_address(&entry.name))
                 && roster.leads_to(&self.address, self.port, entry)
-                && site
-                    .iter()
-                    .any(|other| *other != self.host.name && HostName::new(other).is_same_host(&entry.name))
+                && self.is_other_client(&entry.name, addition)
         })
     }
 }
@@ -99,7 +108,7 @@ impl Wizard<'_> {
             return Ok(Vec::new());
         }
 
-        // Before clogd can log in: it would take the new journal for a loss of entries.
+        // Reinstallations are recorded before clogd can log in, because it would take the new journal for a loss of entries.
         for candidate in &candidates {
             if let Some(name) = candidate.known_as(&roster, addition)?.first() {
                 self.note_reinstallation(&mut roster, name, &candidate.probe)?;
@@ -107,6 +116,7 @@ impl Wizard<'_> {
         }
         roster.save()?;
 
+        // Authorize the server on each host, and list the hosts that answer with their keys.
         let hosts: Vec<_> = candidates.iter().map(|candidate| candidate.host.clone()).collect();
         let outputs = match &addition.host_key {
             Some(key) => hosts.iter().map(|_| Ok(key.to_string())).collect(),
@@ -120,6 +130,7 @@ impl Wizard<'_> {
             }
 
             let identity = &candidate.probe.identity;
+            // The same machine may have been named twice.
             let twin = added
                 .iter()
                 .find(|(_, other)| identity.boot_id.is_some() && other.probe.identity == *identity);
@@ -158,6 +169,7 @@ impl Wizard<'_> {
         Ok(added.into_iter().map(|(name, _)| name).collect())
     }
 
+    /// Asks the hosts who they are. A host that does not answer is recorded as failed.
     fn candidates(&mut self, hosts: &[Host], addition: &Addition) -> Vec<Candidate> {
         let probes = match &addition.host_key {
             Some(key) => hosts.iter().map(|_| Ok(Probe::of_key(key))).collect(),
@@ -183,6 +195,7 @@ impl Wizard<'_> {
         candidates
     }
 
+    /// If the host was installed anew, records where its old logs end, and queues its text logs to be set up again.
     fn note_reinstallation(&mut self, roster: &mut Roster, name: &str, probe: &Probe) -> Result<(), SetupError> {
         let state = roster.state(name);
         let machine = roster.machine(name);
@@ -209,8 +222,8 @@ impl Wizard<'_> {
         Ok(())
     }
 
-    /// Makes a machine exactly one entry of the list, and returns its name. A host keeps its first name while it is listed and that
-    /// resolves, unless csync has another.
+    /// Gives a machine exactly one entry in the host list, and returns the name of that entry. A listed host keeps its name as long as
+    /// its address resolves, unless csync calls it differently.
     fn list(
         &mut self,
         roster: &mut Roster,
@@ -245,19 +258,19 @@ impl Wizard<'_> {
         let old = roster.unlist(&entry.name);
         if let Some(old) = &old {
             entry.relay |= old.relay;
-            if candidate.host.port.is_none() && entry.port == 22 {
+            if candidate.host.port.is_none() && entry.port == SSH_PORT {
                 entry.port = old.port;
             }
             // The other name may be that of a package, or an address that changes.
-            if is_other_name
-                && keeps_name
-                && (is_connected && old.key == entry.key || roster.leads_to(&entry.address, entry.port, old))
-            {
-                (entry.address, entry.port) = (old.address.clone(), old.port);
+            let is_still_reachable = is_connected && old.key == entry.key;
+            if is_other_name && keeps_name && (is_still_reachable || roster.leads_to(&entry.address, entry.port, old)) {
+                entry.address.clone_from(&old.address);
+                entry.port = old.port;
             }
         }
 
-        if is_other_name && (addition.site.is_some() || !keeps_name && typed.parse::<IpAddr>().is_err()) {
+        let takes_typed_name = addition.site.is_some() || (!keeps_name && typed.parse::<IpAddr>().is_err());
+        if is_other_name && takes_typed_name {
             self.rename(roster, &entry.name, typed)?;
             entry.name.clone_from(typed);
         } else if is_other_name {
@@ -286,7 +299,7 @@ impl Wizard<'_> {
         ))
     }
 
-    /// Proves the whole path: clogd logs in with its own key and the pinned host key.
+    /// Waits until clogd has logged in to the hosts, which proves that its key and the pinned host keys work. Late hosts count as failed.
     pub(super) fn await_connections(&mut self, store: &Store, mut waiting: Vec<String>) -> Result<(), SetupError> {
         let status = |name: &str| check::host_status(store, name, store.is_collecting(), Timestamp::now());
         let list = store.hosts()?;

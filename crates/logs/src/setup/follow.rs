@@ -1,7 +1,11 @@
-//! `csync_wizard --enable clog`: brings the host list in line with the hosts of csync.
+//! `csync_wizard --enable clog`: makes the log collector follow the hosts of csync.
 //!
-//! Each call compares the two lists as a whole, so it also completes what an earlier one has left undone. Hosts that were never clients
-//! stay as they are.
+//! There are two lists. The *site* is the master and the clients that csync manages. The *roster* has the hosts that clogd collects logs
+//! from. A host of the site that the roster lacks is enrolled: the collector gets an ssh login there. A host that has left the site is
+//! taken off the roster, and that login is revoked.
+//!
+//! Each call compares the two lists as a whole, so it also completes what an earlier call has left undone. Collected hosts that were
+//! never clients of csync stay as they are.
 
 use dsau_base::hosts::{Host, HostName};
 use dsau_base::sys::names::addresses_of;
@@ -9,12 +13,12 @@ use dsau_base::sys::names::addresses_of;
 use super::{Addition, HostError, SetupError, Wizard, fold, host};
 use crate::store::{Roster, SiteHost, Store};
 
-/// The hosts to log in to, besides those that have just left.
+/// Which hosts the wizard logs in to. A host that has just left the site is always visited.
 #[derive(Clone, Copy, Debug)]
 pub enum Visit<'a> {
-    /// These, which have just been configured or cleaned.
+    /// The named hosts, which csync has just added or removed.
     Named(&'a [String]),
-    /// Those that are not connected, and those that have left and still have the collector's login.
+    /// The hosts that clogd is not connected to, and former clients that still have the collector's login.
     Unfinished,
     All,
 }
@@ -29,22 +33,56 @@ impl Visit<'_> {
     }
 }
 
+/// A host that has left the site and may still have the collector's login.
+struct FormerClient {
+    /// Its name in the roster.
+    name: String,
+    /// How the wizard logs in to it.
+    login: Host,
+    /// Whether it was still being collected when this call began.
+    was_listed: bool,
+}
+
 impl Wizard<'_> {
+    /// Enrolls the hosts of `site` that `visit` selects, and removes the hosts that have left the site.
     pub fn follow(&mut self, store: &Store, site: &[SiteHost], visit: Visit<'_>) -> Result<(), SetupError> {
         let _lock = self.begin()?;
         let mut roster = store.roster()?;
-        let names = self.adopt(&mut roster, site)?;
-        let mut due = Vec::new();
-        for (client, name) in site.iter().zip(names) {
-            let is_unfinished = || name.is_none_or(|name| !roster.is_connected(&name));
+        let stored_names = self.match_clients(&mut roster, site)?;
+
+        let mut to_enroll = Vec::new();
+        for (client, stored_name) in site.iter().zip(stored_names) {
+            let is_unfinished = || stored_name.is_none_or(|name| !roster.is_connected(&name));
             if !roster.records.excluded.contains(&client.name) && visit.includes(&client.name, is_unfinished) {
-                due.push(Host {
+                to_enroll.push(Host {
                     user: None,
                     ..self.remote.login(&client.name)
                 });
             }
         }
 
+        let added = self.enroll_clients(store, site, to_enroll)?;
+
+        // Enrolling has changed the roster on disk.
+        let mut roster = store.roster()?;
+        for failure in &self.failures {
+            if let SetupError::Host { host, source } = failure {
+                roster.records.failures.insert(host.clone(), source.to_string());
+            }
+        }
+        self.match_clients(&mut roster, site)?;
+        self.remove_former_clients(&mut roster, site, visit)?;
+        self.await_connections(store, added)
+    }
+
+    /// Enrolls hosts of the site, and returns the names of those that have not failed. If the log directory moves between the members
+    /// of a cluster, these members are enrolled as relays and are told where the directory is.
+    fn enroll_clients(
+        &mut self,
+        store: &Store,
+        site: &[SiteHost],
+        hosts: Vec<Host>,
+    ) -> Result<Vec<String>, SetupError> {
         let nodes = if self.is_shared(store)? {
             self.members()?
         } else {
@@ -55,126 +93,159 @@ impl Wizard<'_> {
                 .iter()
                 .any(|node| HostName::new(&node.name).is_same_host(&host.name))
         };
-        let (members, clients): (Vec<_>, Vec<_>) = due.into_iter().partition(is_member);
+        let (members, clients): (Vec<_>, Vec<_>) = hosts.into_iter().partition(is_member);
+
         let mut addition = Addition {
             site: Some(site.iter().map(|client| client.name.clone()).collect()),
             ..Addition::default()
         };
         let mut added = self.enroll(store, &clients, &addition)?;
-        (addition.relay, addition.member_dir) = (true, Some(store.dir().to_string_lossy().into_owned()));
-        added.extend(self.enroll(store, &members, &addition)?);
 
-        let mut roster = store.roster()?;
-        for failure in &self.failures {
-            if let SetupError::Host { host, source } = failure {
-                roster.records.failures.insert(host.clone(), source.to_string());
-            }
-        }
-        self.adopt(&mut roster, site)?;
-        self.release(&mut roster, site, visit)?;
-        self.await_connections(store, added)
+        addition.relay = true;
+        addition.member_dir = Some(store.dir().to_string_lossy().into_owned());
+        added.extend(self.enroll(store, &members, &addition)?);
+        Ok(added)
     }
 
-    /// Marks the listed hosts of the site as clients, and gives them its names. Returns the name of each in the store. No host is contacted.
-    fn adopt(&mut self, roster: &mut Roster, site: &[SiteHost]) -> Result<Vec<Option<String>>, SetupError> {
-        let mut names: Vec<_> = roster
+    /// Finds each host of the site in the roster, marks it there as a client, and renames it if csync calls it differently. Returns
+    /// the roster's name for each host of `site`, or `None` if the host is not listed. No host is contacted.
+    fn match_clients(&mut self, roster: &mut Roster, site: &[SiteHost]) -> Result<Vec<Option<String>>, SetupError> {
+        let mut stored_names: Vec<_> = roster
             .entries_of(site)
             .into_iter()
             .map(|entry| Some(entry?.name.clone()))
             .collect();
+
+        // Exclusions and failures are kept only for hosts that are in the site but not in the roster.
         let excluded = std::mem::take(&mut roster.records.excluded);
         let mut failures = std::mem::take(&mut roster.records.failures);
-        for (client, _) in site.iter().zip(&names).filter(|(_, name)| name.is_none()) {
+        for (client, stored_name) in site.iter().zip(&stored_names) {
+            if stored_name.is_some() {
+                continue;
+            }
             if excluded.iter().any(|name| client.is_called(name)) {
                 roster.records.excluded.insert(client.name.clone());
             }
-            roster.records.failures.extend(failures.remove_entry(&client.name));
+            if let Some(failure) = failures.remove(&client.name) {
+                roster.records.failures.insert(client.name.clone(), failure);
+            }
         }
 
-        for (client, name) in site.iter().zip(&mut names) {
-            let Some(name) = name else { continue };
+        for (client, stored_name) in site.iter().zip(&mut stored_names) {
+            let Some(name) = stored_name else { continue };
             if !HostName::new(name).is_same_host(&client.name) {
-                let old = std::mem::replace(name, host::stored_name(&client.name));
-                // The old name may leave the name service.
-                if let Some(entry) = roster.hosts.iter_mut().find(|entry| entry.name == old)
-                    && HostName::new(&entry.address).is_alike(&old)
-                    && !addresses_of(name).is_empty()
-                {
-                    entry.address.clone_from(name);
-                }
-                self.rename(roster, &old, name)?;
+                let new_name = host::stored_name(&client.name);
+                self.rename_client(roster, name, &new_name)?;
+                *name = new_name;
             }
             roster.machine(name).client = Some(self.remote.login(&client.name).to_string());
         }
         roster.save()?;
-        Ok(names)
+        Ok(stored_names)
     }
 
-    /// Removes the hosts that are no longer clients. As for csync, one that cannot be cleaned now is not a failure.
-    fn release(&mut self, roster: &mut Roster, site: &[SiteHost], visit: Visit<'_>) -> Result<(), SetupError> {
-        let mut names = Vec::new();
-        let mut hosts = Vec::new();
-        let mut stopped = Vec::new();
-        for (name, machine) in roster.records.machines.clone() {
-            let Some(mut host) = machine
-                .client
-                .and_then(|login| Host::parse(&login).ok())
-                .filter(|host| site.iter().all(|client| client.name != host.name))
-            else {
-                continue;
-            };
-
-            if roster.unlist(&name).is_some() {
-                stopped.push(name.clone());
-            } else if !visit.includes(&host.name, || true) {
-                continue;
-            }
-            if let Some(user) = host.user.take().filter(|_| self.remote.user(&host.name).is_none()) {
-                self.remote.set_user(&host.name, &user);
-            }
-            host.port = self.remote.port(&host.name).or(host.port);
-            names.push(name);
-            hosts.push(host);
+    fn rename_client(&mut self, roster: &mut Roster, old: &str, new: &str) -> Result<(), SetupError> {
+        // The old name may disappear from DNS, so clogd connects to the new one if that resolves.
+        if let Some(entry) = roster.hosts.iter_mut().find(|entry| entry.name == old)
+            && HostName::new(&entry.address).is_alike(old)
+            && !addresses_of(new).is_empty()
+        {
+            entry.address = new.to_string();
         }
+        self.rename(roster, old, new)
+    }
 
-        if hosts.is_empty() {
+    /// Stops collecting from the hosts that have left the site, and revokes the collector's login there. As in csync, a host that
+    /// cannot be reached is not a failure: it stays marked as a client, so that a later call tries again.
+    fn remove_former_clients(
+        &mut self,
+        roster: &mut Roster,
+        site: &[SiteHost],
+        visit: Visit<'_>,
+    ) -> Result<(), SetupError> {
+        let former = self.unlist_former_clients(roster, site, visit);
+        if former.is_empty() {
             return Ok(());
         }
         roster.save()?;
+
+        let stopped: Vec<String> = former
+            .iter()
+            .filter(|client| client.was_listed)
+            .map(|client| client.name.clone())
+            .collect();
         if !stopped.is_empty() {
             let names = fold(&stopped);
             let dir = roster.store.dir().display();
             self.say(&format!("Stopped collecting from {names}. The logs remain in {dir}."))?;
         }
 
+        let logins: Vec<Host> = former.iter().map(|client| client.login.clone()).collect();
+        let failed = self.revoke_logins(roster, &logins)?;
+        for FormerClient { name, login, .. } in &former {
+            match failed.iter().find(|(host, _)| host == login) {
+                None | Some((_, HostError::NotInstalled)) => roster.machine(name).client = None,
+                Some((_, error)) => self.say(&format!(
+                    "The collector's login on {} could not be ended: {error}. 'csync_wizard --retry' tries that again, \
+                     and 'clog_wizard --remove {name}' gives up.",
+                    login.name
+                ))?,
+            }
+        }
+        Ok(roster.save()?)
+    }
+
+    /// Takes the clients that have left the site off the roster. Returns them, and the earlier ones that `visit` selects.
+    fn unlist_former_clients(&self, roster: &mut Roster, site: &[SiteHost], visit: Visit<'_>) -> Vec<FormerClient> {
+        let mut former = Vec::new();
+        for (name, machine) in roster.records.machines.clone() {
+            let Some(mut login) = machine.client.and_then(|login| Host::parse(&login).ok()) else {
+                continue;
+            };
+            if site.iter().any(|client| client.name == login.name) {
+                continue;
+            }
+
+            // A former client that is still marked as a client is always unfinished.
+            let was_listed = roster.unlist(&name).is_some();
+            if !was_listed && !visit.includes(&login.name, || true) {
+                continue;
+            }
+
+            // The recorded user and port apply unless this run has others for the host.
+            if let Some(user) = login.user.take()
+                && self.remote.user(&login.name).is_none()
+            {
+                self.remote.set_user(&login.name, &user);
+            }
+            login.port = self.remote.port(&login.name).or(login.port);
+            former.push(FormerClient {
+                name,
+                login,
+                was_listed,
+            });
+        }
+        former
+    }
+
+    /// Revokes the collector's keys on hosts, except on one that is still collected under another name. Returns the hosts that failed.
+    fn revoke_logins(&mut self, roster: &Roster, hosts: &[Host]) -> Result<Vec<(Host, HostError)>, SetupError> {
         let mut reached = Vec::new();
         let mut failed = Vec::new();
-        for (host, probe) in hosts.iter().cloned().zip(self.probe(&hosts)) {
+        for (host, probe) in hosts.iter().cloned().zip(self.probe(hosts)) {
             match probe {
                 Ok(probe) => reached.push((host, probe.identity)),
                 Err(error) => failed.push((host, error)),
             }
         }
 
-        let reached = self.without_listed(roster, reached)?;
-        let outputs = self.revoke_keys(&roster.store, &reached)?;
-        failed.extend(
-            reached
-                .into_iter()
-                .zip(outputs)
-                .filter_map(|(host, output)| Some((host, output.err()?))),
-        );
-
-        for (name, host) in names.iter().zip(&hosts) {
-            match failed.iter().find(|(other, _)| other == host) {
-                None | Some((_, HostError::NotInstalled)) => roster.machine(name).client = None,
-                Some((_, error)) => self.say(&format!(
-                    "The collector's login on {} could not be ended: {error}. 'csync_wizard --retry' tries that again, \
-                     and 'clog_wizard --remove {name}' gives up.",
-                    host.name
-                ))?,
+        let to_revoke = self.without_listed(roster, reached)?;
+        let outputs = self.revoke_keys(&roster.store, &to_revoke)?;
+        for (host, output) in to_revoke.into_iter().zip(outputs) {
+            if let Err(error) = output {
+                failed.push((host, error));
             }
         }
-        Ok(roster.save()?)
+        Ok(failed)
     }
 }

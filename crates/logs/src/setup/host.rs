@@ -1,4 +1,4 @@
-//! Runs `clog_host` on this system and on others.
+//! Runs `clog_host`, the script that sets up one host for log collection, on this system and over ssh on others.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,7 +11,7 @@ use dsau_setup::process::{ScriptOutput, run_with_input};
 use dsau_setup::remote::{RemoteError, ScriptCall};
 
 use super::{HostError, SetupError, Wizard};
-use crate::store::{HostEntry, Roster};
+use crate::store::{HostEntry, Roster, SSH_PORT};
 
 const PROGRAM: &str = "/opt/dsau/libexec/clog_host";
 const REMOTE_COMMAND: &str = "exec /opt/dsau/libexec/clog_host \"$@\"";
@@ -56,10 +56,12 @@ pub(super) fn of_member<'a>(roster: &'a Roster, member: &Host) -> Option<&'a Hos
         .hosts
         .iter()
         .filter(|entry| is_alike(&entry.name) || roster.aliases(&entry.name).any(is_alike));
-    alike
-        .clone()
-        .find(|entry| same_host(&entry.name, &member.name))
-        .or_else(|| alike.next().filter(|_| alike.next().is_none()))
+    if let Some(exact) = alike.clone().find(|entry| same_host(&entry.name, &member.name)) {
+        return Some(exact);
+    }
+    let first = alike.next()?;
+    let is_unique = alike.next().is_none();
+    is_unique.then_some(first)
 }
 
 /// The key in the last line of the output; login scripts can print lines before it.
@@ -76,7 +78,7 @@ pub(super) fn of_entry(entry: &HostEntry) -> Host {
     Host {
         name: entry.name.clone(),
         user: None,
-        port: Some(entry.port).filter(|port| *port != 22),
+        port: (entry.port != SSH_PORT).then_some(entry.port),
     }
 }
 
@@ -88,6 +90,7 @@ pub(super) fn warnings_in(output: &str) -> impl Iterator<Item = String> {
         .map(crate::report::printable)
 }
 
+/// The standard output of a script that has succeeded, or the error that its status and last message stand for.
 pub(super) fn result(output: Result<ScriptOutput, RemoteError>) -> Result<String, HostError> {
     let output = output?;
     let message = dsau_base::log::clean(&output.last_line());
@@ -106,7 +109,7 @@ impl Wizard<'_> {
         result(output.map_err(RemoteError::from))
     }
 
-    /// Returns the output.
+    /// Runs `clog_host` on this system, and returns its output.
     pub(super) fn on_this_host(&self, args: &[&str]) -> Result<String, SetupError> {
         let host = own_name();
         self.locally(args).map_err(|source| SetupError::Host { host, source })
@@ -118,12 +121,12 @@ impl Wizard<'_> {
         let mut command = Command::new(ssh::program("DSAU_SSH", "ssh"));
         let output = run_with_input(command.args(["-G", "--", &name]), b"").unwrap_or_default();
         let config = HostConfig::parse(&String::from_utf8_lossy(&output.stdout), Path::new("/"));
-        let address = self
-            .remote
-            .address(&host.name)
-            .map(|address| address.to_string())
-            .or(Some(config.hostname).filter(|address| Host::named(address).is_ok()));
-        (address.unwrap_or(name), host.port.unwrap_or(config.port))
+        let address = match self.remote.address(&host.name) {
+            Some(address) => address.to_string(),
+            None if Host::named(&config.hostname).is_ok() => config.hostname,
+            None => name,
+        };
+        (address, host.port.unwrap_or(config.port))
     }
 
     /// Runs `clog_host`, and returns the output of each host, in their order.
@@ -131,7 +134,7 @@ impl Wizard<'_> {
         self.run_on(hosts, REMOTE_COMMAND, args, || self.locally(args))
     }
 
-    /// `locally` stands in for the script on this host.
+    /// Runs a script on the hosts, and returns their outputs in order. For this system, `locally` is called instead.
     pub(super) fn run_on(
         &self,
         hosts: &[Host],
@@ -139,9 +142,12 @@ impl Wizard<'_> {
         args: &[&str],
         locally: impl Fn() -> Result<String, HostError>,
     ) -> Vec<Result<String, HostError>> {
-        let own: Vec<bool> = hosts.iter().map(|host| is_own(&host.name)).collect();
+        let is_local: Vec<bool> = hosts.iter().map(|host| is_own(&host.name)).collect();
         let mut calls = Vec::new();
-        for (host, _) in hosts.iter().zip(&own).filter(|(_, is_own)| !**is_own) {
+        for (host, &is_local) in hosts.iter().zip(&is_local) {
+            if is_local {
+                continue;
+            }
             if let Some(port) = host.port {
                 self.remote.set_port(&host.name, port);
             }
@@ -154,9 +160,9 @@ impl Wizard<'_> {
         }
 
         let mut remote = self.remote.run_all(&calls).into_iter().map(result);
-        let output = |is_own| {
-            if is_own { Some(locally()) } else { remote.next() }
-        };
-        own.into_iter().filter_map(output).collect()
+        is_local
+            .into_iter()
+            .filter_map(|is_local| if is_local { Some(locally()) } else { remote.next() })
+            .collect()
     }
 }

@@ -1,4 +1,5 @@
-//! The collector's ssh keys. It has one, and gets one of another type when a host refuses that, as hosts in FIPS mode refuse Ed25519.
+//! The collector's ssh keys. It starts with one key. If a host refuses its type, as hosts in FIPS mode refuse Ed25519, a key
+//! of another type is added.
 
 use std::fs;
 use std::process::Command;
@@ -32,8 +33,12 @@ pub(super) fn create_first(store: &Store) -> Result<(), SetupError> {
     };
 
     let [best, others @ ..] = KEY_TYPES;
-    let otherwise = |result: Result<(), SetupError>, kind| result.or_else(|_| generate(kind));
-    others.into_iter().fold(generate(best), otherwise)?;
+    let mut result = generate(best);
+    for kind in others {
+        result = result.or_else(|_| generate(kind));
+    }
+    result?;
+
     for path in [&private, &public] {
         fs::File::open(path)
             .and_then(|file| file.sync_all())
@@ -89,7 +94,9 @@ impl Wizard<'_> {
             }
 
             // If this server cannot make such a key, the refusal stands.
-            if let Ok(Ok(key)) = key_of_type(kind).map(|output| host::key_in(&output)) {
+            if let Ok(output) = key_of_type(kind)
+                && let Ok(key) = host::key_in(&output)
+            {
                 for (result, output) in results.into_iter().zip(allow(&refusing, &key)) {
                     *result = output;
                 }

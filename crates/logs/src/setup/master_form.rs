@@ -13,7 +13,7 @@ use crate::store::Store;
 const REPLACE_DIRECTORY: &str = include_str!("replace_directory.sh");
 
 impl Wizard<'_> {
-    /// The log directory of this machine alone, if the master is a package and that directory has hosts.
+    /// This machine's local log directory, if it is still in use although the master has become a cluster package.
     pub fn store_beside_package(&self) -> Result<Option<Store>, SetupError> {
         let Some(shared) = &self.master_dir else {
             return Ok(None);
@@ -62,7 +62,7 @@ impl Wizard<'_> {
         if !shared.config("limits").exists() {
             write_limits(&shared, &Settings::load(self.paths)?)?;
         }
-        self.name_limits(&shared)
+        self.mention_limits_file(&shared)
     }
 
     /// Keeps collecting into `own`, also after an interrupted move, and says why.
@@ -71,7 +71,8 @@ impl Wizard<'_> {
         self.say(&format!("The logs remain in {}: {reason}.", own.dir().display()))
     }
 
-    /// Moves the logs from `dir`, on the mounted file system of a deleted package, to the default directory. Returns why they stay.
+    /// Moves the logs from `dir`, on the mounted file system of a deleted package, to the default directory. If they cannot move,
+    /// returns why.
     pub fn move_out_of_package(&mut self, dir: &str) -> Result<Option<Obstacle>, SetupError> {
         let _lock = self.begin()?;
         let Ok(shared) = Store::open(self.paths.at(dir)) else {
@@ -84,7 +85,7 @@ impl Wizard<'_> {
 
         self.say(&format!("Moving the logs from {dir} to {}.", own.dir().display()))?;
         relocation::relocate(&shared, &own)?;
-        self.name_limits(&own)?;
+        self.mention_limits_file(&own)?;
         Ok(None)
     }
 
@@ -126,7 +127,7 @@ impl Wizard<'_> {
         Ok(())
     }
 
-    fn name_limits(&mut self, store: &Store) -> Result<(), SetupError> {
+    fn mention_limits_file(&mut self, store: &Store) -> Result<(), SetupError> {
         let limits = store.config("limits");
         if !limits.exists() {
             return Ok(());

@@ -52,7 +52,7 @@ pub struct Wizard<'a> {
 /// The log server to set up.
 #[derive(Debug, Default)]
 pub struct Server {
-    /// `None`: `CLOG_DIR`.
+    /// The log directory; `None` takes it from `CLOG_DIR`.
     pub dir: Option<String>,
     pub hosts: Vec<Host>,
     /// Collect from this system too.
@@ -85,21 +85,27 @@ impl Wizard<'_> {
         }
 
         let store = Store::at(self.paths.at(&dir));
+
+        // The cluster has the package clog already.
         if is_package {
             Store::open(store.dir())?;
             return self.add_to(&store, &server.hosts, &Addition::default());
         }
+
+        // The logs go to the file system of the package csync.
         if self.master_dir.as_ref() == Some(&dir) && !settings.server && server.storage.is_none() {
             let members = self.enroll_members(&store, &dir, &settings)?;
             self.await_connections(&store, members)?;
             return self.add_to(&store, &server.hosts, &Addition::default());
         }
+
         check_empty(&store)?;
         if let Some(storage) = &server.storage {
             self.create_package(&store, &dir, storage, &settings)?;
             return self.add_to(&store, &server.hosts, &Addition::default());
         }
 
+        // The server is a single machine.
         self.transact(&store, |wizard| {
             wizard.prepare_server()?;
             create_store(&store)?;
@@ -173,6 +179,7 @@ fn find<'a>(roster: &'a Roster, host: &Host) -> Result<&'a HostEntry, SetupError
     }
 }
 
+/// Host names in their short form, such as `web[1-3]`.
 fn fold(names: &[String]) -> String {
     hosts::fold(&names.iter().flat_map(|name| Host::named(name)).collect::<Vec<_>>())
 }
@@ -187,17 +194,19 @@ fn is_plain(value: &str) -> bool {
 
 fn valid_directory(dir: &str) -> Result<String, SetupError> {
     let path: PathBuf = Path::new(dir).components().collect();
-    let is_protected = ["/boot", "/etc", "/home", "/root", "/run", "/tmp", "/usr", "/var/tmp"];
+    let protected_dirs = ["/boot", "/etc", "/home", "/root", "/run", "/tmp", "/usr", "/var/tmp"];
     let expected = if !is_plain(dir) || !path.is_absolute() || dir.contains("..") || path.parent().is_none() {
         "expected an absolute path of letters, digits and ._-"
-    } else if is_protected.iter().any(|protected| path.starts_with(protected)) {
+    } else if protected_dirs.iter().any(|protected| path.starts_with(protected)) {
         "clogd cannot write below /boot, /etc, /home, /root, /run, /tmp, /usr or /var/tmp"
     } else {
         return Ok(path.to_string_lossy().into_owned());
     };
-    let what = "directory";
-    let value = dir.to_string();
-    Err(SetupError::Invalid { what, value, expected })
+    Err(SetupError::Invalid {
+        what: "directory",
+        value: dir.to_string(),
+        expected,
+    })
 }
 
 /// clogd takes over the subdirectories and deletes day files in them, so the directory must be its own.

@@ -84,7 +84,8 @@ impl Wizard<'_> {
 
     /// The log directory of the package csync, if that runs here and collects logs.
     pub(super) fn master_store(&self) -> Option<Store> {
-        Some(Store::at(self.paths.at(self.master_dir.as_ref()?))).filter(Store::is_in_use)
+        let store = Store::at(self.paths.at(self.master_dir.as_ref()?));
+        store.is_in_use().then_some(store)
     }
 
     /// Whether the directory moves between the members of a cluster.
@@ -92,7 +93,7 @@ impl Wizard<'_> {
         Ok(self.master_store().is_some_and(|shared| shared.dir() == store.dir()) || self.has_package()?)
     }
 
-    /// Empty outside a cluster.
+    /// The members of this system's cluster; none outside a cluster.
     pub(super) fn members(&self) -> Result<Vec<Host>, SetupError> {
         let cluster = dsau_cluster::here(self.paths).map_err(|error| SetupError::Cluster(error.into()))?;
         Ok(cluster.members().iter().flat_map(|name| Host::named(name)).collect())
@@ -164,6 +165,7 @@ impl Wizard<'_> {
         self.await_connections(&store, added)
     }
 
+    /// Creates the shared log directory if necessary, and enrolls the members of the cluster as relays. Returns the names of those added.
     pub(super) fn enroll_members(
         &mut self,
         store: &Store,
@@ -171,7 +173,10 @@ impl Wizard<'_> {
         settings: &Settings,
     ) -> Result<Vec<String>, SetupError> {
         let is_beside_master = self.master_dir.as_deref() == Some(dir);
-        let mount = store.dir().parent().filter(|_| is_beside_master).unwrap_or(store.dir());
+        let mount = match store.dir().parent() {
+            Some(parent) if is_beside_master => parent,
+            _ => store.dir(),
+        };
         if !is_mount_point(mount) {
             return Err(Error::NoStore(store.dir().to_path_buf()).into());
         }
@@ -184,7 +189,8 @@ impl Wizard<'_> {
             let mut settings = settings.clone();
             if is_beside_master && settings.max_use.is_none() && !store.config("hosts").exists() {
                 // Logs must not take the room that pushes need. A new limit on a directory that was moved here would remove logs.
-                let megabytes = Space::of(mount).map_err(Error::io("stat", mount))?.free >> 21;
+                let free = Space::of(mount).map_err(Error::io("stat", mount))?.free;
+                let megabytes = (free / 2) >> 20;
                 settings.max_use = Some(megabytes.max(1) << 20);
                 self.say(&format!(
                     "The logs may use {megabytes} MiB, half of the free space of {}; {} has the limits.",

@@ -13,6 +13,7 @@ use crate::store::{Identity, Machine, State};
 
 const SCRIPT: &str = include_str!("probe.sh");
 
+/// What `probe.sh` has found out about a host.
 #[derive(Debug, Default)]
 pub(super) struct Probe {
     pub identity: Identity,
@@ -22,7 +23,7 @@ pub(super) struct Probe {
     begins: Option<i64>,
     /// No log server has ever been authorized there.
     pub is_unread: bool,
-    /// `None`: unknown.
+    /// The text logs in its settings; `None` if they are unknown.
     pub text_logs: Option<Vec<TextLogSetting>>,
 }
 
@@ -37,7 +38,7 @@ impl Probe {
     fn parse(output: &str) -> Probe {
         let values = |label: &'static str| output.lines().filter_map(move |line| line.strip_prefix(label));
         let id = |label| values(label).find(|id| id.len() == 32).map(String::from);
-        let settings = Settings::parse(&Vec::from_iter(values("setting ")).join("\n"));
+        let settings = Settings::parse(&values("setting ").collect::<Vec<_>>().join("\n"));
         Probe {
             identity: Identity {
                 keys: output.lines().filter_map(PublicKey::parse).collect(),
@@ -53,16 +54,14 @@ impl Probe {
         }
     }
 
-    /// Whether the host has nothing of what was collected, because it was installed anew. Everything is then read, so a mistake
-    /// would store entries twice. No single sign is enough, and an image can keep the machine ID.
+    /// Whether the host has nothing of what was collected, because it was installed anew. Its whole journal is then read, so a
+    /// mistake would store entries twice. Two of three signs must therefore agree; an image can keep the machine ID.
     pub fn is_reinstalled(&self, machine: &Machine, state: &State) -> bool {
         let ids = machine.id.as_ref().zip(self.identity.machine_id.as_ref());
         let times = state.newest.zip(self.begins);
-        let signs = [
-            ids.is_some_and(|(old, new)| old != new && !self.journals.contains(old)),
-            times.is_some_and(|(newest, first)| newest / 1_000_000 < first),
-            self.is_unread,
-        ];
+        let has_new_id = ids.is_some_and(|(old, new)| old != new && !self.journals.contains(old));
+        let journal_begins_later = times.is_some_and(|(newest_micros, first)| newest_micros / 1_000_000 < first);
+        let signs = [has_new_id, journal_begins_later, self.is_unread];
         signs.into_iter().filter(|sign| *sign).count() >= 2
     }
 }

@@ -42,11 +42,11 @@ pub(super) fn obstacle(from: &Store, to: &Store) -> Result<Option<Obstacle>, Err
     Ok((size > free / 2).then_some(Obstacle::NoRoom { size, free, dir }))
 }
 
-/// Needs an [`obstacle`] that has found none. Fails while a collector runs. The original is removed only when the copy is on the disk.
+/// Moves the logs; call [`obstacle`] first. Fails while a collector runs. The original is removed only when the copy is on the disk.
 pub(super) fn relocate(from: &Store, to: &Store) -> Result<(), SetupError> {
     let _collector = from.lock()?;
     if let Err(error) = copy(from.dir(), to.dir()) {
-        // It may have filled the disk.
+        // The incomplete copy may have filled the disk.
         let _ = remove_partial(to.dir());
         return Err(error);
     }
@@ -99,7 +99,7 @@ fn remove_partial(dir: &Path) -> io::Result<()> {
     fs::remove_dir_all(dir.join(PARTIAL))
 }
 
-/// Without `lost+found`. A missing directory has none.
+/// The entries of a directory, without `lost+found`. A missing directory has none.
 fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut paths = Vec::new();
     for entry in optional(fs::read_dir(dir))?.into_iter().flatten() {

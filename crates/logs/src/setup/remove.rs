@@ -9,7 +9,7 @@ use crate::Error;
 use crate::store::{Identity, Roster, Store};
 
 impl Wizard<'_> {
-    /// Where the collector follows csync, a client stays out until it is added here again.
+    /// Stops collecting from hosts. If the collector follows csync, a removed client is excluded until `clog_wizard --add` names it again.
     pub fn remove(&mut self, hosts: &[Host]) -> Result<(), SetupError> {
         let _lock = self.begin()?;
         let store = self.store()?;
@@ -28,12 +28,13 @@ impl Wizard<'_> {
         let mut entries = Vec::new();
         let mut names = Vec::new();
         for host in hosts {
+            let is_member = |entry| {
+                members
+                    .iter()
+                    .any(|member| host::of_member(&roster, member) == Some(entry))
+            };
             match find(&roster, host) {
-                Ok(entry)
-                    if members
-                        .iter()
-                        .any(|member| host::of_member(&roster, member) == Some(entry)) =>
-                {
+                Ok(entry) if is_member(entry) => {
                     return Err(SetupError::Member(host.name.clone()));
                 }
                 Ok(entry) if entries.contains(entry) => {}
@@ -46,9 +47,10 @@ impl Wizard<'_> {
             }
         }
 
-        // Before any change: this may ask for a password.
-        let probes = self.probe(&Vec::from_iter(entries.iter().map(host::of_entry)));
-        let mut going = Vec::new();
+        // The hosts are probed before anything changes, because the login may ask for a password.
+        let logins: Vec<_> = entries.iter().map(host::of_entry).collect();
+        let probes = self.probe(&logins);
+        let mut removed = Vec::new();
         for (entry, probe) in entries.into_iter().zip(probes) {
             match probe {
                 Err(error) if self.may_be_mistyped(&entry.name, &error) => self.fail(&entry.name, error),
@@ -57,7 +59,7 @@ impl Wizard<'_> {
                     identity.keys.push(entry.key.clone());
                     roster.unlist(&entry.name);
                     roster.machine(&entry.name).client = None;
-                    going.push((host::of_entry(&entry), identity));
+                    removed.push((host::of_entry(&entry), identity));
                     names.push(entry.name);
                 }
             }
@@ -74,7 +76,7 @@ impl Wizard<'_> {
             ))?;
         }
         roster.save()?;
-        let hosts = self.without_listed(&roster, going)?;
+        let hosts = self.without_listed(&roster, removed)?;
         self.revoke(&store, &hosts)
     }
 
@@ -94,7 +96,7 @@ impl Wizard<'_> {
         ))
     }
 
-    /// Those of the removed hosts that are not still collected under another name.
+    /// Returns those of the removed hosts that are not still collected under another name.
     pub(super) fn without_listed(
         &mut self,
         roster: &Roster,

@@ -30,18 +30,18 @@ impl TextLogs {
 
     /// Drops the settings that this change removes or replaces.
     fn remove_from(&self, settings: &mut Vec<TextLogSetting>) {
-        settings.retain(|log| {
-            !self
-                .add
+        let is_named = |log: &TextLogSetting| {
+            self.add
                 .iter()
                 .chain(&self.remove)
                 .any(|path| Path::new(path) == log.path)
-        });
+        };
+        settings.retain(|log| !is_named(log));
     }
 }
 
 impl Wizard<'_> {
-    /// Changes those of the hosts that are collected and have not failed. A host fails if an added path matches no readable file.
+    /// Changes the text logs of the hosts, except of those that have failed. A host fails if an added path matches no readable file.
     pub fn change_text_logs(&mut self, hosts: &[Host], logs: &TextLogs) -> Result<(), SetupError> {
         if logs.add.is_empty() && logs.remove.is_empty() {
             return Ok(());
@@ -81,7 +81,7 @@ impl Wizard<'_> {
     }
 
     /// Gives the text logs of groups to their new members, as far as these are connected. `expand` reads a host list.
-    /// While a wizard runs, this is left to it.
+    /// Does nothing while another wizard runs.
     pub fn extend_group_logs(
         &mut self,
         store: &Store,
@@ -129,9 +129,10 @@ impl Wizard<'_> {
         roster: &mut Roster,
         targets: &[(String, Host)],
     ) -> Result<(), SetupError> {
+        // Hosts that wait for the same paths are served by one call.
         let mut batches: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for target in targets {
-            let machine = roster.machine(&target.0);
+        for (name, host) in targets {
+            let machine = roster.machine(name);
             machine
                 .pending_logs
                 .retain(|log| machine.text_logs.iter().all(|known| known.path != log.path));
@@ -143,7 +144,10 @@ impl Wizard<'_> {
                     .map(|log| log.path.to_string_lossy().into_owned())
                     .collect();
                 if !paths.is_empty() {
-                    batches.entry((paths, from_end)).or_default().push(target.clone());
+                    batches
+                        .entry((paths, from_end))
+                        .or_default()
+                        .push((name.clone(), host.clone()));
                 }
             }
         }
@@ -185,7 +189,10 @@ impl Wizard<'_> {
         let mut args = vec!["text-logs".to_string()];
         args.extend(logs.add.iter().map(|path| format!("--add={path}")));
         args.extend(logs.remove.iter().map(|path| format!("--remove={path}")));
-        args.extend(logs.from_end.then(|| "--from-end".to_string()));
+        if logs.from_end {
+            args.push("--from-end".to_string());
+        }
+
         let hosts: Vec<_> = targets.iter().map(|(_, host)| host.clone()).collect();
         let outputs = self.on_hosts(&hosts, &args.iter().map(String::as_str).collect::<Vec<_>>());
         let results = targets.iter().zip(outputs).map(|((name, _), output)| match output {

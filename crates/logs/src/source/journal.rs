@@ -11,7 +11,8 @@ use dsau_base::sys::{Paths, child};
 
 use crate::export::{Field, Parser};
 
-/// The fields that are read. Any user can log others with the names that the source uses for itself.
+/// The fields that are read. Others are left out, because any user can log a field such as `CLOG_TEXT`, which only
+/// [`super::serve`] may set.
 const FIELDS: &str = "--output-fields=MESSAGE,PRIORITY,SYSLOG_FACILITY,SYSLOG_IDENTIFIER,_COMM,_PID,_UID,\
     _SYSTEMD_UNIT,UNIT,_TRANSPORT,N_DROPPED,CLOG_FILE,CLOG_PACKAGE,CLOG_DEVICE,COREDUMP_UNIT,OBJECT_SYSTEMD_UNIT,\
     _SYSTEMD_USER_UNIT,USER_UNIT,COREDUMP_USER_UNIT,OBJECT_SYSTEMD_USER_UNIT,CONTAINER_NAME";
@@ -28,7 +29,7 @@ pub struct Journal {
     child: Child,
     receiver: Receiver<Vec<Item>>,
     pub items: VecDeque<Item>,
-    /// It had nothing to deliver when it was last waited for.
+    /// journalctl had nothing to deliver when it was last waited for.
     pub is_idle: bool,
     pub has_ended: bool,
 }
@@ -47,10 +48,14 @@ impl Journal {
             "--output=export",
             FIELDS,
         ]);
-        command.args(namespace.map(|name| format!("--namespace={name}")));
+        if let Some(name) = namespace {
+            command.arg(format!("--namespace={name}"));
+        }
 
-        // Not --after-cursor: it skips an entry if the cursor's own is gone.
-        command.args(cursor.map(|cursor| format!("--cursor={cursor}")));
+        // Not --after-cursor: that skips an entry if the entry at the cursor is gone.
+        if let Some(cursor) = cursor {
+            command.arg(format!("--cursor={cursor}"));
+        }
         if std::fs::read_dir(paths.at("/var/log/journal/remote")).is_ok_and(|mut files| files.next().is_some()) {
             command.arg(format!("_MACHINE_ID={}", super::journald::machine_id(paths)));
         }
@@ -96,7 +101,10 @@ impl Journal {
         }
         let patience = if self.is_idle { Duration::ZERO } else { patience };
         match self.receiver.recv_timeout(patience) {
-            Ok(items) => (self.items, self.is_idle) = (items.into(), false),
+            Ok(items) => {
+                self.items = items.into();
+                self.is_idle = false;
+            }
             Err(RecvTimeoutError::Timeout) => self.is_idle |= !patience.is_zero(),
             Err(RecvTimeoutError::Disconnected) => self.has_ended = true,
         }

@@ -23,9 +23,17 @@ const SOCKET: &str = "/run/systemd/journal/socket";
 
 #[derive(Debug, Default)]
 pub struct Journals {
-    /// Those that have a journal that can be read.
+    /// The namespaces whose journal can be read.
     pub namespaces: Vec<String>,
     pub problems: Vec<String>,
+}
+
+/// Each setting comes with the place where it is set.
+struct JournaldSettings {
+    /// `Storage`.
+    storage: Option<(String, String)>,
+    /// `MaxLevelStore`, as an index into [`PRIORITIES`].
+    level: Option<(usize, String)>,
 }
 
 fn names(dir: &Path) -> impl Iterator<Item = String> + use<> {
@@ -41,7 +49,8 @@ pub fn machine_id(paths: &Paths) -> String {
     text.trim().to_string()
 }
 
-/// Changes when the directory of the journal is replaced or becomes readable, which a running journalctl does not notice.
+/// The device, inode and creation time of the journal's directory.
+/// The result changes when the directory of the journal is replaced or becomes readable, which a running journalctl does not notice.
 pub fn place(paths: &Paths) -> Option<(u64, u64, Option<SystemTime>)> {
     let dir = paths.at(PERSISTENT).join(machine_id(paths));
     // The file is missing for a moment during a rotation.
@@ -55,12 +64,14 @@ impl Journals {
         let mut journals = Journals::default();
         let id = machine_id(paths);
         journals.check_settings(paths, None);
-        journals.problems.extend(deafness(paths));
+        journals.problems.extend(socket_problem(paths));
         for path in [PERSISTENT, VOLATILE].map(|dir| paths.at(dir).join(&id).join("system.journal")) {
             if let Err(error) = optional(File::open(&path)) {
                 let path = path.display();
                 let cause = error_text(&error);
-                (journals.problems).push(format!("cannot read {path}: {cause}; run 'systemd-tmpfiles --create'"));
+                journals
+                    .problems
+                    .push(format!("cannot read {path}: {cause}; run 'systemd-tmpfiles --create'"));
             }
         }
 
@@ -83,32 +94,38 @@ impl Journals {
                     continue;
                 }
             };
-            (journals.problems).push(format!("cannot read the journal namespace {name}: {problem}"));
+            journals
+                .problems
+                .push(format!("cannot read the journal namespace {name}: {problem}"));
         }
         journals
     }
 
-    fn check_settings(&mut self, paths: &Paths, namespace: Option<&str>) {
+    /// Reads the two settings with which journald can lose messages.
+    fn read_settings(&mut self, paths: &Paths, namespace: Option<&str>) -> JournaldSettings {
         let file = namespace.map_or("journald.conf".to_string(), |name| format!("journald@{name}.conf"));
         let mut storage = None;
         let mut level = None;
         for path in config_files(paths, &file) {
             let text = fs::read(&path).unwrap_or_else(|error| {
-                (self.problems).push(format!("cannot read {}: {}", path.display(), error_text(&error)));
+                self.problems
+                    .push(format!("cannot read {}: {}", path.display(), error_text(&error)));
                 Vec::new()
             });
             let text = String::from_utf8_lossy(&text);
-            let mut is_journal = false;
+            let mut in_journal_section = false;
             for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {
                 let place = || path.display().to_string();
                 match line.split_once('=').map(|(key, value)| (key.trim(), value.trim())) {
-                    _ if line.starts_with('[') => is_journal = line == "[Journal]",
+                    _ if line.starts_with('[') => in_journal_section = line == "[Journal]",
                     // journald ignores invalid values.
-                    Some(("Storage", value @ ("none" | "volatile" | "persistent" | "auto"))) if is_journal => {
+                    Some(("Storage", value @ ("none" | "volatile" | "persistent" | "auto"))) if in_journal_section => {
                         storage = Some((value.to_string(), place()));
                     }
-                    Some(("MaxLevelStore", value)) if is_journal => {
-                        level = priority(value).map(|level| (level, place())).or(level);
+                    Some(("MaxLevelStore", value)) if in_journal_section => {
+                        if let Some(number) = priority(value) {
+                            level = Some((number, place()));
+                        }
                     }
                     _ => {}
                 }
@@ -118,14 +135,16 @@ impl Journals {
         if namespace.is_none() {
             let words = fs::read_to_string(paths.at("/proc/cmdline")).unwrap_or_default();
             let value = |word: &str| priority(word.strip_prefix("systemd.journald.max_level_store=")?);
-            level = words
-                .split_whitespace()
-                .rev()
-                .find_map(value)
-                .map(|level| (level, "the kernel command line".to_string()))
-                .or(level);
+            if let Some(number) = words.split_whitespace().rev().find_map(value) {
+                level = Some((number, "the kernel command line".to_string()));
+            }
         }
 
+        JournaldSettings { storage, level }
+    }
+
+    fn check_settings(&mut self, paths: &Paths, namespace: Option<&str>) {
+        let JournaldSettings { storage, level } = self.read_settings(paths, namespace);
         let journal = namespace.map_or("the journal".to_string(), |name| {
             format!("the journal namespace {name}")
         });
@@ -145,7 +164,7 @@ impl Journals {
 
         if let Some((level, place)) = level.filter(|(level, _)| *level < PRIORITIES.len() - 1) {
             let name = PRIORITIES[level];
-            (self.problems).push(format!(
+            self.problems.push(format!(
                 "{journal} drops messages below {name} (MaxLevelStore in {place})"
             ));
         }
@@ -153,13 +172,13 @@ impl Journals {
 }
 
 /// Why journald receives nothing. systemd keeps its socket open during a restart, and closes it if the service cannot start.
-fn deafness(paths: &Paths) -> Option<String> {
+fn socket_problem(paths: &Paths) -> Option<String> {
     let error = UnixDatagram::unbound().ok()?.connect(paths.at(SOCKET)).err()?;
-    let is_deaf = match error.kind() {
+    let is_closed = match error.kind() {
         ErrorKind::NotFound => paths.at("/run/systemd/system").exists(),
         kind => kind == ErrorKind::ConnectionRefused,
     };
-    is_deaf.then(|| format!("journald does not listen on {SOCKET}; see 'systemctl status systemd-journald'"))
+    is_closed.then(|| format!("journald does not listen on {SOCKET}; see 'systemctl status systemd-journald'"))
 }
 
 fn priority(value: &str) -> Option<usize> {
@@ -181,12 +200,8 @@ fn config_files(paths: &Paths, name: &str) -> Vec<PathBuf> {
         }
     }
 
-    places
-        .into_iter()
-        .find(|place| place.exists())
-        .into_iter()
-        .chain(drop_ins.into_values())
-        .collect()
+    let main_file = places.into_iter().find(|place| place.exists());
+    main_file.into_iter().chain(drop_ins.into_values()).collect()
 }
 
 #[cfg(test)]

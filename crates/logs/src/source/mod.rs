@@ -36,7 +36,8 @@ const MAX_REQUEST: u64 = 64 << 10;
 const NO_ENTRY: &str = "s=0";
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// An entry that is older than this many microseconds waits for older ones of the other journals, for up to `PATIENCE`.
+/// An entry that is older than this many microseconds is backlog. Before it is sent, the other journals get up to `PATIENCE` to deliver
+/// even older entries.
 const BACKLOG_AGE: i64 = 10_000_000;
 const PATIENCE: Duration = Duration::from_secs(1);
 /// The time after which the failed journalctl of a namespace is started again.
@@ -55,6 +56,15 @@ pub fn report(paths: &Paths) -> Report {
 fn report_with(paths: &Paths, problems: Vec<String>) -> Report {
     let tail = crate::tail::status::read(paths);
     Report::new(tail.text_logs, [problems, tail.problems].concat())
+}
+
+/// Where an entry comes from. Entries of the same time are sent in this order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Origin {
+    Spool,
+    MainJournal,
+    /// The index in [`Source::namespaces`].
+    Namespace(usize),
 }
 
 struct Namespace {
@@ -96,7 +106,7 @@ pub fn serve(paths: &Paths, cursor: &str, input: impl Read, output: impl Write +
     let mut source = Source {
         paths,
         out: io::BufWriter::with_capacity(64 << 10, output),
-        main: Journal::follow(paths, None, Some(cursor).filter(|cursor| *cursor != NO_ENTRY))?,
+        main: Journal::follow(paths, None, (cursor != NO_ENTRY).then_some(cursor))?,
         cursor: cursor.to_string(),
         position,
         may_send_text: requested.is_some(),
@@ -146,11 +156,12 @@ impl<W: Write + AsFd> Source<'_, W> {
             }
             self.spool_error = result.err().as_ref().map(error_text);
             if self.main.has_ended {
-                // Its own message, if it had one, is on standard error.
+                // journalctl has ended. Its message, if it had one, is on standard error.
                 return Ok(());
             }
 
             if !has_more {
+                // Without requested events, poll(2) reports only that the server has closed the connection.
                 let mut output = [PollFd::new(self.out.get_ref().as_fd(), PollFlags::empty())];
                 if poll(&mut output, 0u8) == Ok(1) {
                     return Ok(());
@@ -207,20 +218,24 @@ impl<W: Write + AsFd> Source<'_, W> {
         Ok(())
     }
 
-    /// The time of the oldest entry at hand, and its journal: 0 is the main one, and `None` the spool.
-    fn oldest(&mut self, patience: Duration) -> Option<(i64, Option<usize>)> {
-        let namespaces = self.namespaces.values_mut().map(|namespace| namespace.journal.as_mut());
-        let heads = [Some(&mut self.main)]
-            .into_iter()
-            .chain(namespaces)
+    /// The time and origin of the oldest entry at hand.
+    fn oldest(&mut self, patience: Duration) -> Option<(i64, Origin)> {
+        let first_time = |journal: &mut Journal| {
+            journal.fill(patience);
+            journal.items.front().map(|item| item.time)
+        };
+        let main = first_time(&mut self.main).map(|time| (time, Origin::MainJournal));
+        let namespace = self
+            .namespaces
+            .values_mut()
             .enumerate()
-            .filter_map(|(index, journal)| {
-                let journal = journal?;
-                journal.fill(patience);
-                Some((journal.items.front()?.time, Some(index)))
-            });
-        let line = self.lines.front().filter(|_| self.may_send_text);
-        heads.chain(line.map(|line| (line.time, None))).min()
+            .filter_map(|(index, namespace)| Some((first_time(namespace.journal.as_mut()?)?, Origin::Namespace(index))))
+            .min();
+        let spool = match self.lines.front() {
+            Some(line) if self.may_send_text => Some((line.time, Origin::Spool)),
+            _ => None,
+        };
+        [main, namespace, spool].into_iter().flatten().min()
     }
 
     /// Sends entries, oldest first, so that a backlog is filed under the right days. Returns whether there may be more.
@@ -233,14 +248,15 @@ impl<W: Write + AsFd> Source<'_, W> {
             };
             match oldest {
                 None => return Ok(false),
-                Some((_, Some(0))) => {
+                Some((_, Origin::MainJournal)) => {
                     if let Some(item) = self.main.items.pop_front() {
-                        (self.cursor, self.may_send_text) = (item.cursor, true);
+                        self.cursor = item.cursor;
+                        self.may_send_text = true;
                         self.send("", &item.fields)?;
                     }
                 }
-                Some((_, Some(index))) => self.send_from_namespace(index - 1)?,
-                Some((_, None)) => {
+                Some((_, Origin::Namespace(index))) => self.send_from_namespace(index)?,
+                Some((_, Origin::Spool)) => {
                     if let Some(line) = self.lines.pop_front() {
                         self.position = Some(line.end);
                         self.send("CLOG_TEXT=1\n", &line.fields)?;

@@ -36,11 +36,11 @@ pub(crate) struct Blocks {
 }
 
 impl Blocks {
-    /// `range`: of the uncompressed bytes. `None`: the day has expired.
+    /// Opens the file of a day. `range` counts uncompressed bytes. Returns `None` if the day has expired.
     pub fn open(dir: &Path, day: Date, range: Range<u64>, reverse: bool) -> Result<Option<Self>, Error> {
         // The plain file is removed only after the compressed one exists.
         for (path, is_compressed) in [(plain_file(dir, day), false), (compressed_file(dir, day), true)] {
-            // The collector owns the directory, and root may be reading.
+            // The collector owns the directory, and root may be the reader: follow no link, and do not hang on a pipe.
             let flags = nix::libc::O_NOFOLLOW | nix::libc::O_NONBLOCK;
             let file = optional(File::options().read(true).custom_flags(flags).open(&path));
             if let Some(file) = file.map_err(Error::io("read", &path))? {
@@ -62,6 +62,7 @@ impl Blocks {
         }
     }
 
+    /// Reads once, and moves an incomplete line to `carry`. Returns whether there may be more.
     fn read(&mut self, block: &mut Vec<u8>) -> io::Result<bool> {
         let carry = &mut self.carry;
         let (has_more, is_forward) = match &mut self.source {

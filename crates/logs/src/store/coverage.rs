@@ -1,4 +1,5 @@
-//! Matches whole lists with the roster: the hosts of csync, and those of a search.
+//! Matches lists of hosts with the roster, which has the hosts that clogd collects from. The lists are the hosts of csync (the *site*),
+//! and the hosts that a search names.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -6,7 +7,7 @@ use dsau_base::hosts::{self, Host, HostName};
 use dsau_base::sys::names::{canonical_name, name_of};
 use dsau_base::text::same_host;
 
-use super::{HostEntry, Roster, Site, SiteHost, Store};
+use super::{HostEntry, Roster, SSH_PORT, Site, SiteHost, Store};
 
 /// A search asks the resolver about this many unknown names, so that a wide range of hosts does not delay it.
 const MAX_LOOKUPS: usize = 8;
@@ -15,7 +16,7 @@ const MAX_LOOKUPS: usize = 8;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MissingHost {
     pub name: String,
-    /// One clause with the remedy.
+    /// Why it is missing, and what to do about it.
     pub reason: String,
     /// An administrator has taken it out, so this is not a fault.
     pub is_excluded: bool,
@@ -36,7 +37,8 @@ impl MissingHost {
 }
 
 impl Store {
-    /// For a search: the stored hosts that some of `typed` mean by a former name, an alias or an address, each with these words.
+    /// Finds the stored hosts that a search names by a former name, an alias or an address. Maps each of them to the typed names that
+    /// mean it.
     pub fn other_names<'a>(&self, typed: impl Iterator<Item = &'a Host>) -> HashMap<String, Vec<String>> {
         let mut found: HashMap<String, Vec<String>> = HashMap::new();
         let (Ok(roster), Ok(stored)) = (self.roster(), self.stored_hosts()) else {
@@ -80,26 +82,26 @@ impl Roster {
     pub(crate) fn entries_of(&self, hosts: &[SiteHost]) -> Vec<Option<&HostEntry>> {
         let mut found = vec![None; hosts.len()];
         let mut left = Vec::from_iter(&self.hosts);
+        // One pass: each entry that is left goes to the first host without an entry that matches one of the entry's names.
         let mut assign = |names_of: &dyn Fn(&HostEntry) -> Vec<String>, is_match: fn(&SiteHost, &str) -> bool| {
-            left.retain(|entry| {
+            for entry in std::mem::take(&mut left) {
                 let names = if found.contains(&None) {
                     names_of(entry)
                 } else {
                     Vec::new()
                 };
-                let Some((_, place)) = hosts
+                let matching = hosts
                     .iter()
                     .zip(&mut found)
-                    .filter(|(_, place)| place.is_none())
-                    .find(|(host, _)| names.iter().any(|name| is_match(host, name)))
-                else {
-                    return true;
-                };
-                *place = Some(*entry);
-                false
-            });
+                    .find(|(host, place)| place.is_none() && names.iter().any(|name| is_match(host, name)));
+                match matching {
+                    Some((_, place)) => *place = Some(entry),
+                    None => left.push(entry),
+                }
+            }
         };
 
+        // The passes go from the surest match to the loosest.
         let own_name = |entry: &HostEntry| vec![entry.name.clone()];
         let is_exact = |host: &SiteHost, name: &str| same_host(&host.name, name);
         assign(&own_name, is_exact);
@@ -110,13 +112,14 @@ impl Roster {
         found
     }
 
-    /// A host that is collected as a client has that client's name; if it has left, its address may be another's by now.
+    /// The aliases of an entry, and the names and addresses that the resolver knows for it. An entry that is collected as a client has
+    /// none: it already has that client's name, and if the client has left, its address may belong to another host.
     fn resolved_names(&self, entry: &HostEntry) -> Vec<String> {
         if self.client_name(&entry.name).is_some() {
             return Vec::new();
         }
         let mut names = Vec::from_iter(self.aliases(&entry.name).cloned());
-        if entry.port == 22 {
+        if entry.port == SSH_PORT {
             names.extend(canonical_name(&entry.address));
             for address in self.resolve(&entry.address) {
                 names.push(address.to_string());
@@ -128,22 +131,21 @@ impl Roster {
 
     /// After clog_wizard has added hosts: those that are clients are no longer left out, and leave when csync removes them.
     pub(crate) fn mark_clients(&mut self) {
-        for (client, name) in self.coverage(&self.site).0 {
+        let (listed, _) = self.coverage(&self.site);
+        for (client, name) in listed {
             self.records.excluded.remove(&client);
             if self.site.is_followed {
-                self.machine(&name).client.get_or_insert_with(|| {
-                    Host {
-                        name: client,
-                        user: None,
-                        port: None,
-                    }
-                    .to_string()
-                });
+                let login = Host {
+                    name: client,
+                    user: None,
+                    port: None,
+                };
+                self.machine(&name).client.get_or_insert_with(|| login.to_string());
             }
         }
     }
 
-    /// The names in the store of the hosts of a site, by their names there, and the hosts that have none.
+    /// Returns a map from the names in the site to the names in the store, and the hosts of the site that are not listed.
     pub fn coverage(&self, site: &Site) -> (HashMap<String, String>, Vec<MissingHost>) {
         let describe = |host: &SiteHost| {
             let is_excluded = self.records.excluded.contains(&host.name);
@@ -168,7 +170,9 @@ impl Roster {
         let mut missing = Vec::new();
         for (host, entry) in site.hosts.iter().zip(self.entries_of(&site.hosts)) {
             match entry {
-                Some(entry) => drop(listed.insert(host.name.clone(), entry.name.clone())),
+                Some(entry) => {
+                    listed.insert(host.name.clone(), entry.name.clone());
+                }
                 None => missing.push(describe(host)),
             }
         }

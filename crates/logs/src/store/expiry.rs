@@ -22,13 +22,25 @@ const MEMBER_BYTES: u64 = 256 << 10;
 
 const EXPIRED: &str = ".expired";
 
-/// The logs of all hosts: host, key in its state, directory.
-fn logs(store: &Store) -> Result<Vec<(String, String, PathBuf)>, Error> {
+/// The directory of a host's own log, or of one of its devices.
+struct LogDir {
+    host: String,
+    /// The key in [`State::logs`].
+    log: String,
+    dir: PathBuf,
+}
+
+/// The logs of all hosts. Those of one host are adjacent.
+fn logs(store: &Store) -> Result<Vec<LogDir>, Error> {
     let mut logs = Vec::new();
     for host in store.stored_hosts()? {
         let dir = store.host_dir(&host);
         for log in subdirectories(&dir)?.into_iter().chain([OWN_LOG.to_string()]) {
-            logs.push((host.clone(), log.clone(), dir.join(log)));
+            logs.push(LogDir {
+                host: host.clone(),
+                dir: dir.join(&log),
+                log,
+            });
         }
     }
     Ok(logs)
@@ -38,13 +50,15 @@ fn logs(store: &Store) -> Result<Vec<(String, String, PathBuf)>, Error> {
 pub fn compress_finished(store: &Store, now: Timestamp, stop: &AtomicBool) -> Result<(), Error> {
     let yesterday = day_of(now).yesterday().unwrap_or(Date::MIN);
     let mut result = Ok(());
-    for (host, log, dir) in logs(store)? {
+    for LogDir { host, log, dir } in logs(store)? {
         let state = State::load(&store.host_dir(&host)).ok().flatten();
         let Some(end) = state.and_then(|state| state.logs.get(&log).copied()) else {
             continue;
         };
         for day in days(&dir)?.into_iter().filter(|day| *day < end.day.min(yesterday)) {
-            result = result.and(compress(&dir, day, stop));
+            // A failure does not keep the other days from being compressed. The first error is returned.
+            let compressed = compress(&dir, day, stop);
+            result = result.and(compressed);
         }
     }
     result
@@ -115,7 +129,7 @@ fn remove_day(store: &Store, host: &str, day: Date, path: &Path, reason: &str) -
 struct Usage {
     host: String,
     bytes: u64,
-    /// Those before today, oldest first, with their sizes.
+    /// The files of days before today, oldest first, with their sizes.
     removable: VecDeque<(Date, PathBuf, u64)>,
 }
 
@@ -144,6 +158,7 @@ pub fn expire(store: &Store, settings: &Settings, now: Timestamp) -> Result<Hash
     let total = total(&hosts);
     let others = hosts.len().saturating_sub(1) as u64;
     let is_low = store.space()?.is_low();
+    // A host floods if it uses more than ten times the average of the others.
     let is_flood = |host: &Usage| host.bytes.saturating_mul(others) > 10 * (total - host.bytes);
     hosts.retain(|host| (total > limit && host.bytes > share) || (is_low && is_flood(host)));
     Ok(hosts.into_iter().map(|host| host.host).collect())
@@ -154,7 +169,7 @@ fn expire_by_age(store: &Store, keep_days: Option<u64>, now: Timestamp) -> Resul
     let keep = keep_days.map(|days| Duration::from_secs(days.saturating_mul(86_400)));
     let oldest = keep.and_then(|keep| SystemTime::from(now).checked_sub(keep));
     let mut hosts: Vec<Usage> = Vec::new();
-    for (host, _, dir) in logs(store)? {
+    for LogDir { host, dir, .. } in logs(store)? {
         let mut usage = hosts.pop_if(|last| last.host == host).unwrap_or(Usage {
             host,
             bytes: 0,

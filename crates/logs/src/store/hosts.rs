@@ -7,7 +7,7 @@
 use dsau_base::hosts::Host;
 use dsau_fanout::ssh::known_hosts::PublicKey;
 
-use super::Store;
+use super::{SSH_PORT, Store};
 use crate::Error;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ fn parse(line: &str) -> Result<HostEntry, &'static str> {
         name: name.to_string(),
         key: PublicKey::parse(&key).ok_or("invalid host key")?,
         address: name.to_string(),
-        port: 22,
+        port: SSH_PORT,
         relay: false,
     };
 
@@ -93,10 +93,13 @@ impl Store {
     pub fn save_hosts(&self, hosts: &[HostEntry]) -> Result<(), Error> {
         let mut text = String::from("# The hosts that clogd(8) collects from; clog_wizard(1) maintains this file.\n");
         for host in hosts {
-            let name = &host.name;
-            let key = &host.key;
-            let address = &host.address;
-            let port = host.port;
+            let HostEntry {
+                name,
+                key,
+                address,
+                port,
+                ..
+            } = host;
             let relay = if host.relay { " relay" } else { "" };
             text.push_str(&format!("{name} {key} address={address} port={port}{relay}\n"));
         }

@@ -38,8 +38,7 @@ pub use hosts::{HostEntry, is_valid_name};
 pub use roster::Roster;
 pub(crate) use roster::{Identity, Machine};
 pub use site::{Site, SiteHost};
-pub(crate) use state::DAY_SECONDS;
-pub(crate) use state::REFUSAL_HINT;
+pub(crate) use state::{DAY_SECONDS, REFUSAL_HINT};
 pub use state::{Gap, OWN_LOG, Position, State};
 pub use writer::Writer;
 
@@ -47,6 +46,7 @@ pub use writer::Writer;
 pub const USER: &str = "clogd";
 /// The group that may read the logs, where it exists.
 const READERS: &str = "adm";
+pub(crate) const SSH_PORT: u16 = 22;
 /// The types of ssh keys, best first. FIPS mode forbids the first.
 pub const KEY_TYPES: [&str; 3] = ["ed25519", "ecdsa", "rsa"];
 
@@ -117,7 +117,11 @@ impl Store {
             .map_err(Error::io("open", &path))?;
         // `is_collecting` holds the lock for a moment.
         let is_taken = lock::exclusive_within(&file, Duration::from_secs(1)).map_err(Error::io("lock", &path))?;
-        is_taken.then_some(file).ok_or_else(|| Error::Locked(self.dir.clone()))
+        if is_taken {
+            Ok(file)
+        } else {
+            Err(Error::Locked(self.dir.clone()))
+        }
     }
 
     pub fn is_collecting(&self) -> bool {
@@ -146,7 +150,7 @@ impl Store {
         let readers = Group::from_name(READERS).ok().flatten();
         let uid = user.uid.as_raw();
         let gid = readers.map_or(user.gid, |group| group.gid).as_raw();
-        let set = |path: &Path, uid, gid, mode| {
+        let set_owner = |path: &Path, uid, gid, mode| {
             lchown(path, Some(uid), Some(gid))
                 .and_then(|()| fs::set_permissions(path, fs::Permissions::from_mode(mode)))
                 .map_err(Error::io("change the owner of", path))
@@ -155,9 +159,9 @@ impl Store {
         let lock = self.config("lock");
         let created = File::options().append(true).create(true).open(&lock);
         created.map_err(Error::io("create", &lock))?;
-        set(&lock, uid, gid, 0o640)?;
+        set_owner(&lock, uid, gid, 0o640)?;
         for name in self.key_names() {
-            set(&self.config(&name), 0, user.gid.as_raw(), 0o640)?;
+            set_owner(&self.config(&name), 0, user.gid.as_raw(), 0o640)?;
         }
         for host in hosts {
             let dir = self.host_dir(&host.name);
@@ -174,7 +178,7 @@ impl Store {
                     return Err(Error::io("change the owner of", &dir)(std::io::ErrorKind::Other));
                 }
                 // New files inherit the group.
-                set(&dir, uid, gid, 0o2750)?;
+                set_owner(&dir, uid, gid, 0o2750)?;
             }
         }
         Ok(user)

@@ -1,4 +1,5 @@
-//! Which host of the store a name or a machine is. Everything that takes a host's name decides it here, so one machine has one directory.
+//! The roster: the host list of clogd, together with what is known about each machine. A host is *listed* while clogd collects from it.
+//! Only the roster decides which stored host a name or a machine is, so that one machine has one directory.
 //!
 //! What the host list cannot hold, because earlier versions must read it, is in `.clog/machines`. That also covers removed hosts: one
 //! that returns continues where it stopped, under any name.
@@ -16,7 +17,7 @@ use dsau_base::text::same_host;
 use dsau_fanout::ssh::known_hosts::PublicKey;
 use serde::{Deserialize, Serialize};
 
-use super::{HostEntry, Site, State, Store, sync_dir};
+use super::{HostEntry, SSH_PORT, Site, State, Store, sync_dir};
 use crate::Error;
 use crate::error::optional;
 use crate::settings::TextLogSetting;
@@ -116,7 +117,7 @@ impl Store {
 }
 
 impl Roster {
-    /// The records come first: a listed host must not lack them.
+    /// Writes what has changed. The records are written before the host list, because a listed host must not lack them.
     pub(crate) fn save(&self) -> Result<(), Error> {
         let path = self.store.config(FILE);
         if self.store.records()? != self.records {
@@ -133,6 +134,7 @@ impl Roster {
         self.hosts.iter().find(|entry| entry.name == name)
     }
 
+    /// Takes a host off the host list, and remembers its key.
     pub(crate) fn unlist(&mut self, name: &str) -> Option<HostEntry> {
         let entry = self.hosts.extract_if(.., |entry| entry.name == name).next()?;
         self.machine(name).key = Some(entry.key.to_string());
@@ -196,7 +198,7 @@ impl Roster {
             &|entry| same_host(&entry.name, name),
             &|entry| is_ambiguous && typed.is_alike(&entry.name),
             &|entry| typed.is_same_host(&entry.name),
-            &|entry| self.leads_to(name, port.unwrap_or(22), entry),
+            &|entry| self.leads_to(name, port.unwrap_or(SSH_PORT), entry),
             &|entry| self.aliases(&entry.name).any(|alias| typed.is_same_host(alias)),
             &|entry| client.is_some_and(|client| client.is_called(&entry.name)),
         ];
@@ -207,8 +209,8 @@ impl Roster {
             .unwrap_or_default()
     }
 
-    /// The hosts, listed or removed, that are the machine which answers under this name, address and port. The one with its logs
-    /// comes first.
+    /// Finds the stored hosts, listed or removed, that are the machine which answers under this name, address and port. The best match,
+    /// under which its logs continue, comes first.
     pub(crate) fn identify(&self, name: &str, address: &str, port: u16, host: &Identity) -> Result<Vec<String>, Error> {
         let mut known = BTreeSet::from_iter(self.store.stored_hosts()?);
         known.extend(self.hosts.iter().map(|entry| entry.name.clone()));
@@ -229,7 +231,9 @@ impl Roster {
                 && host.name.as_ref().is_some_and(|own| HostName::new(own).is_alike(name))
                 && !self.aliases(&other).any(|alias| HostName::new(alias).is_alike(name));
             if is_machine || has_name || (has_address && !is_successor) {
-                found.push(((is_machine, entry.is_some(), other == name, has_name), other));
+                // The criteria for the best match, the most important first.
+                let rank = (is_machine, entry.is_some(), other == name, has_name);
+                found.push((rank, other));
             }
         }
         found.sort();
@@ -254,17 +258,16 @@ impl Roster {
         key.is_some_and(|key| host.keys.contains(&key))
     }
 
-    /// Members of a cluster can share a host key, and clones the machine ID too. So while a host is listed, only its boot proves it.
-    /// Afterwards, its journal must have the boot that was collected last.
+    /// Whether `host` runs the installation whose logs are stored under `name`. Members of a cluster can share a host key, and clones
+    /// share the machine ID too, so for a listed host only the boot ID proves it. For a host that is gone, the machine ID is enough
+    /// if its journal has the boot that was collected last.
     fn has_system(&self, name: &str, host: &Identity) -> bool {
         let cursor = self.state(name).cursor.unwrap_or_default();
         let boot = cursor.split(';').find_map(|part| part.strip_prefix("b="));
         let id = self.records.machines.get(name).and_then(|machine| machine.id.as_ref());
-        (boot.is_some() && boot == host.boot_id.as_deref())
-            || (id.is_some()
-                && id == host.machine_id.as_ref()
-                && self.is_gone(name)
-                && boot.is_none_or(|boot| host.logged_boots.contains(boot)))
+        let is_same_boot = boot.is_some() && boot == host.boot_id.as_deref();
+        let is_same_id = id.is_some() && id == host.machine_id.as_ref();
+        is_same_boot || (is_same_id && self.is_gone(name) && boot.is_none_or(|boot| host.logged_boots.contains(boot)))
     }
 
     /// A listed host that may be this machine, and then needs the collector's login there.
@@ -274,13 +277,14 @@ impl Roster {
             let ids = machine
                 .and_then(|machine| machine.id.as_ref())
                 .zip(host.machine_id.as_ref());
-            host.keys.contains(&entry.key) && ids.is_none_or(|(its, this)| its == this)
+            host.keys.contains(&entry.key) && ids.is_none_or(|(recorded, reported)| recorded == reported)
         })
     }
 
     /// Gives the directory of a host another name, and saves the roster. Logs that have that name already move to `SHORT-formerN`.
     pub(crate) fn rename(&mut self, old: &str, new: &str) -> Result<(), Error> {
-        // After a crash the host is missing, and is found again when it is added. Listed without its directory, it would be stored twice.
+        // The host is unlisted during the move. After a crash it is then missing, and is found again when it is added. If it were listed
+        // without its directory, its logs would be stored twice.
         let entry = self.unlist(old);
         self.unlist(new);
         self.save()?;
@@ -302,7 +306,7 @@ impl Roster {
     fn move_directory(&mut self, old: &str, new: &str) -> Result<(), Error> {
         let path = self.store.host_dir(old);
         if let Some(dir) = optional(File::open(&path)).map_err(Error::io("open", &path))? {
-            // A clogd that is late cannot commit to a path that is gone.
+            // The move goes ahead even after the timeout: clogd cannot commit to a path that is gone.
             lock::exclusive_within(&dir, RELEASE_TIMEOUT).map_err(Error::io("lock", &path))?;
             fs::rename(&path, self.store.host_dir(new)).map_err(Error::io("rename", &path))?;
             sync_dir(self.store.dir())?;

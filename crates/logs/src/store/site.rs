@@ -51,7 +51,7 @@ impl Store {
             if self.site() != *site || !path.exists() {
                 dsau_base::sys::replace(&path, &serde_json::to_vec(site)?, 0o640)?;
             }
-            // The lock has the group of the readers.
+            // The lock file belongs to the group that may read the logs.
             let readers = fs::metadata(self.config("lock")).ok().map(|lock| lock.gid());
             lchown(&path, None, readers)
         };

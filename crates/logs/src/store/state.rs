@@ -57,7 +57,7 @@ pub struct State {
     pub logs: BTreeMap<String, Position>,
     /// The time of the last entry, in microseconds since the epoch.
     pub newest: Option<i64>,
-    /// Its age in seconds when it arrived; 0 once the host has nothing more to send.
+    /// The age of the last entry when it arrived, in seconds; 0 once the host has nothing more to send.
     pub delay: i64,
     /// Seconds by which the host's clock was ahead at the last login.
     pub clock_offset: i64,
@@ -101,7 +101,7 @@ impl State {
             .is_some_and(|report| !report.has_drop_ins_and_labels)
     }
 
-    /// Confirms that the saved state still holds. A collector that hangs, or cannot write, shows by the lack of this.
+    /// Confirms that the saved state still holds. If this stops, readers know that the collector hangs or cannot write.
     pub(crate) fn touch(dir: &Path) -> Result<(), Error> {
         let path = dir.join("state");
         File::open(&path)
@@ -116,7 +116,10 @@ impl State {
 
     /// Forgets how far the host has been read, for one that was installed anew. Its stored logs stay.
     pub(crate) fn start_over(&mut self, dir: &Path) -> Result<(), Error> {
-        (self.cursor, self.newest, self.namespaces) = (None, None, BTreeMap::new());
+        self.cursor = None;
+        self.newest = None;
+        self.namespaces.clear();
+
         let copy = dir.join(NAMESPACES);
         optional(fs::remove_file(&copy))
             .map(drop)

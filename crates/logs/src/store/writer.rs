@@ -27,9 +27,13 @@ pub struct Writer {
 impl Writer {
     pub fn open(dir: &Path) -> Result<Self, Error> {
         fs::create_dir_all(dir).map_err(Error::io("create", dir))?;
+        let state = match State::load(dir)? {
+            Some(state) => state,
+            None => rebuild_state(dir)?,
+        };
         Ok(Writer {
             dir: dir.to_path_buf(),
-            state: State::load(dir)?.map_or_else(|| rebuild_state(dir), Ok)?,
+            state,
             open: HashMap::new(),
         })
     }
@@ -68,8 +72,12 @@ impl Writer {
         sync_dir(&self.dir)
     }
 
+    /// Opens the current file of a log for appending, and cuts off what follows its committed end. A log without a day has no file yet.
     fn open_file(&mut self, log: &str) -> Result<(), Error> {
-        let Some(end) = self.state.logs.get_mut(log).filter(|_| !self.open.contains_key(log)) else {
+        if self.open.contains_key(log) {
+            return Ok(());
+        }
+        let Some(end) = self.state.logs.get_mut(log) else {
             return Ok(());
         };
 

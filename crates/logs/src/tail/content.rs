@@ -34,8 +34,9 @@ pub fn packer(path: &Path) -> Option<&'static str> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
     pub offset: u64,
+    /// The first bytes of the file, up to [`HEAD`].
     pub head: Vec<u8>,
-    /// Of both windows. The state of 0.3.0 has none.
+    /// The digest of the [`WINDOW`] at the start and the one before the offset. The state of version 0.3.0 has none.
     digest: Option<String>,
 }
 
@@ -43,11 +44,12 @@ pub struct Mark {
 pub struct View {
     pub start: Vec<u8>,
     bytes: Vec<u8>,
+    /// The offset of `bytes` in the file.
     base: u64,
 }
 
 impl View {
-    /// `None`: the file ends before `offset`.
+    /// The bytes from `offset` on; `None` if the file ends before it.
     pub fn after(&self, offset: u64) -> Option<&[u8]> {
         self.bytes.get(offset.checked_sub(self.base)? as usize..)
     }
@@ -65,6 +67,7 @@ impl View {
         })
     }
 
+    /// Whether the file has the content that was read up to `mark`.
     pub fn has(&self, mark: &Mark) -> bool {
         let is_same = |found: Mark| mark.digest.is_none() || found.digest == mark.digest;
         self.start.starts_with(&mark.head) && self.mark(mark.offset).is_some_and(is_same)
@@ -133,7 +136,7 @@ impl Content {
         self.file.sync_data()
     }
 
-    /// The directory that it is in now, without links.
+    /// The directory that the file is in now, without links.
     pub fn directory(&self) -> Option<PathBuf> {
         let path = std::fs::read_link(format!("/proc/self/fd/{}", self.file.as_raw_fd())).ok()?;
         // The state file has the path as text.
@@ -151,7 +154,10 @@ impl Content {
         let mut size = [0; 4];
         let trailer = self.metadata().map_or(0, |file| file.len().saturating_sub(4));
         mark.offset > 1 << 20
-            && (self.packed.as_ref()).is_some_and(|(_, view)| view.start.starts_with(&mark.head))
+            && self
+                .packed
+                .as_ref()
+                .is_some_and(|(_, view)| view.start.starts_with(&mark.head))
             && self.file.read_exact_at(&mut size, trailer).is_ok()
             && u32::from_le_bytes(size) == mark.offset as u32
     }
@@ -161,6 +167,7 @@ impl Content {
         let base = offset.saturating_sub(WINDOW);
         let end = offset + length as u64;
         if let Some((stream, kept)) = &mut self.packed {
+            // Drop what lies before `base`, first from the buffer and then from the stream. Then read up to `end`.
             let skipped = base.saturating_sub(kept.base);
             let buffered = skipped.min(kept.bytes.len() as u64);
             kept.bytes.drain(..buffered as usize);

@@ -50,24 +50,30 @@ impl Cluster for Paths {
     }
 }
 
-/// The mounted disks by their mount points. `None`: it was mounted by hand, so its positions cannot be written.
+/// The mounted disks by their mount points. A disk with `None` was mounted by hand, so its positions cannot be written.
 #[derive(Default, PartialEq, Eq)]
 struct Table(BTreeMap<PathBuf, Option<PackageMount>>);
 
 impl Table {
     /// The disk that holds a directory, or would hold it.
     fn disk_of(&self, dir: &Path) -> Option<&PathBuf> {
-        let real = (!self.0.is_empty()).then(|| resolve(dir))?;
+        if self.0.is_empty() {
+            return None;
+        }
+        let real = resolve(dir);
         let holds =
             |point: &&PathBuf| real.starts_with(point) && !real.components().any(|part| part == Component::ParentDir);
         self.0.keys().rfind(holds)
     }
 
-    /// The same for logs, with one look at each directory.
+    /// Returns a function that finds the disk of a log. It resolves each directory only once.
     fn disks_of_logs<'a>(&'a self) -> impl FnMut(&Path) -> Option<&'a PathBuf> {
         let mut cache = HashMap::new();
         move |log| {
-            let dir = log.parent().filter(|_| !self.0.is_empty())?;
+            if self.0.is_empty() {
+                return None;
+            }
+            let dir = log.parent()?;
             *cache.entry(dir.to_path_buf()).or_insert_with(|| self.disk_of(dir))
         }
     }
@@ -95,6 +101,7 @@ struct OpenDisk {
     package: Option<String>,
     /// A setting matches a file on it.
     has_logs: bool,
+    /// What this process has last written to the disk.
     saved: Option<Positions>,
     /// Why the last save failed.
     problem: Option<String>,
@@ -110,6 +117,7 @@ pub struct Disks {
     open: BTreeMap<PathBuf, OpenDisk>,
     /// Since when each disk that has logs has not been ready.
     waiting: BTreeMap<PathBuf, Instant>,
+    /// The mount points of the packages that are not on this node, and when that was read.
     unmounted: Option<(Vec<PathBuf>, Instant)>,
 }
 
@@ -147,8 +155,11 @@ impl Disks {
     /// Begins a poll. Returns the mount points of the packages that are not on this node.
     pub fn refresh(&mut self) -> Vec<PathBuf> {
         let table = self.read_table();
-        self.unmounted
-            .take_if(|(_, time)| table != self.table || time.elapsed() > CONFIGURATION_INTERVAL);
+        if let Some((_, read_at)) = &self.unmounted
+            && (table != self.table || read_at.elapsed() > CONFIGURATION_INTERVAL)
+        {
+            self.unmounted = None;
+        }
         self.table = table;
         let (points, _) = self
             .unmounted
@@ -194,7 +205,8 @@ impl Disks {
         self.parked.extend(unreachable.map(|file| file.progress));
     }
 
-    /// Finds the files that were read on a disk before it was known as one, as by an earlier version. The others are hidden by it.
+    /// Assigns to a disk the parked files that were read on it before it was known as a disk, as by an earlier version. Other parked
+    /// files below its mount point are local files that the disk hides.
     fn claim_parked(&mut self, point: &PathBuf) {
         let mut disk_of = self.table.disks_of_logs();
         let mut is_on_disk = |file: &Progress| {
@@ -216,7 +228,8 @@ impl Disks {
         }
     }
 
-    /// The positions on a disk, unless they are those that this host has seen last. They say nothing about files elsewhere.
+    /// Reads the positions on a disk; `None` if it has none, or those that this host has seen last. Positions of files that are not on
+    /// this disk are dropped.
     fn load(&mut self, point: &PathBuf) -> io::Result<Option<Positions>> {
         let known = self.digests.entry(point.clone()).or_default();
         let text = optional(text_logs::read_positions(point))?;
@@ -257,6 +270,7 @@ impl Tailer {
             waiting,
             ..
         } = &mut self.disks;
+        // The mounted disks that have logs and are not open yet.
         let logs = found.logs.keys().chain(found.packed.keys()).map(PathBuf::as_path);
         let (ready, unready): (BTreeSet<_>, BTreeSet<_>) = logs
             .filter_map(table.disks_of_logs())
@@ -337,7 +351,7 @@ impl Tailer {
                 );
             }
 
-            // Its lock must outlast the open files.
+            // The disk's lock must be held until its files are closed.
             let disk = self.disks.open.remove(&point);
             self.disks.park(&mut self.files);
             if let Some(problem) = disk.and_then(|disk| disk.problem) {
@@ -366,11 +380,11 @@ impl Tailer {
                 continue;
             };
 
-            let files = self
+            let files: Vec<&mut Followed> = self
                 .files
                 .iter_mut()
-                .filter(|file| file.progress.disk.as_ref() == Some(point));
-            let files: Vec<&mut Followed> = files.collect();
+                .filter(|file| file.progress.disk.as_ref() == Some(point))
+                .collect();
             let directories = self.directories.iter().filter(|dir| table.disk_of(dir) == Some(point));
             let positions = Positions {
                 files: files.iter().map(|file| file.progress.clone()).collect(),
@@ -379,8 +393,9 @@ impl Tailer {
             };
 
             let is_used = disk.has_logs || files.iter().any(|file| file.content.is_some());
-            // The file may have been removed or given away since it was written.
-            if !is_used || disk.saved.as_ref() == Some(&positions) && text_logs::open_positions(point).is_ok() {
+            // The file of positions may have been removed or changed its owner since it was written.
+            let is_saved = || disk.saved.as_ref() == Some(&positions) && text_logs::open_positions(point).is_ok();
+            if !is_used || is_saved() {
                 continue;
             }
 
@@ -393,7 +408,8 @@ impl Tailer {
             match save() {
                 Ok(digest) => {
                     digests.insert(point.clone(), Some(digest));
-                    (disk.saved, disk.problem) = (Some(positions), None);
+                    disk.saved = Some(positions);
+                    disk.problem = None;
                 }
                 Err(error) => {
                     let path = point.join(POSITIONS);

@@ -32,7 +32,7 @@ const BUFFER: u64 = 4096;
 /// After this time the kernel has written a line to the disk.
 const WRITEBACK: Duration = Duration::from_secs(60);
 
-/// Size and modification time.
+/// Size, and modification time in seconds and nanoseconds.
 pub type Stamp = (u64, i64, i64);
 
 pub fn stamp(metadata: &Metadata) -> Stamp {
@@ -66,12 +66,12 @@ pub struct Progress {
     pub inode: u64,
     #[serde(flatten)]
     pub mark: Mark,
-    /// Of the file when its end was last reached.
+    /// The stamp that the file had when its end was last reached.
     pub stamp: Option<Stamp>,
-    /// It no longer has the name of the log.
+    /// The file has been renamed, so it does not have the name of the log.
     #[serde(default)]
     pub rotated: bool,
-    /// It is read to its end and no more lines are expected, so nothing is lost if it disappears.
+    /// The file is read to its end and no more lines are expected, so nothing is lost if it disappears.
     #[serde(default)]
     pub complete: bool,
     /// The [`mount_depth`] of the log. If that changes, the file is not gone but unmounted.
@@ -79,7 +79,7 @@ pub struct Progress {
     /// Where it was last seen, without links. It is looked for there as well as beside its log.
     #[serde(default)]
     pub directory: Option<PathBuf>,
-    /// An earlier mark, which a power cut does not take from the file.
+    /// An earlier mark, up to which the file has certainly reached the disk. After a power cut, reading continues there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub durable: Option<Mark>,
     /// The mount point, if it is on a file system of a cluster package.
@@ -92,8 +92,10 @@ pub struct Progress {
     pub since: Option<SystemTime>,
 }
 
+/// A file that is being followed: its saved progress, and what only this process knows about it.
 pub struct Followed {
     pub progress: Progress,
+    /// `None` while the file is closed.
     pub content: Option<Content>,
     /// The first bytes, if this process has read them.
     pub start: Vec<u8>,
@@ -156,19 +158,32 @@ impl Followed {
     /// Continues in this file.
     pub fn attach(&mut self, content: Content, metadata: &Metadata) {
         let progress = &mut self.progress;
-        (progress.inode, progress.stamp, progress.complete) = (metadata.ino(), None, false);
+        progress.inode = metadata.ino();
+        progress.stamp = None;
+        progress.complete = false;
         progress.mount = Some(mount_depth(&progress.log.path));
-        (progress.directory, self.parent) = (content.directory(), parent_identity(&progress.log.path));
-        (self.content, self.is_idle, self.deleted) = (Some(content), false, None);
-        (self.changed, self.caught_up) = (Instant::now(), Instant::now());
+        progress.directory = content.directory();
+
+        self.parent = parent_identity(&progress.log.path);
+        self.content = Some(content);
+        self.is_idle = false;
+        self.deleted = None;
+        self.changed = Instant::now();
+        self.caught_up = Instant::now();
     }
 
     /// Takes a rotation as read for as long as it does not change.
     pub fn finish_at(&mut self, metadata: &Metadata) {
         let progress = &mut self.progress;
-        (progress.inode, progress.stamp) = (metadata.ino(), Some(stamp(metadata)));
-        (progress.rotated, progress.complete, progress.durable) = (true, true, None);
-        (self.content, self.start, self.unfinished) = (None, Vec::new(), Vec::new());
+        progress.inode = metadata.ino();
+        progress.stamp = Some(stamp(metadata));
+        progress.rotated = true;
+        progress.complete = true;
+        progress.durable = None;
+
+        self.content = None;
+        self.start = Vec::new();
+        self.unfinished = Vec::new();
     }
 
     pub fn metadata(&self) -> Option<Metadata> {
@@ -205,13 +220,17 @@ impl Followed {
     /// Closes the file if it was truncated or overwritten. Returns whether it was.
     pub fn close_if_replaced(&mut self) -> bool {
         let is_changed = self.metadata().map(|file| stamp(&file)) != self.progress.stamp;
-        let is_replaced =
-            |content: &mut Content| is_changed && !content.is_packed() && !content.has(&self.progress.mark);
-        if self.content.take_if(is_replaced).is_none() {
+        let Some(content) = &mut self.content else {
+            return false;
+        };
+        if !is_changed || content.is_packed() || content.has(&self.progress.mark) {
             return false;
         }
+
+        self.content = None;
         self.progress.complete = self.is_idle && self.caught_up.elapsed() < QUIET && self.changed.elapsed() > QUIET;
-        (self.progress.inode, self.changed) = (0, Instant::now());
+        self.progress.inode = 0;
+        self.changed = Instant::now();
         true
     }
 
@@ -226,7 +245,8 @@ impl Followed {
                 // An error leaves the file incomplete, which is reported if it does not turn up again.
                 let _ = self.read(true, out);
             } else {
-                (self.progress.complete, self.unfinished) = (false, Vec::new());
+                self.progress.complete = false;
+                self.unfinished = Vec::new();
             }
             self.content = None;
             if is_deleted {
@@ -251,10 +271,13 @@ impl Followed {
         let is_last = is_last || (self.is_idle && !self.unfinished.is_empty() && Instant::now() >= self.unfinished_due);
         if !self.is_idle || is_last {
             let view = content.view(progress.mark.offset, CHUNK)?;
-            // If it was truncated just now, the next scan looks for the copy.
-            let Some(bytes) = view.after(progress.mark.offset).filter(|_| view.has(&progress.mark)) else {
-                progress.stamp = None;
-                return Ok(false);
+            let bytes = match view.after(progress.mark.offset) {
+                Some(bytes) if view.has(&progress.mark) => bytes,
+                // The file was truncated or overwritten just now. The next scan looks for the copy.
+                _ => {
+                    progress.stamp = None;
+                    return Ok(false);
+                }
             };
 
             let is_end = bytes.len() < CHUNK;
@@ -279,7 +302,9 @@ impl Followed {
 
             self.start.clone_from(&view.start);
             if !is_end || count == CHUNK_LINES {
-                (progress.stamp, progress.complete, self.unfinished) = (None, false, Vec::new());
+                progress.stamp = None;
+                progress.complete = false;
+                self.unfinished = Vec::new();
                 return Ok(true);
             }
 
@@ -288,7 +313,8 @@ impl Followed {
                 .saturating_sub(progress.stamp.map_or(0, |(size, ..)| size));
             let is_buffered = growth > 0 && growth.is_multiple_of(BUFFER);
             self.unfinished_due = Instant::now() + if is_buffered { LINGER } else { LINE_FEED_WAIT };
-            (progress.stamp, self.unfinished) = (Some(stamp(&metadata)), rest.to_vec());
+            progress.stamp = Some(stamp(&metadata));
+            self.unfinished = rest.to_vec();
         }
 
         progress.complete = (progress.rotated || metadata.nlink() == 0) && self.unfinished.is_empty();
@@ -300,7 +326,8 @@ impl Followed {
     }
 }
 
-/// Moves [`Progress::durable`] on. `old`: the mark before the last read, which was reached at `since`.
+/// Advances [`Progress::durable`] to a mark that is older than [`WRITEBACK`]. `next` is the candidate that is still too young. `old` is
+/// the mark before the last read, which was reached at `since`.
 fn checkpoint(progress: &mut Progress, next: &mut Option<(Mark, Instant)>, old: Mark, since: Instant) {
     let durable = match next.take() {
         _ if progress.durable.is_none() || since.elapsed() > WRITEBACK => Some(old),
@@ -313,7 +340,7 @@ fn checkpoint(progress: &mut Progress, next: &mut Option<(Mark, Instant)>, old: 
 
     next.get_or_insert_with(|| (progress.mark.clone(), Instant::now()));
     if let Some(mut mark) = durable {
-        // The digest covers it.
+        // The head need not be saved twice: the digest covers those bytes.
         mark.head.clear();
         progress.durable = Some(mark);
     }
@@ -323,10 +350,11 @@ fn checkpoint(progress: &mut Progress, next: &mut Option<(Mark, Instant)>, old: 
 fn next_line<'a>(input: &mut &'a [u8], is_last: bool) -> Option<&'a [u8]> {
     // copytruncate leaves zero bytes if the program does not append.
     *input = &input[input.iter().take_while(|byte| **byte == 0).count()..];
+    let starts_character = |at: &usize| input[*at] & 0xc0 != 0x80;
     let length = match input[..input.len().min(MAX_MESSAGE + 1)].find_byte(b'\n') {
         Some(end) => end + 1,
         None if input.len() > MAX_MESSAGE => (MAX_MESSAGE - 3..=MAX_MESSAGE)
-            .rfind(|at| input[*at] & 0xc0 != 0x80)
+            .rfind(starts_character)
             .unwrap_or(MAX_MESSAGE),
         None if is_last && !input.is_empty() => input.len(),
         None => return None,

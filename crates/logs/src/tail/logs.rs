@@ -35,6 +35,7 @@ pub struct TextLog {
     pub package: Option<String>,
 }
 
+/// The logs that exist on this host.
 #[derive(Debug, Default)]
 pub struct Found {
     /// Each log, and the first setting that names it.
@@ -49,7 +50,7 @@ pub struct Found {
     unmounted: Vec<PathBuf>,
 }
 
-/// The logs of packages and those of the settings. `directories`: those in which a log has been seen; updated.
+/// The logs of packages and those of the settings. Also updates `directories`, in which logs have been seen.
 pub fn find(
     paths: &Paths,
     settings: &[TextLogSetting],
@@ -146,7 +147,8 @@ impl Found {
             };
             if !self.logs.keys().any(is_target) {
                 let link = link.display();
-                (self.problems).push(format!("{link} is a symbolic link (name its target instead)"));
+                self.problems
+                    .push(format!("{link} is a symbolic link (name its target instead)"));
             }
         }
     }
@@ -163,7 +165,8 @@ impl Found {
         })
     }
 
-    /// A log with a date in its name can be created and compressed while clog_tail is stopped.
+    /// Finds the logs of which only compressed files are left. A log with a date in its name can be created and compressed while
+    /// clog_tail is stopped.
     fn add_packed(&mut self, paths: &Paths, setting: &TextLogSetting, directories: &BTreeSet<PathBuf>) {
         // The problems of these directories are reported already.
         let mut search = Found::default();
@@ -245,7 +248,7 @@ impl Found {
     /// The existing paths that a pattern matches, as in the shell. A name that exists stands for itself.
     fn expand(&mut self, pattern: &Path) -> Vec<PathBuf> {
         let mut paths = vec![PathBuf::new()];
-        let mut is_matched = false;
+        let mut is_below_wildcard = false;
         for part in pattern {
             let bytes = part.as_bytes();
             let mut next = Vec::new();
@@ -257,20 +260,25 @@ impl Found {
                 match fs::symlink_metadata(dir.join(part)) {
                     Ok(_) => next.push(dir.join(part)),
                     Err(_) if bytes.iter().any(|byte| b"*?[".contains(byte)) => {
-                        is_matched = true;
+                        is_below_wildcard = true;
                         next.extend(self.list(&dir).into_iter().filter(is_match));
                     }
                     Err(error) => self.failed(&dir.join(part), &error),
                 }
             }
 
-            // Below a wildcard are directories that the administrator has not seen.
+            // The administrator has not seen the directories that a wildcard matches, so only root's links to directories are followed there.
             let is_foreign_link = |path: &mut PathBuf| {
-                is_matched && path.is_dir() && path.symlink_metadata().is_ok_and(|is| is.is_symlink() && is.uid() != 0)
+                is_below_wildcard
+                    && path.is_dir()
+                    && path
+                        .symlink_metadata()
+                        .is_ok_and(|link| link.is_symlink() && link.uid() != 0)
             };
             for link in next.extract_if(.., is_foreign_link) {
                 let link = link.display();
-                (self.problems).push(format!("{link} is a symbolic link that root does not own"));
+                self.problems
+                    .push(format!("{link} is a symbolic link that root does not own"));
             }
             paths = next;
         }
@@ -281,13 +289,9 @@ impl Found {
 /// A path without links. Its end need not exist, and may be a link into a file system that is not mounted.
 pub(super) fn resolve(path: &Path) -> PathBuf {
     let real = |start: &Path| {
-        let target = || Some(fs::canonicalize(start.parent()?).ok()?.join(fs::read_link(start).ok()?));
-        Some(
-            fs::canonicalize(start)
-                .ok()
-                .or_else(target)?
-                .join(path.strip_prefix(start).ok()?),
-        )
+        let link_target = || Some(fs::canonicalize(start.parent()?).ok()?.join(fs::read_link(start).ok()?));
+        let real_start = fs::canonicalize(start).ok().or_else(link_target)?;
+        Some(real_start.join(path.strip_prefix(start).ok()?))
     };
     path.ancestors().find_map(real).unwrap_or_default()
 }
@@ -312,16 +316,23 @@ pub(super) fn former_names(path: &Path, infix: bool) -> Vec<PathBuf> {
     let is_packed = packer(path).is_some();
     let name = if is_packed { path.file_stem() } else { path.file_name() };
     let name = name.and_then(OsStr::to_str).unwrap_or_default();
-    let mut names = Vec::from_iter(is_packed.then(|| path.with_file_name(name)));
-    let extension = name.rfind('.').filter(|_| infix).map(|dot| name.split_at(dot));
-    for (stem, extension) in [(name, "")].into_iter().chain(extension) {
-        let number = without_number(stem);
-        names.extend(
-            (number.len().max(1)..stem.len().saturating_sub(1))
-                .rev()
-                .filter(|at| b".-_".contains(&stem.as_bytes()[*at]))
-                .map(|at| path.with_file_name(format!("{}{extension}", &stem[..at]))),
-        );
+    let mut names = Vec::new();
+    if is_packed {
+        names.push(path.with_file_name(name));
+    }
+
+    // Cuts `stem` at each separator within its final number, the last separator first.
+    let mut add_without_number = |stem: &str, extension: &str| {
+        let number_start = without_number(stem).len().max(1);
+        for at in (number_start..stem.len().saturating_sub(1)).rev() {
+            if b".-_".contains(&stem.as_bytes()[at]) {
+                names.push(path.with_file_name(format!("{}{extension}", &stem[..at])));
+            }
+        }
+    };
+    add_without_number(name, "");
+    if infix && let Some(dot) = name.rfind('.') {
+        add_without_number(&name[..dot], &name[dot..]);
     }
     names
 }

@@ -35,6 +35,9 @@ const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 /// A log whose end has not been reached for this long is reported.
 const MAX_DELAY: Duration = Duration::from_secs(60);
 
+/// A scan gives up when files change under it. The next attempt follows up on what it has found.
+const SCAN_ATTEMPTS: usize = 3;
+
 pub struct Tailer {
     paths: Paths,
     spool: spool::Writer,
@@ -128,12 +131,13 @@ impl Tailer {
         self.open_disks(&mut found);
 
         let mut problems = std::mem::take(&mut found.problems);
-        // The second scan follows up on what the first one found changed.
-        if (0..3).any(|_| self.scan(&found, &mut problems)) {
+        let is_scanned = (0..SCAN_ATTEMPTS).any(|_| self.scan(&found, &mut problems));
+        if is_scanned {
             let configured = settings.text_logs.iter().map(|setting| setting.path.clone());
             let began = |path: PathBuf| (path.clone(), self.settings.get(&path).copied().unwrap_or(now));
             self.settings = configured.chain([logs::PACKAGES.into()]).map(began).collect();
-            (self.is_state_lost, self.scanned) = (false, Instant::now());
+            self.is_state_lost = false;
+            self.scanned = Instant::now();
         } else if self.scanned.elapsed() > MAX_DELAY {
             problems.push("the files of text logs change too fast to be followed".to_string());
         }
@@ -143,7 +147,8 @@ impl Tailer {
         for file in &mut self.files {
             file.close_if_idle(&mut self.spool.pending);
             if self.spool.is_full() && file.content.is_some() && !file.is_read() {
-                (file.progress.stamp, file.progress.complete) = (None, false);
+                file.progress.stamp = None;
+                file.progress.complete = false;
             }
             if file.content.is_some() && file.caught_up.elapsed() > MAX_DELAY {
                 let path = file.progress.log.path.display();
@@ -165,6 +170,7 @@ impl Tailer {
         Ok(has_more)
     }
 
+    /// Returns false if files changed during the scan.
     fn scan(&mut self, found: &Found, problems: &mut Vec<String>) -> bool {
         let scan = Scan {
             files: &mut self.files,
@@ -182,7 +188,7 @@ impl Tailer {
         scan.run().is_ok()
     }
 
-    /// Reads the logs in turn, and the files of each in their order, until a commit is due.
+    /// Reads the logs in turn, and the files of each in their order, until a commit is due. Returns whether more can be read at once.
     fn read(&mut self, problems: &mut Vec<String>) -> bool {
         let mut logs: BTreeMap<&Path, Vec<usize>> = BTreeMap::new();
         for (index, file) in self.files.iter().enumerate() {
@@ -196,15 +202,19 @@ impl Tailer {
                 return !self.spool.is_full();
             }
             self.turn = self.turn.wrapping_add(1);
-            let has_more = |index: &usize| {
-                let file = &mut self.files[*index];
-                let result = file.read(false, &mut self.spool.pending);
-                result.unwrap_or_else(|error| {
-                    problems.push(logs::unreadable(&file.progress.log.path, &error));
-                    false
-                })
-            };
-            if indices.iter().any(has_more) {
+            let mut has_more = false;
+            for &index in &indices {
+                let file = &mut self.files[index];
+                match file.read(false, &mut self.spool.pending) {
+                    Ok(true) => {
+                        has_more = true;
+                        break;
+                    }
+                    Ok(false) => {}
+                    Err(error) => problems.push(logs::unreadable(&file.progress.log.path, &error)),
+                }
+            }
+            if has_more {
                 queue.push_back(indices);
             }
         }
@@ -231,7 +241,8 @@ impl Tailer {
         if state != self.saved {
             self.state_file.save(&state)?;
             self.spool.publish().map_err(Error::io("write to", &dir))?;
-            (self.saved, self.committed) = (state, Some(Instant::now()));
+            self.saved = state;
+            self.committed = Some(Instant::now());
         }
         self.save_positions();
         Ok(())

@@ -1,6 +1,9 @@
 //! Matches the files in the log directories with what has been read, so that no content is read twice or skipped unreported.
 //!
 //! Known content is looked for by its inode, and then in the other files of its directory. What remains of a log's files is new.
+//!
+//! A log's *current* file has the name of the log; its *rotations* are the renamed or compressed older files. A file is *claimed* once the
+//! scan has accounted for it, and *free* until then. A *mark* says how far a file has been read, and identifies that content.
 
 mod adopt;
 
@@ -22,7 +25,7 @@ const REWRITE_TIME: Duration = Duration::from_secs(10);
 /// A copy is written without such a pause. A job that prints the same lines again has one.
 const REWRITE_PAUSE: Duration = Duration::from_secs(1);
 
-/// An older copy of a truncated log is not that of copytruncate.
+/// A copy that is this many seconds older than the last write to a truncated log was not made by copytruncate.
 const COPY_SECONDS: i64 = 60;
 
 /// A regular file in a log directory.
@@ -40,10 +43,11 @@ impl Entry {
 
     /// Whether it is the compressed form of a rotation that still exists. Only the plain form is read then, whatever their inodes are.
     fn is_second_form(&self, entries: &[Entry]) -> bool {
-        packer(&self.path).is_some() && {
-            let plain = self.path.with_extension("");
-            entries.iter().any(|other| other.path == plain && !other.is_current())
+        if packer(&self.path).is_none() {
+            return false;
         }
+        let plain = self.path.with_extension("");
+        entries.iter().any(|other| other.path == plain && !other.is_current())
     }
 
     fn is_rotation_of(&self, log: &TextLog) -> bool {
@@ -76,32 +80,13 @@ pub struct Scan<'a> {
 
 impl Scan<'_> {
     pub fn run(mut self) -> Result<(), Changed> {
-        // Before the listing, so that it has the copy of a file that is found truncated.
+        // This comes before the listing, so that the listing includes the copy of a file that is found truncated.
         for file in self.files.iter_mut() {
             file.close_if_replaced();
             file.note_head();
         }
 
-        let known = self.files.iter().map(|file| &file.progress.log);
-        let mut logs: BTreeMap<PathBuf, TextLog> = known
-            .filter(|log| !self.found.logs.contains_key(&log.path) && !log.path.exists())
-            .chain(
-                self.found
-                    .logs
-                    .values()
-                    .chain(self.found.packed.values())
-                    .map(|(log, _)| log),
-            )
-            .map(|log| (log.path.clone(), log.clone()))
-            .collect();
-        // While a log is missing, a wildcard matches its rotations as logs of their own.
-        let is_missing = |name: &PathBuf| logs.contains_key(name) && !self.found.logs.contains_key(name);
-        let rotations = logs
-            .keys()
-            .filter(|path| former_names(path, false).iter().any(is_missing));
-        for path in rotations.cloned().collect::<Vec<_>>() {
-            logs.remove(&path);
-        }
+        let logs = self.wanted_logs();
 
         let (entries, unlisted) = self.list(&logs)?;
         if self.disks.have_changed() {
@@ -113,10 +98,6 @@ impl Scan<'_> {
             .filter_map(|file| Some((file.log.path.clone(), file.since?)))
             .collect();
 
-        let mut by_inode: HashMap<u64, Vec<&Entry>> = HashMap::new();
-        for entry in &entries {
-            by_inode.entry(entry.metadata.ino()).or_default().push(entry);
-        }
         self.claimed.extend(
             self.files
                 .iter()
@@ -124,34 +105,9 @@ impl Scan<'_> {
                 .map(|metadata| identity(&metadata)),
         );
 
-        // First, because a copy may have the inode of a file that is gone.
+        // This comes first, because a copy may have the inode of a file that is gone.
         self.postpone_copies(&entries)?;
-        let mut lost = Vec::new();
-        let mut result = Ok(());
-        for index in 0..self.files.len() {
-            let progress = &mut self.files[index].progress;
-            let same_inode = by_inode.get(&progress.inode).map_or(&[][..], Vec::as_slice);
-            if !logs.contains_key(&progress.log.path)
-                && let Some(log) = same_inode.iter().find_map(|entry| entry.log.as_ref())
-            {
-                progress.log.clone_from(log);
-            }
-
-            let is_wanted = logs.contains_key(&progress.log.path);
-            let is_listed = !progress.log.path.parent().is_some_and(|dir| unlisted.contains(dir));
-            if !is_wanted {
-                // It continues here when it is configured again.
-                self.files[index].content = None;
-            } else if is_listed {
-                match self.locate(index, same_inode, &entries) {
-                    Ok(true) => {}
-                    Ok(false) => lost.push(index),
-                    Err(changed) => result = Err(changed),
-                }
-            }
-        }
-
-        result?;
+        let lost = self.locate_all(&logs, &entries, &unlisted)?;
         let mut gone = Vec::new();
         for index in lost {
             if !self.find_content(index, &entries)? {
@@ -178,6 +134,78 @@ impl Scan<'_> {
         self.copies.retain(|(inode, _)| free.contains(inode));
         self.files.sort_by_key(|file| !file.progress.rotated);
         Ok(())
+    }
+
+    /// The logs to look for: those that exist, and followed ones whose file is missing at the moment.
+    fn wanted_logs(&self) -> BTreeMap<PathBuf, TextLog> {
+        let missing = self
+            .files
+            .iter()
+            .map(|file| &file.progress.log)
+            .filter(|log| !self.found.logs.contains_key(&log.path) && !log.path.exists());
+        let existing = self
+            .found
+            .logs
+            .values()
+            .chain(self.found.packed.values())
+            .map(|(log, _)| log);
+        let mut logs: BTreeMap<PathBuf, TextLog> = missing
+            .chain(existing)
+            .map(|log| (log.path.clone(), log.clone()))
+            .collect();
+
+        // While a log is missing, a wildcard matches its rotations as logs of their own.
+        let is_missing = |name: &PathBuf| logs.contains_key(name) && !self.found.logs.contains_key(name);
+        let rotations: Vec<PathBuf> = logs
+            .keys()
+            .filter(|path| former_names(path, false).iter().any(is_missing))
+            .cloned()
+            .collect();
+        for path in rotations {
+            logs.remove(&path);
+        }
+        logs
+    }
+
+    /// Looks for each followed file by its inode. Returns the indices of those that were not found.
+    fn locate_all(
+        &mut self,
+        logs: &BTreeMap<PathBuf, TextLog>,
+        entries: &[Entry],
+        unlisted: &HashSet<PathBuf>,
+    ) -> Result<Vec<usize>, Changed> {
+        let mut by_inode: HashMap<u64, Vec<&Entry>> = HashMap::new();
+        for entry in entries {
+            by_inode.entry(entry.metadata.ino()).or_default().push(entry);
+        }
+
+        let mut lost = Vec::new();
+        let mut result = Ok(());
+        for index in 0..self.files.len() {
+            let progress = &mut self.files[index].progress;
+            let same_inode = by_inode.get(&progress.inode).map_or(&[][..], Vec::as_slice);
+            if !logs.contains_key(&progress.log.path)
+                && let Some(log) = same_inode.iter().find_map(|entry| entry.log.as_ref())
+            {
+                progress.log.clone_from(log);
+            }
+
+            let is_wanted = logs.contains_key(&progress.log.path);
+            let is_listed = !progress.log.path.parent().is_some_and(|dir| unlisted.contains(dir));
+            if !is_wanted {
+                // It continues here when it is configured again.
+                self.files[index].content = None;
+            } else if is_listed {
+                match self.locate(index, same_inode, entries) {
+                    Ok(true) => {}
+                    Ok(false) => lost.push(index),
+                    Err(changed) => result = Err(changed),
+                }
+            }
+        }
+
+        result?;
+        Ok(lost)
     }
 
     /// The files of the logs' directories, oldest first and current files last, and the directories that cannot be read.
@@ -230,12 +258,12 @@ impl Scan<'_> {
         !self.claimed.contains(&identity(&entry.metadata))
     }
 
-    /// `None`: it cannot be read, which is reported.
+    /// Opens a listed file. Returns `None` if it cannot be read, which is reported for a file of a log.
     fn open(&mut self, entry: &Entry) -> Result<Option<Content>, Changed> {
         let is_same = |content: &Content| {
             content
                 .metadata()
-                .is_ok_and(|is| identity(&is) == identity(&entry.metadata))
+                .is_ok_and(|opened| identity(&opened) == identity(&entry.metadata))
         };
         match Content::open(&entry.path) {
             Ok(content) if is_same(&content) => Ok(Some(content)),
@@ -266,7 +294,7 @@ impl Scan<'_> {
 
             let is_name = |entry: &&&Entry| identity(&entry.metadata) == identity(&metadata) && entry.is_current();
             let name = same_inode.iter().rfind(is_name).and_then(|entry| entry.log.as_ref());
-            // Its writer may not know yet, however quiet it has been.
+            // The file has just been rotated. Its writer may not know that yet, however long it has been quiet.
             if name.is_none() && !file.progress.rotated {
                 file.changed = Instant::now();
             }
@@ -323,6 +351,7 @@ impl Scan<'_> {
     }
 
     /// Looks for the content of a file in a copy, a compressed file, or a longer file under the name of the log.
+    /// Returns whether the file can still be followed: its content was found, or it is deleted but still open.
     fn find_content(&mut self, index: usize, entries: &[Entry]) -> Result<bool, Changed> {
         let progress = self.files[index].progress.clone();
         let deleted_end = self.files[index].content.as_mut().map(|content| content.end(false));
@@ -332,9 +361,13 @@ impl Scan<'_> {
 
         // Without known content, any file would do.
         let has_content = progress.mark.offset > 0 || matches!(&deleted_end, Some(Ok(end)) if end.offset > 0);
+        if !has_content {
+            return Ok(deleted_end.is_some());
+        }
+
         // A file with a foreign name comes last: it may be a copy that is about to replace the log.
         let (named, foreign): (Vec<_>, Vec<_>) = entries.iter().partition(|entry| entry.log.is_some());
-        for entry in named.into_iter().chain(foreign).filter(|_| has_content) {
+        for entry in named.into_iter().chain(foreign) {
             // A file that was moved keeps its time.
             let is_rewritten = was_missing && progress.stamp != Some(stamp(&entry.metadata));
             let may_have_it = match &deleted_end {
@@ -360,10 +393,11 @@ impl Scan<'_> {
                     view.is_some_and(|view| entry.is_current() || view.after(end.offset) != Some(&[]))
                 };
                 let is_successor = end.as_ref().is_ok_and(is_longer);
-                let Some(again) = self.open(entry)?.filter(|_| is_successor) else {
-                    continue;
-                };
-                content = again;
+                // A compressed file cannot be read backwards, so the file is opened again.
+                match self.open(entry)? {
+                    Some(reopened) if is_successor => content = reopened,
+                    _ => continue,
+                }
             }
 
             if content.ends_at(&progress.mark) {
@@ -385,6 +419,7 @@ impl Scan<'_> {
         let start = self.files[index].start.clone();
         let log = &progress.log;
         let mark = &progress.mark;
+        // A file whose file system is unmounted is not gone.
         if !log.path.exists() && progress.mount.is_some_and(|depth| depth > mount_depth(&log.path)) {
             return Ok(());
         }
@@ -393,22 +428,22 @@ impl Scan<'_> {
         let mut copy = None;
         for entry in entries {
             let is_renamed = || mark.offset == 0 && former_names(&entry.path, true).contains(&log.path);
-            if !self.is_free(entry) || entry.log.as_ref() != Some(log) && !is_renamed() || entry.is_second_form(entries)
-            {
+            let belongs_to_log = || entry.log.as_ref() == Some(log) || is_renamed();
+            if !self.is_free(entry) || !belongs_to_log() || entry.is_second_form(entries) {
                 continue;
             }
 
             let Some(mut content) = self.open(entry)? else { continue };
             if mark.offset == 0 {
-                // Whatever it got is in a rotation that is read from its start.
+                // Nothing was read of the lost file. Its lines, if any, are in a rotation that is read from its start.
                 is_complete |= entry.path != log.path && content.has(mark);
-                self.unread.extend((!progress.complete).then(|| log.path.clone()));
+                if !progress.complete {
+                    self.unread.insert(log.path.clone());
+                }
                 continue;
             }
-            if let Some(mark) = start
-                .is_empty()
-                .then(|| self.after_power_cut(&progress, entry, &mut content))
-                .flatten()
+            if start.is_empty()
+                && let Some(mark) = self.after_power_cut(&progress, entry, &mut content)
             {
                 self.files[index].progress.mark = mark;
                 self.attach(index, entry, content);
@@ -430,7 +465,7 @@ impl Scan<'_> {
                 }
             } else if is_prefix && !shorter.start.is_empty() {
                 // The file got more lines after it was copied, and they have been read.
-                let is_recent = |last: Stamp| last.1 - entry.metadata.mtime() < COPY_SECONDS;
+                let is_recent = |(_, last_write, _): Stamp| last_write - entry.metadata.mtime() < COPY_SECONDS;
                 is_complete |= progress.stamp.is_some_and(is_recent);
                 copy = Some((entry, content));
                 break;
@@ -460,7 +495,7 @@ impl Scan<'_> {
         let (size, seconds, nanoseconds) = stamp(&entry.metadata);
         let is_unwritten = progress
             .stamp
-            .is_some_and(|old| (seconds, nanoseconds) < (old.1, old.2));
+            .is_some_and(|(_, old_seconds, old_nanos)| (seconds, nanoseconds) < (old_seconds, old_nanos));
         let begins_alike = !start.is_empty() && start.iter().zip(&progress.mark.head).all(|(one, two)| one == two);
         let mut mark = if size < progress.mark.offset && is_unwritten && begins_alike {
             content.end(false).ok()?

@@ -65,7 +65,7 @@ pub struct StateFile {
     path: PathBuf,
     name: Option<BaseName>,
     base: Vec<Progress>,
-    /// The changed entries that were written since the base.
+    /// The number of changed entries that were written since the base.
     cost: usize,
 }
 
@@ -89,6 +89,7 @@ impl StateFile {
             return Ok(Some(State::default()));
         };
 
+        // Version 0.3.0 saved a plain list of files.
         if let Ok(mut files) = serde_json::from_slice::<Vec<Progress>>(&bytes) {
             for file in &mut files {
                 file.mark.offset = file.id.as_deref().and_then(journal_offset).unwrap_or(file.mark.offset);
@@ -110,8 +111,11 @@ impl StateFile {
     fn parse(&mut self, bytes: &[u8]) -> Option<State> {
         let Stored::<State> { mut state, base, files } = serde_json::from_slice(bytes).ok()?;
         if let Some(BaseName(is_second, digest)) = &base {
-            let bytes = fs::read(self.base_path(*is_second)).ok();
-            self.base = serde_json::from_slice(&bytes.filter(|bytes| hex(&blake3(bytes)) == *digest)?).ok()?;
+            let bytes = fs::read(self.base_path(*is_second)).ok()?;
+            if hex(&blake3(&bytes)) != *digest {
+                return None;
+            }
+            self.base = serde_json::from_slice(&bytes).ok()?;
             self.name = base;
         }
         for part in files {
@@ -123,6 +127,7 @@ impl StateFile {
         Some(state)
     }
 
+    /// Encodes a list of files as ranges of the base and the entries that differ from it.
     fn parts(&self, files: &[Progress]) -> Vec<Part> {
         let indices: HashMap<_, _> = self
             .base
@@ -149,9 +154,10 @@ impl StateFile {
         let changed = files.iter().filter(|part| matches!(part, Part::Changed(_))).count();
         self.cost += changed;
         if changed > FEW_FILES && self.cost > REBASE_COST * self.base.len() {
-            let is_second = self.name.as_ref().is_some_and(|name| !name.0);
+            let is_second = self.name.as_ref().is_some_and(|BaseName(was_second, _)| !was_second);
             let bytes = write(&self.base_path(is_second), &state.files)?;
-            (self.name, self.cost) = (Some(BaseName(is_second, hex(&blake3(&bytes)))), 0);
+            self.name = Some(BaseName(is_second, hex(&blake3(&bytes))));
+            self.cost = 0;
             self.base.clone_from(&state.files);
             files = self.parts(&state.files);
         }

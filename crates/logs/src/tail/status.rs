@@ -13,7 +13,7 @@ use crate::spool;
 
 /// The status is written this often even if it is the same.
 const HEARTBEAT: Duration = Duration::from_secs(15);
-/// With an older status clog_tail hangs, as on a file system that does not answer.
+/// An older status means that clog_tail hangs, as on a file system that does not answer.
 const MAX_AGE: Duration = Duration::from_secs(60);
 
 /// Holds the lock that shows that clog_tail runs.
@@ -40,10 +40,14 @@ impl StatusFile {
 
     /// Also logs the problems that are new.
     pub fn write(&mut self, report: Report) -> Result<(), Error> {
-        let (last, time) = self.written.as_ref().map(|(last, time)| (last, time)).unzip();
-        if last == Some(&report) && time.is_some_and(|time| time.elapsed() < HEARTBEAT) {
+        if let Some((last, time)) = &self.written
+            && *last == report
+            && time.elapsed() < HEARTBEAT
+        {
             return Ok(());
         }
+
+        let last = self.written.as_ref().map(|(last, _)| last);
         let is_new = |problem: &&String| last.is_none_or(|last| !last.problems.contains(problem));
         for problem in report.problems.iter().filter(is_new) {
             log::warn!("{problem}");
@@ -66,9 +70,9 @@ pub fn read(paths: &Paths) -> Report {
     let dir = paths.at(spool::DIR);
     let path = dir.join("status");
     let mut report = fs::read(&path).map(|bytes| Report::parse(&bytes)).unwrap_or_default();
-    let age = fs::metadata(&path).and_then(|file| file.modified());
+    let modified = fs::metadata(&path).and_then(|file| file.modified());
     let problem = match File::open(&dir).and_then(lock::is_held) {
-        Ok(true) if age.is_ok_and(|time| time.elapsed().unwrap_or_default() < MAX_AGE) => return report,
+        Ok(true) if modified.is_ok_and(|time| time.elapsed().unwrap_or_default() < MAX_AGE) => return report,
         Ok(true) => "clog_tail is not responding".to_string(),
         Err(error) if error.kind() != io::ErrorKind::NotFound => super::logs::unreadable(&dir, &error),
         _ => "clog_tail is not running".to_string(),

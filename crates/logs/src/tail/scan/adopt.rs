@@ -1,4 +1,6 @@
-//! Decides where a file begins that is not one of the followed ones: it may be new, older than its setting, or a copy.
+//! Decides where to start reading a file that is not followed yet. It may be new, older than the setting that names its log, or a copy.
+//!
+//! Copies come from `copytruncate` of logrotate(8), which first copies a log and then truncates it.
 
 use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, SystemTime};
@@ -12,15 +14,17 @@ use crate::tail::logs::{TextLog, former_names};
 const TRUNCATION_TIME: Duration = Duration::from_secs(30);
 
 impl Scan<'_> {
-    /// Between the two steps of copytruncate, a log that is not open yet and its copy have the same lines. The log comes first.
+    /// Between the two steps of copytruncate, a log that is not open yet and its copy have the same lines. The lines are read
+    /// from the log, so this claims such copies.
     pub(super) fn postpone_copies(&mut self, entries: &[Entry]) -> Result<(), Changed> {
         for current in entries
             .iter()
             .filter(|entry| entry.is_current() && entry.metadata.len() > 0)
         {
-            let Some(log) = current.log.as_ref().filter(|_| self.is_free(current)) else {
+            let Some(log) = &current.log else { continue };
+            if !self.is_free(current) {
                 continue;
-            };
+            }
 
             let is_later = |copy: &&Entry| {
                 let copy = &copy.metadata;
@@ -44,7 +48,7 @@ impl Scan<'_> {
         Ok(())
     }
 
-    /// `since`: see [`crate::tail::file::Progress::since`].
+    /// Starts to follow a file, takes it as read, or leaves it for a later scan. For `since`, see [`crate::tail::file::Progress::since`].
     pub(super) fn adopt(&mut self, entry: &Entry, log: &TextLog, since: Option<SystemTime>) -> Result<(), Changed> {
         let setting = self
             .found
@@ -56,15 +60,25 @@ impl Scan<'_> {
 
         // A log on a shared disk may have been followed by another node before this one got the setting.
         let continues = |file: &Followed| file.progress.disk.is_some() && file.progress.log == *log;
-        let new_setting = setting.filter(|_| began.is_none() && !self.files.iter().any(continues));
+        let new_setting = if began.is_none() && !self.files.iter().any(continues) {
+            setting
+        } else {
+            None
+        };
+
         let is_packed = packer(&entry.path).is_some();
-        let plain = entry.path.with_extension("");
+        let plain_path = entry.path.with_extension("");
         let key = (entry.metadata.ino(), stamp(&entry.metadata));
-        if let Some(plain) = plain.metadata().ok().filter(|_| is_packed && plain != log.path) {
-            // It is still being compressed, or that was interrupted.
+        if let Ok(plain) = plain_path.metadata()
+            && is_packed
+            && plain_path != log.path
+        {
+            // The plain file is still being compressed, or that was interrupted.
             let is_read =
                 |file: &Followed| file.progress.inode == plain.ino() && file.progress.stamp == Some(stamp(&plain));
-            self.copies.extend(self.files.iter().any(is_read).then_some(key));
+            if self.files.iter().any(is_read) {
+                self.copies.insert(key);
+            }
             return Ok(());
         }
 
@@ -73,11 +87,10 @@ impl Scan<'_> {
             Some(began) => modified < Some(*began) && !self.unread.contains(&log.path),
             None => {
                 // Version 0.3.0 read rotations before their compression.
-                let since = since.map(|since| {
-                    self.upgraded
-                        .filter(|_| is_packed)
-                        .map_or(since, |last| last.max(since))
-                });
+                let since = match (since, self.upgraded) {
+                    (Some(since), Some(upgraded)) if is_packed => Some(since.max(upgraded)),
+                    _ => since,
+                };
                 new_setting.is_some() && since.is_none_or(|since| modified < Some(since))
             }
         };
@@ -95,13 +108,15 @@ impl Scan<'_> {
             .and_then(|time| time.elapsed().ok())
             .is_some_and(|age| age < TRUNCATION_TIME);
         // A rotation such as `app-1.log` looks like a log of its own.
-        let may_be_copy =
-            !entry.is_current() || is_new && began.is_some() && former_names(&entry.path, true).into_iter().any(is_log);
+        let may_be_copy = !entry.is_current()
+            || (is_new && began.is_some() && former_names(&entry.path, true).into_iter().any(is_log));
         if may_be_copy && let Some(is_read) = self.copy_of_open_file(entry, log)? {
-            self.copies.extend((is_read && !entry.is_current()).then_some(key));
+            if is_read && !entry.is_current() {
+                self.copies.insert(key);
+            }
             return Ok(());
         }
-        if self.copies.contains(&key) || is_old && !entry.is_current() {
+        if self.copies.contains(&key) || (is_old && !entry.is_current()) {
             self.skip(entry, log, Some(content));
             return Ok(());
         }
@@ -125,10 +140,10 @@ impl Scan<'_> {
             if entry.is_current() {
                 file.content.is_some() && file.parent != parent
             } else {
-                let time = stamp(&entry.metadata);
+                let (_, seconds, nanos) = stamp(&entry.metadata);
                 file.progress
                     .stamp
-                    .is_some_and(|old| (time.1, time.2) <= (old.1, old.2))
+                    .is_some_and(|(_, old_seconds, old_nanos)| (seconds, nanos) <= (old_seconds, old_nanos))
                     && file.progress.complete
             }
         };
@@ -149,7 +164,8 @@ impl Scan<'_> {
         Ok(None)
     }
 
-    /// If a file is so far a copy of an open one, as between the two steps of copytruncate: whether that one is read to its end.
+    /// Checks whether a file is so far a copy of an open file, as between the two steps of copytruncate. Returns `None` if it is not, and
+    /// otherwise whether the original is read to its end. An empty or unreadable file gives `Some(false)`, so that it waits.
     fn copy_of_open_file(&mut self, entry: &Entry, log: &TextLog) -> Result<Option<bool>, Changed> {
         let Some(mut content) = self.open(entry)? else {
             return Ok(Some(false));
@@ -159,7 +175,7 @@ impl Scan<'_> {
         let mut found = (start.is_empty() && !content.is_packed()).then_some(false);
         // After copytruncate, each file of a program that does not append begins with zero bytes.
         let needs_end = !content.is_packed() || start.first() == Some(&0);
-        let end = needs_end.then(|| content.last_mark().ok()).flatten();
+        let end = if needs_end { content.last_mark().ok() } else { None };
         for file in self.files.iter_mut() {
             let other = &file.progress.log;
             let head = &file.progress.mark.head;
