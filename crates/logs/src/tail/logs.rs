@@ -267,7 +267,8 @@ impl Found {
                 }
             }
 
-            // The administrator has not seen the directories that a wildcard matches, so only root's links to directories are followed there.
+            // The administrator has not seen the directories that a wildcard matches, so only root's links to directories are
+            // followed there.
             let is_foreign_link = |path: &mut PathBuf| {
                 is_below_wildcard
                     && path.is_dir()
