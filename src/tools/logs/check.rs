@@ -26,7 +26,7 @@ fn newest(status: &HostStatus, zone: &TimeZone) -> String {
     status.newest.map_or_else(|| "none".to_string(), text)
 }
 
-/// The selected hosts of csync that the collector lacks; none for another directory than this machine's.
+/// Finds the selected hosts of csync that the collector lacks. There are none unless `store` is this machine's log directory.
 fn coverage(store: &Store, is_selected: &dyn Fn(&str) -> bool) -> LogCoverage {
     let mut coverage = log_coverage(&Paths::from_env());
     let is_own = coverage.store.as_ref().is_some_and(|own| own.dir() == store.dir());
@@ -34,7 +34,7 @@ fn coverage(store: &Store, is_selected: &dyn Fn(&str) -> bool) -> LogCoverage {
     coverage
 }
 
-/// For a search: names those that were not left out on purpose.
+/// Warns a search about selected hosts of csync that are not collected, unless they were left out on purpose.
 pub(super) fn warn_of_missing(store: &Store, is_selected: &dyn Fn(&str) -> bool) {
     let mut missing = coverage(store, is_selected).missing;
     missing.retain(|host| !host.is_excluded);
@@ -72,44 +72,8 @@ pub(super) fn check(store: &Store, selection: &Selection, zone: &TimeZone, json:
         problems: vec![LogProblem::Interrupted(host.reason)],
     }));
 
-    let width = hosts.iter().map(|host| host.name.len()).fold(4, usize::max);
-    let mut out = Out::stdout();
-    if !json {
-        let _ = out.line(format!(
-            "{:width$}  {:19}  {:>7}  STATUS",
-            "HOST", "NEWEST ENTRY", "DELAY"
-        ));
-    }
+    print_statuses(store, &hosts, zone, json)?;
 
-    for host in &hosts {
-        let _ = out.line(if json {
-            serde_json::json!(host.summary()).to_string()
-        } else {
-            let status = match (&host.problems[..], &host.text_logs) {
-                ([], Some(_)) => "ok".to_string(),
-                ([], None) => "connected; its dsau is too old to report on text logs".to_string(),
-                _ => host.summary().problems.join("; "),
-            };
-            format!(
-                "{:width$}  {:19}  {:>5} s  {status}",
-                host.name,
-                newest(host, zone),
-                host.delay
-            )
-        });
-    }
-
-    if !json {
-        let space = store.space().map_err(failed)?;
-        let _ = out.line(format!(
-            "{}: {} of {} MiB free",
-            store.dir().display(),
-            space.free >> 20,
-            space.total >> 20
-        ));
-    }
-
-    drop(out);
     let server = server_problems(store).map_err(failed)?;
     for problem in &server {
         stderr_line(&format!("clog: {problem}"));
@@ -118,11 +82,50 @@ pub(super) fn check(store: &Store, selection: &Selection, zone: &TimeZone, json:
     Ok(if is_healthy { exit } else { Exit::Failed })
 }
 
+fn print_statuses(store: &Store, hosts: &[HostStatus], zone: &TimeZone, json: bool) -> Result<(), Fail> {
+    let width = hosts.iter().map(|host| host.name.len()).fold("HOST".len(), usize::max);
+    let mut out = Out::stdout();
+    if json {
+        for host in hosts {
+            let _ = out.line(serde_json::json!(host.summary()).to_string());
+        }
+        return Ok(());
+    }
+
+    let _ = out.line(format!(
+        "{:width$}  {:19}  {:>7}  STATUS",
+        "HOST", "NEWEST ENTRY", "DELAY"
+    ));
+    for host in hosts {
+        let status = match (&host.problems[..], &host.text_logs) {
+            ([], Some(_)) => "ok".to_string(),
+            ([], None) => "connected; its dsau is too old to report on text logs".to_string(),
+            _ => host.summary().problems.join("; "),
+        };
+        let _ = out.line(format!(
+            "{:width$}  {:19}  {:>5} s  {status}",
+            host.name,
+            newest(host, zone),
+            host.delay
+        ));
+    }
+
+    let space = store.space().map_err(failed)?;
+    let _ = out.line(format!(
+        "{}: {} of {} MiB free",
+        store.dir().display(),
+        space.free >> 20,
+        space.total >> 20
+    ));
+    Ok(())
+}
+
 /// Says why the answer of a search may be incomplete: each kind of problem of a host once for as long as it lasts.
 pub(super) struct Warner<'a> {
     store: &'a Store,
     scope: Scope<'a>,
     zone: TimeZone,
+    /// The hosts and kinds of problems of the last look.
     known: HashSet<(String, Discriminant<LogProblem>)>,
     /// When to look again; `None`: never.
     due: Option<Instant>,
@@ -142,14 +145,16 @@ impl<'a> Warner<'a> {
     }
 
     pub fn warn(&mut self) {
-        if self.due.take_if(|due| *due <= Instant::now()).is_none() {
+        if self.due.is_none_or(|due| due > Instant::now()) {
             return;
         }
 
+        // After an error, no further look is due.
+        self.due = None;
         let lines = match incomplete(self.store, &self.scope, Timestamp::now()) {
             Ok(hosts) => {
                 self.due = Some(Instant::now() + WARNING_INTERVAL);
-                self.news(&hosts)
+                self.new_warnings(&hosts)
             }
             Err(error) => vec![format!("cannot tell whether the logs are complete: {error}")],
         };
@@ -164,7 +169,7 @@ impl<'a> Warner<'a> {
     }
 
     /// One line for each new cause, those of the server first.
-    fn news(&mut self, hosts: &[HostStatus]) -> Vec<String> {
+    fn new_warnings(&mut self, hosts: &[HostStatus]) -> Vec<String> {
         let known = std::mem::take(&mut self.known);
         let mut causes = BTreeMap::<_, Vec<&HostStatus>>::new();
         for host in hosts {

@@ -151,11 +151,10 @@ fn fields() -> PossibleValuesParser {
 fn lines(text: &str) -> Result<usize, &'static str> {
     match text {
         "all" => Ok(usize::MAX),
-        _ => text
-            .parse()
-            .ok()
-            .filter(|_| !text.starts_with('+'))
-            .ok_or("expected a number or 'all'"),
+        _ => match text.parse() {
+            Ok(count) if !text.starts_with('+') => Ok(count),
+            _ => Err("expected a number or 'all'"),
+        },
     }
 }
 
@@ -212,18 +211,21 @@ fn filter(options: &Options) -> Result<Filter, Fail> {
 }
 
 fn reach(options: &Options) -> Result<Option<Reach>, Fail> {
-    let [before, after] = [options.before_context, options.after_context].map(|count| count.or(options.context));
+    let before = options.before_context.or(options.context);
+    let after = options.after_context.or(options.context);
     if before.is_none() && after.is_none() {
         return Ok(None);
     }
     if options.grep.is_none() && options.priority.is_none() {
         return Err(Fail::usage("-A, -B and -C need -g or -p, which select the matches"));
     }
-    let [before, after] = [before, after].map(|count| usize::from(count.unwrap_or(0)));
-    Ok(Some(Reach { before, after }))
+    Ok(Some(Reach {
+        before: before.unwrap_or(0).into(),
+        after: after.unwrap_or(0).into(),
+    }))
 }
 
-/// `clog -xe`, typed as for journalctl, would otherwise print everything without a word.
+/// Warns about each `-x` that excludes no host. `clog -xe`, typed as for journalctl, would otherwise print everything without a word.
 fn warn_of_idle_exclusions(store: &Store, lists: &[String], logs: &[Log]) {
     for list in lists {
         let selection = Selection::parse(store, std::slice::from_ref(list), &[]);
@@ -249,11 +251,8 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     }
     dsau_logs::raise_file_limit();
 
-    let mut logs = query::logs(&store).map_err(failed)?;
-    if logs.is_empty() {
-        Store::open(store.dir()).map_err(failed)?;
-    }
-
+    // Select the logs, and warn about those that are missing or incomplete.
+    let mut logs = current_logs(&store)?;
     let names: Vec<_> = logs.iter().map(|log| log.name.clone()).collect();
     if !options.quiet {
         check::warn_of_missing(&store, &|name| selection.contains(name, &names));
@@ -280,13 +279,8 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let mut warner = check::Warner::new(&store, scope, zone.clone(), options.quiet);
     warner.warn();
 
-    let name = if options.json { "json" } else { &options.output };
-    let format = Format::NAMES.iter().find(|(known, _)| *known == name);
-    let mut printer = Printer::new(
-        TOOL.name,
-        Formatter::new(format.map_or(Format::Short, |(_, format)| *format), zone),
-        exit,
-    );
+    // Print what is stored, and with -f what arrives.
+    let mut printer = Printer::new(TOOL.name, Formatter::new(output_format(&options), zone), exit);
     let default_lines = if options.follow && filter.since.is_none() {
         10
     } else {
@@ -303,32 +297,8 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     }
 
     if options.follow {
-        let mut follower = Follower::default();
-        let mut selected = HashMap::new();
-        let mut context = reach.map(|reach| Context::new(&filter, reach.before, reach.after, usize::MAX));
-        if let Some(context) = &mut context {
-            context.skip_to_end(&logs);
-        }
-        follower.advance(logs);
-        while !printer.is_closed() && !wait_for_hangup() {
-            // The directory disappears when the package moves to another node.
-            let mut logs = query::logs(&store).map_err(failed)?;
-            if logs.is_empty() {
-                Store::open(store.dir()).map_err(failed)?;
-            }
-            logs.retain(|log| {
-                *selected
-                    .entry(log.name.clone())
-                    .or_insert_with(|| selection.contains(&log.name, &names))
-            });
-            warner.warn();
-
-            let logs = follower.advance(logs);
-            match &mut context {
-                Some(context) => printer.show_groups(context, &logs, false)?,
-                None => printer.show(&logs, &filter, usize::MAX, false)?,
-            }
-        }
+        let is_selected = |name: &str| selection.contains(name, &names);
+        follow(&store, logs, &is_selected, &filter, reach, &mut printer, &mut warner)?;
     }
 
     Ok(if filter.pattern.is_some() && printer.matches == 0 {
@@ -338,11 +308,66 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     })
 }
 
+fn output_format(options: &Options) -> Format {
+    if options.json {
+        return Format::Json;
+    }
+    Format::NAMES
+        .iter()
+        .find(|(name, _)| *name == options.output)
+        .map_or(Format::Short, |(_, format)| *format)
+}
+
+/// The logs as they are committed now. Fails if there are none because the directory is not a log directory.
+fn current_logs(store: &Store) -> Result<Vec<Log>, Fail> {
+    let logs = query::logs(store).map_err(failed)?;
+    if logs.is_empty() {
+        Store::open(store.dir()).map_err(failed)?;
+    }
+    Ok(logs)
+}
+
+/// Prints the entries that arrive after those of `shown`, until nobody reads the output.
+fn follow(
+    store: &Store,
+    shown: Vec<Log>,
+    is_selected: &dyn Fn(&str) -> bool,
+    filter: &Filter,
+    reach: Option<Reach>,
+    printer: &mut Printer,
+    warner: &mut check::Warner<'_>,
+) -> Result<(), Fail> {
+    let mut follower = Follower::default();
+    let mut selected = HashMap::new();
+    let mut context = reach.map(|reach| Context::new(filter, reach.before, reach.after, usize::MAX));
+    if let Some(context) = &mut context {
+        context.skip_to_end(&shown);
+    }
+    follower.advance(shown);
+
+    while !printer.is_closed() && !wait_for_hangup() {
+        // This fails when the package moves to another node, because the directory disappears.
+        let mut logs = current_logs(store)?;
+        logs.retain(|log| {
+            *selected
+                .entry(log.name.clone())
+                .or_insert_with(|| is_selected(&log.name))
+        });
+        warner.warn();
+
+        let logs = follower.advance(logs);
+        match &mut context {
+            Some(context) => printer.show_groups(context, &logs, false)?,
+            None => printer.show(&logs, filter, usize::MAX, false)?,
+        }
+    }
+    Ok(())
+}
+
 /// Waits for one polling interval. True if nobody reads the output any more.
 fn wait_for_hangup() -> bool {
     let stdout = io::stdout();
-    poll(
-        &mut [PollFd::new(stdout.as_fd(), PollFlags::empty())],
-        POLL_MILLISECONDS,
-    ) == Ok(1)
+    // Without requested events, poll(2) reports only errors and hangups.
+    let mut fds = [PollFd::new(stdout.as_fd(), PollFlags::empty())];
+    poll(&mut fds, POLL_MILLISECONDS) == Ok(1)
 }

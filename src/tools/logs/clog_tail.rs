@@ -107,6 +107,7 @@ fn run_daemon(paths: &Paths) -> Result<(), Fail> {
     result.map_err(failed)
 }
 
+/// Also returns the errors of invalid drop-in files. While there is one, no log that is already followed is dropped.
 fn load_settings(paths: &Paths, tailer: &Tailer) -> Result<(Settings, Vec<Error>), Error> {
     let (mut settings, invalid) = Settings::load_with_drop_ins(paths)?;
     if !invalid.is_empty() {
@@ -136,8 +137,13 @@ fn follow(
         let is_last = stop.load(Ordering::Relaxed);
         let start = Instant::now();
         // Invalid settings leave the last valid ones in force.
-        let invalid;
-        (settings, invalid) = load_settings(paths, &tailer).unwrap_or_else(|error| (settings, vec![error]));
+        let invalid = match load_settings(paths, &tailer) {
+            Ok((loaded, invalid)) => {
+                settings = loaded;
+                invalid
+            }
+            Err(error) => vec![error],
+        };
 
         let has_more = tailer.poll(&settings)?;
         if is_last {

@@ -79,11 +79,12 @@ struct Options {
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let options: Options = crate::tools::options(&TOOL, args)?;
     let lists = [&options.hosts[..], &options.add, &options.remove].concat();
+    let list = lists.join("\n");
     let paths = Paths::from_env();
     let remote = SshRemote::new(None, None).with_password_prompt(Box::new(password_prompt::for_sudo));
     let logins = Logins::read(&paths, remote);
     let expand = |list: &str| expand(list).map(|hosts| logins.take(hosts));
-    let hosts = expand(&lists.join("\n")).map_err(|error| unusable_list(None, &error))?;
+    let hosts = expand(&list).map_err(|error| unusable_list(None, &error))?;
     if hosts.is_empty() && !lists.is_empty() {
         return Err(Fail::usage("the host list is empty").hint("see hostlist(7)"));
     }
@@ -113,9 +114,11 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         failures: Vec::new(),
     };
 
-    if !hosts.is_empty() {
+    if !hosts.is_empty()
+        && let Some(store) = log_store(&paths)
+    {
         // cfrun.hosts may have been edited. A failure is reported by the second attempt below.
-        let _ = log_store(&paths).map(|store| super::site::publish(&paths, &store));
+        let _ = super::site::publish(&paths, &store);
     }
 
     let result = if options.disable {
@@ -125,16 +128,12 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     } else if !options.remove.is_empty() {
         wizard.remove(&hosts)
     } else if !options.add.is_empty() {
-        let host_key = options.host_key;
-        let relay = options.relay;
-        wizard.add(
-            &hosts,
-            &Addition {
-                host_key,
-                relay,
-                ..Addition::default()
-            },
-        )
+        let addition = Addition {
+            host_key: options.host_key,
+            relay: options.relay,
+            ..Addition::default()
+        };
+        wizard.add(&hosts, &addition)
     } else if hosts.is_empty() && options.device.is_none() {
         wizard.interview(&expand)
     } else {
@@ -154,7 +153,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         add: options.text_log,
         from_end: options.from_end,
         remove: options.remove_text_log,
-        group: Some(lists.join("\n")).filter(|list| names_group(list)),
+        group: names_group(&list).then_some(list),
     };
     let result = result.and_then(|()| wizard.change_text_logs(&hosts, &text_logs));
     // The package calls --add-members every few seconds.
@@ -185,8 +184,9 @@ fn expand(list: &str) -> Result<Vec<Host>, ListError> {
 }
 
 fn failed(error: &SetupError) -> Fail {
-    error
-        .hint()
-        .into_iter()
-        .fold(Fail::new(error.exit(), error), Fail::hint)
+    let fail = Fail::new(error.exit(), error);
+    match error.hint() {
+        Some(hint) => fail.hint(hint),
+        None => fail,
+    }
 }

@@ -1,4 +1,5 @@
-//! The users as which clog_wizard logs in to hosts: as named now, as named earlier, or as csync_wizard does.
+//! Chooses the user as which clog_wizard logs in to a host: the user that this run names with `USER@HOST`, else the one that an earlier
+//! run has named, else the one that csync_wizard uses.
 
 use std::cell::RefCell;
 use std::fs;
@@ -16,14 +17,18 @@ use dsau_wizard::remembered_logins;
 
 /// Has a line `USER@HOST` for each host that was reached as a named user.
 const FILE: &str = "/var/opt/dsau/clog_wizard.logins";
-/// Likewise for the users of csync_wizard, which forgets them with its clients.
+/// The same for hosts that were reached as the user of csync_wizard. That wizard forgets the user when it removes the client.
 const COPIES: &str = "/var/opt/dsau/clog_wizard.logins.csync";
 
 pub(super) struct Logins {
     remote: SshRemote,
+    /// The logins that this run names.
     named: RefCell<Vec<Host>>,
+    /// The content of [`FILE`].
     stored: LoginFile,
+    /// The logins that csync_wizard remembers.
     of_csync: Vec<Host>,
+    /// The content of [`COPIES`].
     copies: LoginFile,
 }
 
@@ -91,7 +96,7 @@ impl Logins {
     pub fn read(paths: &Paths, remote: SshRemote) -> Logins {
         let copies = LoginFile::read(paths.at(COPIES));
         let mut of_csync = remembered_logins(paths);
-        // csync_wizard has gone back to root for these.
+        // If csync_wizard has no user for a host of which there is a copy, it has gone back to root there.
         for host in of_csync
             .iter_mut()
             .filter(|host| find(&copies.logins.borrow(), &host.name).is_some())
@@ -108,7 +113,7 @@ impl Logins {
         }
     }
 
-    /// Returns the hosts without their users, which count from now on. A host without a port gets that of csync_wizard.
+    /// Records the users of `USER@HOST` for this run, and returns the hosts without them. A host without a port gets that of csync_wizard.
     pub fn take(&self, mut hosts: Vec<Host>) -> Vec<Host> {
         for host in hosts.iter_mut().filter(|host| host.user.is_some()) {
             self.named.borrow_mut().push(Host {
@@ -159,7 +164,7 @@ impl ScriptRunner for Logins {
         results
     }
 
-    /// Only one that is named now.
+    /// Only a user that this run names counts here.
     fn user(&self, host: &str) -> Option<String> {
         find(&self.named.borrow(), host)?.user.clone()
     }

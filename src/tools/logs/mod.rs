@@ -23,16 +23,21 @@ use dsau_base::diag::{Exit, Fail};
 pub static TOOLS: &[&Tool] = &[&clog::TOOL, &clog_tail::TOOL, &clog_wizard::TOOL, &clogd::TOOL];
 
 fn failed(error: dsau_logs::Error) -> Fail {
-    error
-        .hint()
-        .into_iter()
-        .fold(Fail::new(error.exit(), &error), Fail::hint)
+    let fail = Fail::new(error.exit(), &error);
+    match error.hint() {
+        Some(hint) => fail.hint(hint),
+        None => fail,
+    }
 }
 
 /// Parses the path or pattern of a text log.
 fn text_log(path: &str) -> Result<String, &'static str> {
     let is_valid = path.starts_with('/') && !path.contains(char::is_control);
-    is_valid.then(|| path.to_string()).ok_or("expected an absolute path")
+    if is_valid {
+        Ok(path.to_string())
+    } else {
+        Err("expected an absolute path")
+    }
 }
 
 /// Tells systemd that a daemon has started. Returns the flag that SIGTERM and SIGINT set.

@@ -19,6 +19,15 @@ pub(super) struct Reach {
     pub after: usize,
 }
 
+/// A line that was found by reading backwards, and is printed later in forward order.
+struct HeldLine {
+    log: String,
+    line: Vec<u8>,
+    is_match: bool,
+    /// The line that starts a group when reading backwards ends it in the output.
+    ends_group: bool,
+}
+
 pub(super) struct Printer {
     program: &'static str,
     formatter: Formatter,
@@ -62,7 +71,11 @@ impl Printer {
                 last.len() < lines
             }),
         };
-        last.iter().rev().all(|(name, line)| self.print(name, line));
+        for (name, line) in last.iter().rev() {
+            if !self.print(name, line) {
+                break;
+            }
+        }
         self.finish(errors)
     }
 
@@ -86,29 +99,32 @@ impl Printer {
 
         let mut last = Vec::new();
         let errors = backwards.search(logs, true, &mut |shown| {
-            last.push((
-                shown.log.to_string(),
-                shown.line.to_vec(),
-                shown.is_match,
-                shown.starts_group,
-            ));
+            last.push(HeldLine {
+                log: shown.log.to_string(),
+                line: shown.line.to_vec(),
+                is_match: shown.is_match,
+                ends_group: shown.starts_group,
+            });
             true
         });
 
-        // What started a group backwards ends it now.
-        let mut open = BTreeSet::new();
-        last.iter().rev().all(|(log, line, is_match, ends_group)| {
-            let starts_group = open.insert(log);
-            if *ends_group {
-                open.remove(log);
+        let mut open_groups = BTreeSet::new();
+        for held in last.iter().rev() {
+            let starts_group = open_groups.insert(&held.log);
+            if held.ends_group {
+                open_groups.remove(&held.log);
             }
-            self.print_shown(Shown {
-                log,
-                line,
-                is_match: *is_match,
+
+            let shown = Shown {
+                log: &held.log,
+                line: &held.line,
+                is_match: held.is_match,
                 starts_group,
-            })
-        });
+            };
+            if !self.print_shown(shown) {
+                break;
+            }
+        }
         self.finish(errors)
     }
 
@@ -150,32 +166,34 @@ impl Printer {
                 self.exit = Exit::Failed;
             }
         }
-        let error = self.write_error.take();
-        error.map_or(Ok(()), |error| {
-            Err(Fail::new(Exit::Failed, "cannot write the output").because(error))
-        })
+        match self.write_error.take() {
+            Some(error) => Err(Fail::new(Exit::Failed, "cannot write the output").because(error)),
+            None => Ok(()),
+        }
     }
 
     fn print_shown(&mut self, shown: Shown<'_>) -> bool {
-        if std::mem::replace(&mut self.has_groups, true) && shown.starts_group {
+        if self.has_groups && shown.starts_group {
             self.formatter.write_separator(&mut self.buffer);
         }
+        self.has_groups = true;
+
         if shown.is_match {
             return self.print(shown.log, shown.line);
         }
         self.formatter.write_context(shown.log, shown.line, &mut self.buffer);
-        self.is_writable()
+        self.flush_if_full()
     }
 
     /// False if no more output can be written.
     fn print(&mut self, name: &str, line: &[u8]) -> bool {
         self.formatter.write(name, line, &mut self.buffer);
         self.matches += 1;
-        self.is_writable()
+        self.flush_if_full()
     }
 
-    /// Writes the buffer if it is full.
-    fn is_writable(&mut self) -> bool {
+    /// Writes the buffer if it is full. Returns false if no more output can be written.
+    fn flush_if_full(&mut self) -> bool {
         if self.buffer.len() >= OUTPUT_BUFFER {
             self.flush();
         }

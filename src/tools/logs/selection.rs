@@ -13,7 +13,7 @@ pub(super) struct Selection {
     excluded: Vec<HostFilter>,
     /// The hosts that `-w` names without patterns.
     named: Vec<Host>,
-    /// For hosts of the store, the words of the lists that mean them in another way than by their names.
+    /// For each stored host, the former names, aliases and addresses by which the lists name it.
     other_names: HashMap<String, Vec<String>>,
     sources: RefCell<SystemSources>,
 }
@@ -33,14 +33,16 @@ impl Selection {
         };
         let included_filters = parse("-w", included)?;
         let excluded_filters = parse("-x", excluded)?;
-        let [named, left_out] = [included, excluded].map(|lists| {
+        let mut without_patterns = |lists: &[String]| -> Vec<Host> {
             lists
                 .iter()
                 .filter(|list| !list.contains(['*', '?']))
                 .flat_map(|list| hosts::expand_with(list, &mut sources))
                 .flatten()
-                .collect::<Vec<_>>()
-        });
+                .collect()
+        };
+        let named = without_patterns(included);
+        let left_out = without_patterns(excluded);
         Ok(Selection {
             other_names: store.other_names(named.iter().chain(&left_out)),
             named,
@@ -54,8 +56,10 @@ impl Selection {
         self.other_names.get(name).into_iter().flatten()
     }
 
-    /// Where `known` has a host's name in another spelling too, the two may be namesakes, and the resolver decides.
+    /// Whether a host is selected. Where `known` has a host's name in another spelling too, the two may be namesakes, and the
+    /// resolver decides.
     pub fn contains(&self, name: &str, known: &[String]) -> bool {
+        // A filter has a name if it removes that name from a set of the similar names.
         let has_name = |filter: &HostFilter, name: &str| {
             let mut set: HostSet = known
                 .iter()

@@ -78,7 +78,8 @@ pub(super) fn publish(paths: &Paths, store: &Store) -> Result<(), dsau_logs::Err
     store.save_site(&site)
 }
 
-/// A host that ignores drop-in files does not say so. Its name and its groups tell whether it gets one.
+/// The collected hosts whose golden files include a drop-in file of clog_tail. An old dsau ignores such files without saying so, so the
+/// master works this out from the names and groups of the hosts.
 fn hosts_with_drop_ins(paths: &Paths, site: &Site) -> Option<BTreeSet<String>> {
     let master = Master::find(paths).ok()?;
     let has_drop_in = |dir: &fs::DirEntry| {
@@ -87,10 +88,10 @@ fn hosts_with_drop_ins(paths: &Paths, site: &Site) -> Option<BTreeSet<String>> {
     };
     let dirs = fs::read_dir(master.tree().join("master_files")).ok()?.flatten();
     let class_of = |name: &str| name.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
-    let classes = Vec::from_iter(
-        dirs.filter(has_drop_in)
-            .map(|dir| class_of(&dir.file_name().to_string_lossy())),
-    );
+    let classes: Vec<String> = dirs
+        .filter(has_drop_in)
+        .map(|dir| class_of(&dir.file_name().to_string_lossy()))
+        .collect();
     if classes.is_empty() {
         return None;
     }
@@ -102,8 +103,8 @@ fn hosts_with_drop_ins(paths: &Paths, site: &Site) -> Option<BTreeSet<String>> {
         .collect();
     let mut hosts = log_coverage(paths).listed;
     hosts.retain(|client, _| {
-        let own = ["all", client.as_str(), HostName::new(client).short()];
-        members.contains(client) || own.iter().any(|name| classes.contains(&class_of(name)))
+        let own_classes = ["all", client.as_str(), HostName::new(client).short()];
+        members.contains(client) || own_classes.iter().any(|name| classes.contains(&class_of(name)))
     });
     Some(hosts.into_values().collect())
 }

@@ -60,6 +60,7 @@ pub(super) fn warn(units: &[String], logs: &[Log], filter: &Filter) {
     stderr_line(&format!("  hint: {}", clean(&hint)));
 }
 
+/// The unit-like names in the selected entries, each with the option that selects it.
 fn names(logs: &[Log], filter: &Filter) -> BTreeMap<String, &'static str> {
     let mut names = BTreeMap::new();
     query::search(logs, filter, false, &mut |_, line| {
