@@ -15,7 +15,7 @@ use crate::scratch::{ScratchDir, reopened, unnamed_file};
 use dsau_base::text::read_to_limit;
 use dsau_policy::download::{Download, Transport};
 
-/// A push from a hook inherits these, and they would select the repository of the hook.
+/// These variables are unset: a cfrun that a git hook has started inherits them, and they would select the repository of that hook.
 const REPOSITORY_VARIABLES: [&str; 9] = [
     "GIT_ALTERNATE_OBJECT_DIRECTORIES",
     "GIT_COMMON_DIR",
@@ -27,6 +27,7 @@ const REPOSITORY_VARIABLES: [&str; 9] = [
     "GIT_SHALLOW_FILE",
     "GIT_WORK_TREE",
 ];
+/// The ref under which the fetched commit is stored.
 const FETCHED: &str = "refs/fetched";
 /// Bytes of the answer to a query.
 const MAX_ANSWER: u64 = 1 << 20;
@@ -69,6 +70,7 @@ impl Repository {
         Running::start("git", &command, input, output)
     }
 
+    /// Runs a git command to its end, and returns its output. `progress` gets the size of the repository.
     fn ask(&self, words: &[&str], progress: &mut dyn FnMut(u64)) -> Result<String, DownloadError> {
         let output = unnamed_file()?;
         self.start(words, Stdio::null(), output.try_clone()?.into())?
@@ -97,6 +99,7 @@ impl Repository {
             .collect();
         let mut found = ["", "refs/tags/", "refs/heads/"].into_iter().filter_map(|prefix| {
             let full = format!("{prefix}{name}");
+            // For an annotated tag, the commit is listed under `TAG^{}`.
             let id = ids
                 .get(format!("{full}^{{}}").as_str())
                 .or(ids.get(full.as_str()))?
@@ -136,15 +139,13 @@ impl Repository {
 
         let refspec = format!("+{name}:{FETCHED}");
         let mut fetch = |depth: &[&str]| {
-            self.ask(
-                &[
-                    &["fetch", "--quiet", "--no-tags"],
-                    depth,
-                    &["--", &download.address, &refspec],
-                ]
-                .concat(),
-                progress,
-            )
+            let words = [
+                &["fetch", "--quiet", "--no-tags"],
+                depth,
+                &["--", &download.address, &refspec],
+            ]
+            .concat();
+            self.ask(&words, progress)
         };
         match fetch(if wanted == tip { &["--depth=1"] } else { &[] }) {
             // A plain web server can only send the whole history.
@@ -152,10 +153,10 @@ impl Repository {
             fetched => fetched?,
         };
 
-        if self
+        let is_ancestor = self
             .ask(&["merge-base", "--is-ancestor", wanted, FETCHED], progress)
-            .is_err()
-        {
+            .is_ok();
+        if !is_ancestor {
             return Err(DownloadError::new(format_args!("wrong commit: {name} does not contain {wanted}")).hint(repin));
         }
         Ok(wanted.into())
@@ -236,7 +237,7 @@ impl Commit {
     }
 }
 
-/// One that is cut off has a path that is refused for its length.
+/// Reads up to the byte `end`, which is dropped. An overlong record is cut off; its path is then refused as too long.
 fn read_record(reader: impl BufRead, end: u8) -> io::Result<Option<Vec<u8>>> {
     let mut record = Vec::new();
     reader.take(2 * MAX_PATH as u64).read_until(end, &mut record)?;

@@ -1,4 +1,5 @@
-//! Fetches a download of a site, and reads its members: cfdownload(5).
+//! Fetches a download, which is a URL or a git commit that a site names (cfdownload(5)), and reads its members: its files, links and
+//! directories.
 //!
 //! Nothing is extracted. The name of a member is only data, and its content is handed over by digest, so no archive can write to a
 //! path of its choice. [`fetch`] reads and checks all members without storing any; [`Fetched::read`] then delivers the contents.
@@ -80,15 +81,17 @@ impl Container {
 pub struct Fetched {
     /// Its SHA-256 digest or commit.
     pub pin: String,
-    /// By their paths below the top, whose own path is empty.
+    /// The members that are taken, by their paths below the top one. The path of that one is empty.
     pub members: BTreeMap<BString, Member>,
     container: Container,
+    /// The contents that the first pass has kept in memory.
     held: HashMap<Content, Vec<u8>>,
     /// For each content, the number of a header that has it.
     positions: HashMap<Content, usize>,
 }
 
-/// Without `pin`, it takes what the address has now. `is_stored` says which contents the caller will not ask for.
+/// Fetches and checks a download. `pin` is the expected digest or commit; without it, whatever the address has now is accepted.
+/// `is_stored` says which contents the caller will not ask for.
 pub fn fetch(
     download: &Download,
     pin: Option<&str>,
@@ -121,12 +124,14 @@ pub fn fetch(
             return members.add(header, None);
         }
 
-        // The beginning of any file shows whether it is a pointer.
-        let (content, start) = digest(header, reader, if header.size <= room { header.size } else { 1024 })?;
+        // Of a file that is too large to hold, the beginning is enough to recognize a pointer of Git LFS.
+        let fits = header.size <= room;
+        let (content, start) = digest(header, reader, if fits { header.size } else { 1024 })?;
         if download.transport == Transport::Git && is_lfs_pointer(&start) {
             return members.refuse(header, "is stored with Git LFS");
         }
-        if positions.insert(content, position).is_none() && header.size <= room && !is_stored(&content) {
+        let is_new = positions.insert(content, position).is_none();
+        if is_new && fits && !is_stored(&content) {
             room -= header.size;
             held.insert(content, start);
         }
@@ -142,7 +147,7 @@ pub fn fetch(
     })
 }
 
-/// Also returns the first `kept` bytes.
+/// Computes the digest of a member, and checks its size. Also returns the first `kept` bytes.
 fn digest(header: &Header, reader: &mut dyn Read, kept: u64) -> Result<(Content, Vec<u8>), DownloadError> {
     let mut reader = reader.take(header.size + 1);
     let mut start = Vec::with_capacity(kept as usize);
@@ -189,9 +194,10 @@ impl Fetched {
     ) -> Result<(), DownloadError> {
         let mut unread = HashMap::new();
         for content in wanted {
-            match self.held.get(&content) {
-                Some(bytes) => store(content, &mut bytes.as_slice())?,
-                None => unread.extend(self.positions.get(&content).map(|position| (*position, content))),
+            if let Some(bytes) = self.held.get(&content) {
+                store(content, &mut bytes.as_slice())?;
+            } else if let Some(&position) = self.positions.get(&content) {
+                unread.insert(position, content);
             }
         }
         if unread.is_empty() {

@@ -1,6 +1,7 @@
 //! The tree of a download. All formats pass the same checks here.
 //!
-//! A path that would be unsafe to extract refuses the whole archive. A member that hosts cannot get counts only if it is taken.
+//! A path that would be unsafe to extract refuses the whole archive. A member that cannot be installed, such as a device, is an error
+//! only if it is *taken*: if it lies in the part of the archive that the setting `take` selects.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -48,9 +49,9 @@ pub(crate) enum HeaderKind {
     Directory,
     File,
     Link(BString),
-    /// To an earlier member.
+    /// A hard link to an earlier member.
     HardLink(BString),
-    /// With the rest of a sentence that begins with its path.
+    /// A member that cannot be installed. The text completes the message "the member PATH ...".
     Unusable(&'static str),
 }
 
@@ -71,14 +72,15 @@ impl HeaderKind {
 /// Gets a member and its content, which it need not read.
 pub(crate) type Visit<'a> = dyn FnMut(&Header, &mut dyn Read) -> Result<(), DownloadError> + 'a;
 
-/// An error is that of [`HeaderKind::Unusable`].
+/// A member, or why it cannot be installed, worded as in [`HeaderKind::Unusable`].
 type Node = Result<Member, &'static str>;
 
 #[derive(Default)]
 pub(crate) struct Members<'a> {
     take: &'a [String],
-    /// With all directories above each member, up to the empty path.
+    /// The members by path, and all directories above them, up to the empty path.
     nodes: BTreeMap<BString, Node>,
+    /// The headers, bytes of content, and bytes of paths and targets so far, for the limits.
     headers: usize,
     bytes: u64,
     text: usize,
@@ -111,7 +113,12 @@ fn normalized(path: &[u8]) -> Result<BString, DownloadError> {
 
 fn listed<'p>(paths: impl IntoIterator<Item = &'p BString>) -> String {
     let mut paths = paths.into_iter();
-    let first = Vec::from_iter(paths.by_ref().take(MAX_LISTED).map(|path| format!("{path:?}"))).join(", ");
+    let first = paths
+        .by_ref()
+        .take(MAX_LISTED)
+        .map(|path| format!("{path:?}"))
+        .collect::<Vec<_>>()
+        .join(", ");
     match paths.count() {
         0 => first,
         more => format!("{first} and {more} more"),
@@ -152,7 +159,7 @@ impl<'a> Members<'a> {
         Ok(self.bytes)
     }
 
-    /// A file comes with its content.
+    /// Adds a member. `content` is set for a file.
     pub fn add(&mut self, header: &Header, content: Option<Content>) -> Result<(), DownloadError> {
         let node = match &header.kind {
             HeaderKind::Directory => Ok(Member::Directory),
@@ -183,6 +190,7 @@ impl<'a> Members<'a> {
 
     /// A later member replaces an earlier one of the same name, as in tar.
     fn insert(&mut self, path: BString, node: Node) -> Result<(), DownloadError> {
+        // Create the directories above the member, from the nearest one up to the empty path.
         let ends = path.rfind_iter("/").chain((!path.is_empty()).then_some(0));
         for above in ends.map(|end| path[..end].as_bstr()) {
             match self.nodes.get(above) {
@@ -214,7 +222,7 @@ impl<'a> Members<'a> {
 
     fn matching(&self, wildcards: &[String]) -> Vec<&BString> {
         let fits = |(name, wildcard): (&[u8], &String)| {
-            name == wildcard.as_bytes() || name != RESOURCE_FORKS && matches(wildcard.as_bytes(), name)
+            name == wildcard.as_bytes() || (name != RESOURCE_FORKS && matches(wildcard.as_bytes(), name))
         };
         let is_match = |path: &&BString| names(path).count() == wildcards.len() && names(path).zip(wildcards).all(fits);
         self.nodes.keys().filter(is_match).collect()
@@ -226,6 +234,7 @@ impl<'a> Members<'a> {
         match &self.matching(self.take)[..] {
             [top] => Ok((*top).clone()),
             [] => {
+                // The hint lists members of the same name, or else those in the deepest directory of `take` that exists.
                 let beside = |depth| self.matching(&[&self.take[..depth], &["*".to_string()]].concat());
                 let is_namesake = |path: &&BString| names(path).last() == self.take.last().map(String::as_bytes);
                 let namesakes: Vec<_> = self.nodes.keys().filter(is_namesake).collect();

@@ -26,18 +26,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct Account(pub Option<User>);
 
 impl Account {
-    /// The person behind sudo(8), who has the keys and tokens.
+    /// The account of the user who has called sudo(8), who has the keys and tokens.
     pub fn for_fetching() -> Result<Account, DownloadError> {
         let name = std::env::var("SUDO_USER").unwrap_or_default();
         if name.is_empty() || !geteuid().is_root() {
             return Ok(Account(None));
         }
-        Ok(Account(Some(User::from_name(&name).ok().flatten().ok_or_else(
-            || DownloadError::new(format_args!("unknown user '{name}' in SUDO_USER")),
-        )?)))
+        match User::from_name(&name) {
+            Ok(Some(user)) => Ok(Account(Some(user))),
+            _ => Err(DownloadError::new(format_args!("unknown user '{name}' in SUDO_USER"))),
+        }
     }
 
-    /// One that owns nothing.
+    /// An unprivileged account that owns no files, if this process is root.
     pub fn for_unpacking() -> Result<Account, DownloadError> {
         if !geteuid().is_root() {
             return Ok(Account(None));
@@ -51,14 +52,16 @@ impl Account {
 
     pub fn command(&self, words: &[&str]) -> Command {
         let mut command = Command::new(Argv::Direct(words.iter().map(|word| (*word).into()).collect()));
-        (command.search_path, command.chdir) = (true, Some("/".into()));
+        command.search_path = true;
+        command.chdir = Some("/".into());
         command.env.push(("LC_ALL".into(), "C".into()));
         if let Some(user) = &self.0 {
             let groups = CString::new(user.name.as_str())
                 .ok()
                 .and_then(|name| getgrouplist(&name, user.gid).ok());
             command.groups = Vec::from_iter(groups.iter().flatten().map(|group| group.as_raw()));
-            (command.uid, command.gid) = (Some(user.uid.as_raw()), Some(user.gid.as_raw()));
+            command.uid = Some(user.uid.as_raw());
+            command.gid = Some(user.gid.as_raw());
             command.env.push(("HOME".into(), user.dir.clone().into()));
             command
                 .env
@@ -94,7 +97,7 @@ impl Account {
 pub(crate) struct Running {
     name: &'static str,
     pub child: Child,
-    /// In memory, so that a full disk does not hide the message about it.
+    /// The program's standard error. It is kept in memory, so that a full disk does not hide the message about it.
     errors: File,
 }
 
@@ -133,15 +136,16 @@ impl Running {
         let mut since = Instant::now();
         let status = loop {
             let status = child::wait(&mut self.child, POLL_INTERVAL)?;
-            let now = received();
-            if now > MAX_BYTES {
+            let new_size = received();
+            if new_size > MAX_BYTES {
                 return Err(DownloadError::too_large());
             }
             if let Some(status) = status {
                 break status;
             }
-            if now != size {
-                (size, since) = (now, Instant::now());
+            if new_size != size {
+                size = new_size;
+                since = Instant::now();
             }
 
             if since.elapsed() > SILENCE_TIMEOUT {

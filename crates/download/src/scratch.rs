@@ -13,7 +13,7 @@ use dsau_base::text::error_text;
 const PREFIX: &str = "dsau-download.";
 const WORK: &str = "work";
 
-/// /tmp is often in memory.
+/// The directory for temporary files. The default is /var/tmp, because /tmp is often in memory.
 pub(crate) fn top() -> PathBuf {
     std::env::var_os("TMPDIR")
         .map(PathBuf::from)
@@ -27,7 +27,7 @@ fn create<T>(make: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
         .map_err(|error| io::Error::other(format!("cannot write to {}: {}", top().display(), error_text(&error))))
 }
 
-/// It has no name, so not even a killed process leaves it behind.
+/// Creates a temporary file without a name, so not even a killed process leaves it behind.
 pub(crate) fn unnamed_file() -> io::Result<File> {
     create(|path| {
         let file = File::options()
@@ -46,13 +46,14 @@ pub(crate) fn reopened(mut file: &File) -> io::Result<File> {
     file.try_clone()
 }
 
+/// The first 4 KiB of a file.
 pub(crate) fn beginning(file: &File) -> io::Result<Vec<u8>> {
     let mut start = Vec::new();
     reopened(file)?.take(4096).read_to_end(&mut start)?;
     Ok(start)
 }
 
-/// A private directory, which is removed with this.
+/// A private directory, which is removed when this value is dropped.
 pub(crate) struct ScratchDir {
     outer: PathBuf,
     /// A directory that is not locked is that of a killed process.
@@ -60,7 +61,7 @@ pub(crate) struct ScratchDir {
 }
 
 impl ScratchDir {
-    /// Also removes those of killed processes.
+    /// Creates a directory for `owner`. First removes the directories that killed processes have left.
     pub fn new(owner: Option<&User>) -> io::Result<ScratchDir> {
         for entry in fs::read_dir(top()).into_iter().flatten().flatten() {
             if entry.file_name().as_encoded_bytes().starts_with(PREFIX.as_bytes())

@@ -12,7 +12,7 @@ use crate::members::{Header, HeaderKind, SPECIAL_FILE, Visit};
 use crate::programs::{Account, Running};
 use crate::scratch::{beginning, reopened};
 
-/// By the first bytes of a file. zstd limits its memory by itself.
+/// The command that decompresses a file, by the file's first bytes. zstd limits its memory by itself.
 const DECOMPRESSORS: [(&[u8], &[&str]); 5] = [
     (b"\x1f\x8b", &["gzip", "-dc"]),
     (b"\xfd7zXZ\0", &["xz", "-dc", "--memlimit-decompress=256MiB"]),
@@ -22,11 +22,11 @@ const DECOMPRESSORS: [(&[u8], &[&str]); 5] = [
     (b"BZh", &["bzip2", "-dc"]),
 ];
 
-/// Bytes before the content of a member, and after the last one. The crate keeps extended headers in memory.
+/// The most bytes before the content of a member, and after the last member. The crate `tar` keeps extended headers in memory.
 const MAX_HEADERS: u64 = 4 << 20;
 const BLOCK: u64 = 512;
 
-/// Fails beyond a limit that moves with each member.
+/// A reader that fails when more than `allowed` bytes are read. The caller sets that limit anew for each header and content.
 struct Bounded<'a, R> {
     inner: R,
     allowed: &'a Cell<u64>,
@@ -37,13 +37,10 @@ impl<R: Read> Read for Bounded<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.inner.read(buffer)?;
         self.total += read as u64;
-        let left = self
-            .allowed
-            .get()
-            .checked_sub(read as u64)
-            .filter(|_| self.total <= 2 * MAX_BYTES);
-        self.allowed
-            .set(left.ok_or_else(|| io::Error::other("its headers or its padding are too large"))?);
+        match self.allowed.get().checked_sub(read as u64) {
+            Some(left) if self.total <= 2 * MAX_BYTES => self.allowed.set(left),
+            _ => return Err(io::Error::other("its headers or its padding are too large")),
+        }
         Ok(read)
     }
 }
@@ -81,7 +78,7 @@ fn read(inner: impl Read, visit: &mut Visit<'_>) -> Result<(), DownloadError> {
                 .hint("check the address; without take, the file is installed as it is"),
             _ => DownloadError::damaged(error),
         })?;
-        // `git archive` keeps its commit there.
+        // `git archive` keeps the ID of its commit in a global header.
         if entry.header().entry_type() == EntryType::XGlobalHeader {
             continue;
         }

@@ -19,7 +19,7 @@ pub(crate) fn fetch(
     let file = unnamed_file()?;
     let address = download.shown_address();
     curl(&account, &download.address, &file, progress).map_err(|error| account.fetch_failed(&address, error))?;
-    // This is also what curl makes of a directory.
+    // For a directory, curl also delivers an empty file.
     if file.metadata()?.len() == 0 {
         return Err(DownloadError::new(format_args!("{address} is empty, or is not a file")));
     }
@@ -33,7 +33,7 @@ pub(crate) fn fetch(
 }
 
 fn curl(account: &Account, url: &str, file: &File, progress: &mut dyn FnMut(u64)) -> Result<(), DownloadError> {
-    // A URL may have a token, so it is no argument. It has neither quotes nor backslashes.
+    // A URL may have a token, so it is passed in a file, where ps(1) cannot show it. It has neither quotes nor backslashes.
     let mut config = unnamed_file()?;
     let redirects = if url.starts_with("https:") {
         "https"
