@@ -37,6 +37,14 @@ pub(crate) const USER_UNIT_LABELS: [Field; 4] = [
     Field::ProcessUserUnit,
 ];
 
+/// Parses a priority that is given by its number or its name.
+pub fn parse_priority(text: &str) -> Option<usize> {
+    text.parse()
+        .ok()
+        .filter(|number| *number < PRIORITIES.len())
+        .or_else(|| PRIORITIES.iter().position(|name| *name == text))
+}
+
 /// A time as it is stored.
 pub type Stamp = [u8; 27];
 

@@ -76,7 +76,8 @@ pub(super) fn serve(context: &ServerContext, mut slot: ConnectionSlot, incoming:
     let config = context.config();
     let mut peer = Peer::new(address, Vec::new());
     // A stranger causes a DNS look-up only where the rules for connections contain names.
-    if config.names_needed_to_connect() {
+    let is_looked_up = config.names_needed_to_connect();
+    if is_looked_up {
         peer.names = context.names.of(address, context.timeouts.dns);
     }
     if let Some(why) = config.refuses_connection(&peer) {
@@ -90,7 +91,29 @@ pub(super) fn serve(context: &ServerContext, mut slot: ConnectionSlot, incoming:
         Err(error) => return log_failed_handshake(address, &error),
     };
     let named = context.named_keys.find(&context.keys, &key);
-    complete_names(context, &config, &mut peer, &key, named.as_ref());
+
+    // Settle the names that the access rules see. `named` is set if the client's key is stored under a host name.
+    if named.as_ref().is_some_and(|named| !named.addresses.contains(&address)) {
+        // The names of a new address may still be those of another host.
+        peer.names.clear();
+    } else if !is_looked_up && config.names_needed() {
+        let names = Arc::clone(&context.names);
+        let timeout = context.timeouts.dns;
+        let lookup = move || names.of(address, timeout);
+        match named {
+            // The name of the key usually satisfies the rules, so the look-up waits until a rule needs it.
+            Some(_) => peer.set_aliases(lookup),
+            None => peer.names = lookup(),
+        }
+    }
+
+    if let Some(named) = &named {
+        peer.names.retain(|name| *name != named.name);
+        peer.names.insert(0, named.name.clone());
+    } else if context.identity.public() == Some(key) && !config.own_name.is_empty() && is_own_address(address) {
+        // DNS may know this host by another name than it knows itself.
+        peer.names.push(config.own_name.clone());
+    }
 
     let connection = Connection {
         context,
@@ -106,39 +129,6 @@ pub(super) fn serve(context: &ServerContext, mut slot: ConnectionSlot, incoming:
         fetched_tree: None,
     };
     connection.run();
-}
-
-/// Settles the names that access rules see, once the client has proved its key. `named` is set if that key is stored under a host name.
-fn complete_names(
-    context: &ServerContext,
-    config: &Config,
-    peer: &mut Peer,
-    key: &PublicKey,
-    named: Option<&NamedKey>,
-) {
-    let address = peer.address;
-    let is_looked_up = config.names_needed_to_connect();
-    if named.is_some_and(|named| !named.addresses.contains(&address)) {
-        // The names of a new address may still be those of another host.
-        peer.names.clear();
-    } else if !is_looked_up && config.names_needed() {
-        let names = Arc::clone(&context.names);
-        let timeout = context.timeouts.dns;
-        let lookup = move || names.of(address, timeout);
-        match named {
-            // The name of the key usually satisfies the rules, so the look-up waits until a rule needs it.
-            Some(_) => peer.set_aliases(lookup),
-            None => peer.names = lookup(),
-        }
-    }
-
-    if let Some(named) = named {
-        peer.names.retain(|name| *name != named.name);
-        peer.names.insert(0, named.name.clone());
-    } else if context.identity.public() == Some(*key) && !config.own_name.is_empty() && is_own_address(address) {
-        // DNS may know this host by another name than it knows itself.
-        peer.names.push(config.own_name.clone());
-    }
 }
 
 /// Only an address of this machine can be bound.

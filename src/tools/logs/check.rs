@@ -72,7 +72,41 @@ pub(super) fn check(store: &Store, selection: &Selection, zone: &TimeZone, json:
         problems: vec![LogProblem::Interrupted(host.reason)],
     }));
 
-    print_statuses(store, &hosts, zone, json)?;
+    // Print the hosts, as JSON or as a table.
+    let width = hosts.iter().map(|host| host.name.len()).fold("HOST".len(), usize::max);
+    let mut out = Out::stdout();
+    if json {
+        for host in &hosts {
+            let _ = out.line(serde_json::json!(host.summary()).to_string());
+        }
+    } else {
+        let _ = out.line(format!(
+            "{:width$}  {:19}  {:>7}  STATUS",
+            "HOST", "NEWEST ENTRY", "DELAY"
+        ));
+        for host in &hosts {
+            let status = match (&host.problems[..], &host.text_logs) {
+                ([], Some(_)) => "ok".to_string(),
+                ([], None) => "connected; its dsau is too old to report on text logs".to_string(),
+                _ => host.summary().problems.join("; "),
+            };
+            let _ = out.line(format!(
+                "{:width$}  {:19}  {:>5} s  {status}",
+                host.name,
+                newest(host, zone),
+                host.delay
+            ));
+        }
+
+        let space = store.space().map_err(failed)?;
+        let _ = out.line(format!(
+            "{}: {} of {} MiB free",
+            store.dir().display(),
+            space.free >> 20,
+            space.total >> 20
+        ));
+    }
+    drop(out);
 
     let server = server_problems(store).map_err(failed)?;
     for problem in &server {
@@ -80,44 +114,6 @@ pub(super) fn check(store: &Store, selection: &Selection, zone: &TimeZone, json:
     }
     let is_healthy = server.is_empty() && hosts.iter().all(|host| host.problems.is_empty());
     Ok(if is_healthy { exit } else { Exit::Failed })
-}
-
-fn print_statuses(store: &Store, hosts: &[HostStatus], zone: &TimeZone, json: bool) -> Result<(), Fail> {
-    let width = hosts.iter().map(|host| host.name.len()).fold("HOST".len(), usize::max);
-    let mut out = Out::stdout();
-    if json {
-        for host in hosts {
-            let _ = out.line(serde_json::json!(host.summary()).to_string());
-        }
-        return Ok(());
-    }
-
-    let _ = out.line(format!(
-        "{:width$}  {:19}  {:>7}  STATUS",
-        "HOST", "NEWEST ENTRY", "DELAY"
-    ));
-    for host in hosts {
-        let status = match (&host.problems[..], &host.text_logs) {
-            ([], Some(_)) => "ok".to_string(),
-            ([], None) => "connected; its dsau is too old to report on text logs".to_string(),
-            _ => host.summary().problems.join("; "),
-        };
-        let _ = out.line(format!(
-            "{:width$}  {:19}  {:>5} s  {status}",
-            host.name,
-            newest(host, zone),
-            host.delay
-        ));
-    }
-
-    let space = store.space().map_err(failed)?;
-    let _ = out.line(format!(
-        "{}: {} of {} MiB free",
-        store.dir().display(),
-        space.free >> 20,
-        space.total >> 20
-    ));
-    Ok(())
 }
 
 /// Says why the answer of a search may be incomplete: each kind of problem of a host once for as long as it lasts.

@@ -160,11 +160,7 @@ fn lines(text: &str) -> Result<usize, &'static str> {
 
 fn priorities(text: &str) -> Result<RangeInclusive<usize>, String> {
     let priority = |text: &str| {
-        text.parse()
-            .ok()
-            .filter(|number| *number < PRIORITIES.len())
-            .or_else(|| PRIORITIES.iter().position(|name| *name == text))
-            .ok_or_else(|| format!("expected 0 to 7, or one of {}", PRIORITIES.join(", ")))
+        record::parse_priority(text).ok_or_else(|| format!("expected 0 to 7, or one of {}", PRIORITIES.join(", ")))
     };
     let (from, to) = text.split_once("..").unwrap_or(("0", text));
     let from = priority(from)?;
@@ -279,7 +275,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let mut warner = check::Warner::new(&store, scope, zone.clone(), options.quiet);
     warner.warn();
 
-    // Print what is stored, and with -f what arrives.
+    // Print what is stored.
     let mut printer = Printer::new(TOOL.name, Formatter::new(output_format(&options), zone), exit);
     let default_lines = if options.follow && filter.since.is_none() {
         10
@@ -296,9 +292,32 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         unknown_unit::warn(&[options.unit, options.user_unit].concat(), &logs, &filter);
     }
 
+    // Print what arrives, until nobody reads the output.
     if options.follow {
-        let is_selected = |name: &str| selection.contains(name, &names);
-        follow(&store, logs, &is_selected, &filter, reach, &mut printer, &mut warner)?;
+        let mut follower = Follower::default();
+        let mut selected = HashMap::new();
+        let mut context = reach.map(|reach| Context::new(&filter, reach.before, reach.after, usize::MAX));
+        if let Some(context) = &mut context {
+            context.skip_to_end(&logs);
+        }
+        follower.advance(logs);
+
+        while !printer.is_closed() && !wait_for_hangup() {
+            // This fails when the package moves to another node, because the directory disappears.
+            let mut logs = current_logs(&store)?;
+            logs.retain(|log| {
+                *selected
+                    .entry(log.name.clone())
+                    .or_insert_with(|| selection.contains(&log.name, &names))
+            });
+            warner.warn();
+
+            let logs = follower.advance(logs);
+            match &mut context {
+                Some(context) => printer.show_groups(context, &logs, false)?,
+                None => printer.show(&logs, &filter, usize::MAX, false)?,
+            }
+        }
     }
 
     Ok(if filter.pattern.is_some() && printer.matches == 0 {
@@ -325,43 +344,6 @@ fn current_logs(store: &Store) -> Result<Vec<Log>, Fail> {
         Store::open(store.dir()).map_err(failed)?;
     }
     Ok(logs)
-}
-
-/// Prints the entries that arrive after those of `shown`, until nobody reads the output.
-fn follow(
-    store: &Store,
-    shown: Vec<Log>,
-    is_selected: &dyn Fn(&str) -> bool,
-    filter: &Filter,
-    reach: Option<Reach>,
-    printer: &mut Printer,
-    warner: &mut check::Warner<'_>,
-) -> Result<(), Fail> {
-    let mut follower = Follower::default();
-    let mut selected = HashMap::new();
-    let mut context = reach.map(|reach| Context::new(filter, reach.before, reach.after, usize::MAX));
-    if let Some(context) = &mut context {
-        context.skip_to_end(&shown);
-    }
-    follower.advance(shown);
-
-    while !printer.is_closed() && !wait_for_hangup() {
-        // This fails when the package moves to another node, because the directory disappears.
-        let mut logs = current_logs(store)?;
-        logs.retain(|log| {
-            *selected
-                .entry(log.name.clone())
-                .or_insert_with(|| is_selected(&log.name))
-        });
-        warner.warn();
-
-        let logs = follower.advance(logs);
-        match &mut context {
-            Some(context) => printer.show_groups(context, &logs, false)?,
-            None => printer.show(&logs, filter, usize::MAX, false)?,
-        }
-    }
-    Ok(())
 }
 
 /// Waits for one polling interval. True if nobody reads the output any more.

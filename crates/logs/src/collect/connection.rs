@@ -2,7 +2,6 @@
 
 use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
-use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -140,27 +139,23 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// Opens the host's files, and prepares its state for a new connection.
-    fn open_writer(&self, dir: &Path) -> Result<Writer, Error> {
-        let mut writer = Writer::open(dir)?;
+    /// Connects once, and stores what arrives. Returns `Ok` if the collector itself has ended the connection.
+    fn fetch(&mut self) -> Result<(), Interruption> {
+        self.check_room()?;
+        let dir = self.shared.store.host_dir(&self.host.name);
+
+        // Prepare the host's state for the new connection.
+        let mut writer = Writer::open(&dir)?;
         writer.state.heartbeat = true;
         writer.state.cursor.take_if(|cursor| !cursor::is_valid(cursor));
         if self.shared.store.is_reinstalled(&self.host.name, &writer.state) {
-            writer.state.start_over(dir)?;
+            writer.state.start_over(&dir)?;
         }
         writer.state.endpoint = Some(self.host.endpoint());
         let was_connected = std::mem::take(&mut writer.state.connected);
         if was_connected && !self.is_renewal {
             writer.commit()?;
         }
-        Ok(writer)
-    }
-
-    /// Connects once, and stores what arrives. Returns `Ok` if the collector itself has ended the connection.
-    fn fetch(&mut self) -> Result<(), Interruption> {
-        self.check_room()?;
-        let dir = self.shared.store.host_dir(&self.host.name);
-        let writer = self.open_writer(&dir)?;
 
         let request = request(&writer.state)?;
         let mut ssh = Ssh(self.command(writer.state.cursor.as_deref()).stdin(request).spawn()?);

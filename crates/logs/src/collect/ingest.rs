@@ -1,4 +1,4 @@
-//! Turns the journal entries that one host sends into lines of its day files, and keeps the host's [`State`] up to date.
+//! Turns the journal entries that one host sends into lines of its day files, and keeps the host's state up to date.
 //!
 //! A *gap* is a run of entries that left the host's journal before they were collected. A *relay* is a host that also receives
 //! syslog messages from *devices*, each of which gets a log of its own.
@@ -13,7 +13,7 @@ use crate::cursor::{self, Sequence, Verdict};
 use crate::export::{Entry, Field};
 use crate::report::{Report, printable};
 use crate::source::{MAX_NAMESPACES, is_valid_namespace};
-use crate::store::{DAY_SECONDS, Gap, HostEntry, OWN_LOG, State, Writer, day_of, is_valid_name};
+use crate::store::{DAY_SECONDS, Gap, HostEntry, OWN_LOG, Writer, day_of, is_valid_name};
 use crate::{Error, record};
 use dsau_base::hosts::HostName;
 
@@ -140,7 +140,10 @@ impl<'a> Ingest<'a> {
             set_namespace_cursor(&mut state.namespaces, &namespace, cursor);
         }
         if is_text && !entry.get(Field::Loss).is_empty() {
-            add_text_loss(state, entry, now);
+            let message = printable(&entry.get(Field::Message).to_str_lossy());
+            state.text_losses.retain(|(_, known)| *known != message);
+            state.text_losses.insert(0, (now.as_second(), message));
+            state.text_losses.truncate(MAX_TEXT_LOSSES);
         }
 
         state.newest = Some(time.as_microsecond());
@@ -203,14 +206,6 @@ impl<'a> Ingest<'a> {
         let is_free = is_valid_name(&name) && !is_file && !collected.contains(HostName::new(&name).short());
         (is_free && (logs.len() <= MAX_DEVICES || logs.contains_key(&name))).then_some(name)
     }
-}
-
-/// Records the host's message that lines of text logs were lost. The newest comes first.
-fn add_text_loss(state: &mut State, entry: &Entry, now: Timestamp) {
-    let message = printable(&entry.get(Field::Message).to_str_lossy());
-    state.text_losses.retain(|(_, known)| *known != message);
-    state.text_losses.insert(0, (now.as_second(), message));
-    state.text_losses.truncate(MAX_TEXT_LOSSES);
 }
 
 /// Beyond the limit, the namespace with the oldest last entry is forgotten.

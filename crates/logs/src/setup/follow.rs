@@ -135,24 +135,20 @@ impl Wizard<'_> {
             let Some(name) = stored_name else { continue };
             if !HostName::new(name).is_same_host(&client.name) {
                 let new_name = host::stored_name(&client.name);
-                self.rename_client(roster, name, &new_name)?;
+                // The old name may disappear from DNS, so clogd connects to the new one if that resolves.
+                if let Some(entry) = roster.hosts.iter_mut().find(|entry| entry.name == *name)
+                    && HostName::new(&entry.address).is_alike(name)
+                    && !addresses_of(&new_name).is_empty()
+                {
+                    entry.address = new_name.clone();
+                }
+                self.rename(roster, name, &new_name)?;
                 *name = new_name;
             }
             roster.machine(name).client = Some(self.remote.login(&client.name).to_string());
         }
         roster.save()?;
         Ok(stored_names)
-    }
-
-    fn rename_client(&mut self, roster: &mut Roster, old: &str, new: &str) -> Result<(), SetupError> {
-        // The old name may disappear from DNS, so clogd connects to the new one if that resolves.
-        if let Some(entry) = roster.hosts.iter_mut().find(|entry| entry.name == old)
-            && HostName::new(&entry.address).is_alike(old)
-            && !addresses_of(new).is_empty()
-        {
-            entry.address = new.to_string();
-        }
-        self.rename(roster, old, new)
     }
 
     /// Stops collecting from the hosts that have left the site, and revokes the collector's login there. As in csync, a host that

@@ -13,7 +13,7 @@ use dsau_base::text::error_text;
 
 use super::{MAX_NAMESPACES, is_valid_namespace};
 use crate::error::optional;
-use crate::record::PRIORITIES;
+use crate::record::{PRIORITIES, parse_priority};
 
 /// In the order of precedence.
 const CONFIG_DIRS: [&str; 5] = ["/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib"];
@@ -26,14 +26,6 @@ pub struct Journals {
     /// The namespaces whose journal can be read.
     pub namespaces: Vec<String>,
     pub problems: Vec<String>,
-}
-
-/// Each setting comes with the place where it is set.
-struct JournaldSettings {
-    /// `Storage`.
-    storage: Option<(String, String)>,
-    /// `MaxLevelStore`, as an index into [`PRIORITIES`].
-    level: Option<(usize, String)>,
 }
 
 fn names(dir: &Path) -> impl Iterator<Item = String> + use<> {
@@ -101,8 +93,9 @@ impl Journals {
         journals
     }
 
-    /// Reads the two settings with which journald can lose messages.
-    fn read_settings(&mut self, paths: &Paths, namespace: Option<&str>) -> JournaldSettings {
+    /// Reports the values of `Storage` and `MaxLevelStore` with which journald loses messages.
+    fn check_settings(&mut self, paths: &Paths, namespace: Option<&str>) {
+        // Find the value of each setting that is in force, and the place where it is set.
         let file = namespace.map_or("journald.conf".to_string(), |name| format!("journald@{name}.conf"));
         let mut storage = None;
         let mut level = None;
@@ -123,7 +116,7 @@ impl Journals {
                         storage = Some((value.to_string(), place()));
                     }
                     Some(("MaxLevelStore", value)) if in_journal_section => {
-                        if let Some(number) = priority(value) {
+                        if let Some(number) = parse_priority(value) {
                             level = Some((number, place()));
                         }
                     }
@@ -134,17 +127,12 @@ impl Journals {
 
         if namespace.is_none() {
             let words = fs::read_to_string(paths.at("/proc/cmdline")).unwrap_or_default();
-            let value = |word: &str| priority(word.strip_prefix("systemd.journald.max_level_store=")?);
+            let value = |word: &str| parse_priority(word.strip_prefix("systemd.journald.max_level_store=")?);
             if let Some(number) = words.split_whitespace().rev().find_map(value) {
                 level = Some((number, "the kernel command line".to_string()));
             }
         }
 
-        JournaldSettings { storage, level }
-    }
-
-    fn check_settings(&mut self, paths: &Paths, namespace: Option<&str>) {
-        let JournaldSettings { storage, level } = self.read_settings(paths, namespace);
         let journal = namespace.map_or("the journal".to_string(), |name| {
             format!("the journal namespace {name}")
         });
@@ -179,14 +167,6 @@ fn socket_problem(paths: &Paths) -> Option<String> {
         kind => kind == ErrorKind::ConnectionRefused,
     };
     is_closed.then(|| format!("journald does not listen on {SOCKET}; see 'systemctl status systemd-journald'"))
-}
-
-fn priority(value: &str) -> Option<usize> {
-    value
-        .parse()
-        .ok()
-        .filter(|number| *number < PRIORITIES.len())
-        .or_else(|| PRIORITIES.iter().position(|name| *name == value))
 }
 
 /// The main file and the drop-ins, in the order in which they apply.

@@ -107,7 +107,40 @@ impl Scan<'_> {
 
         // This comes first, because a copy may have the inode of a file that is gone.
         self.postpone_copies(&entries)?;
-        let lost = self.locate_all(&logs, &entries, &unlisted)?;
+
+        // Look for each followed file by its inode.
+        let mut by_inode: HashMap<u64, Vec<&Entry>> = HashMap::new();
+        for entry in &entries {
+            by_inode.entry(entry.metadata.ino()).or_default().push(entry);
+        }
+
+        let mut lost = Vec::new();
+        let mut result = Ok(());
+        for index in 0..self.files.len() {
+            let progress = &mut self.files[index].progress;
+            let same_inode = by_inode.get(&progress.inode).map_or(&[][..], Vec::as_slice);
+            if !logs.contains_key(&progress.log.path)
+                && let Some(log) = same_inode.iter().find_map(|entry| entry.log.as_ref())
+            {
+                progress.log.clone_from(log);
+            }
+
+            let is_wanted = logs.contains_key(&progress.log.path);
+            let is_listed = !progress.log.path.parent().is_some_and(|dir| unlisted.contains(dir));
+            if !is_wanted {
+                // It continues here when it is configured again.
+                self.files[index].content = None;
+            } else if is_listed {
+                match self.locate(index, same_inode, &entries) {
+                    Ok(true) => {}
+                    Ok(false) => lost.push(index),
+                    Err(changed) => result = Err(changed),
+                }
+            }
+        }
+        result?;
+
+        // Look for the other files by their content, and give up those that are gone.
         let mut gone = Vec::new();
         for index in lost {
             if !self.find_content(index, &entries)? {
@@ -118,6 +151,7 @@ impl Scan<'_> {
             self.give_up(index, &entries)?;
         }
 
+        // The files of a log that are still free are not followed yet.
         for entry in &entries {
             if let Some(log) = entry.log.as_ref()
                 && self.is_free(entry)
@@ -165,47 +199,6 @@ impl Scan<'_> {
             logs.remove(&path);
         }
         logs
-    }
-
-    /// Looks for each followed file by its inode. Returns the indices of those that were not found.
-    fn locate_all(
-        &mut self,
-        logs: &BTreeMap<PathBuf, TextLog>,
-        entries: &[Entry],
-        unlisted: &HashSet<PathBuf>,
-    ) -> Result<Vec<usize>, Changed> {
-        let mut by_inode: HashMap<u64, Vec<&Entry>> = HashMap::new();
-        for entry in entries {
-            by_inode.entry(entry.metadata.ino()).or_default().push(entry);
-        }
-
-        let mut lost = Vec::new();
-        let mut result = Ok(());
-        for index in 0..self.files.len() {
-            let progress = &mut self.files[index].progress;
-            let same_inode = by_inode.get(&progress.inode).map_or(&[][..], Vec::as_slice);
-            if !logs.contains_key(&progress.log.path)
-                && let Some(log) = same_inode.iter().find_map(|entry| entry.log.as_ref())
-            {
-                progress.log.clone_from(log);
-            }
-
-            let is_wanted = logs.contains_key(&progress.log.path);
-            let is_listed = !progress.log.path.parent().is_some_and(|dir| unlisted.contains(dir));
-            if !is_wanted {
-                // It continues here when it is configured again.
-                self.files[index].content = None;
-            } else if is_listed {
-                match self.locate(index, same_inode, entries) {
-                    Ok(true) => {}
-                    Ok(false) => lost.push(index),
-                    Err(changed) => result = Err(changed),
-                }
-            }
-        }
-
-        result?;
-        Ok(lost)
     }
 
     /// The files of the logs' directories, oldest first and current files last, and the directories that cannot be read.

@@ -1,8 +1,7 @@
 //! Runs the agent for cfrun(8) and sends its output line by line.
 
 use std::io;
-use std::path::Path;
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, Instant, SystemTime};
 
 use bstr::{BStr, BString, ByteSlice};
@@ -42,6 +41,7 @@ impl Connection<'_> {
             return self.refuse(id, RequestRefusal::request(Code::Refused, exec::REFUSED, log));
         }
 
+        // Start the agent, or open the transcript of the earlier run.
         let state = Paths::from_env().state();
         let mut started = SystemTime::now();
         let is_earlier = matches!(run, RunName::Earlier(_));
@@ -71,19 +71,7 @@ impl Connection<'_> {
             self.send_line(id, &line)?;
         }
 
-        self.relay_output(id, &events, &mark, started, &state, program.as_ref())
-    }
-
-    /// Sends the agent's lines until it ends. Lines that begin with `mark` make up its report, which is sent at the end.
-    fn relay_output(
-        &mut self,
-        id: u32,
-        events: &Receiver<AgentEvent>,
-        mark: &str,
-        started: SystemTime,
-        state: &Path,
-        program: &BStr,
-    ) -> io::Result<()> {
+        // Send the agent's lines until it ends. Lines that begin with the mark make up its report, which is sent at the end.
         let mut report = Vec::new();
         let mut unsent_since: Option<Instant> = None;
         loop {
@@ -119,18 +107,18 @@ impl Connection<'_> {
                     }
                     self.reply(id, &Reply::Exit { status })?;
                     self.channel.flush()?;
-                    Transcript::remove(state, mark);
+                    Transcript::remove(&state, &mark);
                     return Ok(());
                 }
                 Ok(AgentEvent::Killed) => return self.refuse_resume(id, "the agent ended without a result"),
-                Ok(AgentEvent::Failed(error)) => return self.refuse_start(id, program, &error),
+                Ok(AgentEvent::Failed(error)) => return self.refuse_start(id, program.as_ref(), &error),
                 Err(RecvTimeoutError::Timeout) if unsent_since.is_some() => {}
                 Err(RecvTimeoutError::Timeout) => {
                     self.reply(id, &Reply::Alive)?;
                     self.channel.flush()?;
                 }
                 Err(RecvTimeoutError::Disconnected) => {
-                    return self.refuse_start(id, program, &io::Error::other("the agent exited unexpectedly"));
+                    return self.refuse_start(id, program.as_ref(), &io::Error::other("the agent exited unexpectedly"));
                 }
             }
         }
