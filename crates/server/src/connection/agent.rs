@@ -21,7 +21,8 @@ use dsau_transfer::wire::{self, Code, Reply};
 const MAX_DELAY: Duration = Duration::from_millis(10);
 
 impl Connection<'_> {
-    /// The program must be admitted to the client like a file.
+    /// Starts the agent, or picks up a run that an earlier connection started, and relays its output. The access rules must admit
+    /// the agent's program to the client, as they must a file.
     pub(super) fn run_agent(
         &mut self,
         config: &Config,
@@ -40,6 +41,7 @@ impl Connection<'_> {
             return self.refuse(id, RequestRefusal::request(Code::Refused, exec::REFUSED, log));
         }
 
+        // Start the agent, or open the transcript of the earlier run.
         let state = Paths::from_env().state();
         let mut started = SystemTime::now();
         let is_earlier = matches!(run, RunName::Earlier(_));
@@ -69,15 +71,20 @@ impl Connection<'_> {
             self.send_line(id, &line)?;
         }
 
+        // Send the agent's lines until it ends. Lines that begin with the mark make up its report, which is sent at the end.
         let mut report = Vec::new();
         let mut unsent_since: Option<Instant> = None;
         loop {
-            if unsent_since.take_if(|since| since.elapsed() >= MAX_DELAY).is_some() {
+            if unsent_since.is_some_and(|since| since.elapsed() >= MAX_DELAY) {
+                unsent_since = None;
                 self.channel.flush()?;
             }
-            match events
-                .recv_timeout(unsent_since.map_or(ALIVE_INTERVAL, |since| MAX_DELAY.saturating_sub(since.elapsed())))
-            {
+
+            let timeout = match unsent_since {
+                Some(since) => MAX_DELAY.saturating_sub(since.elapsed()),
+                None => ALIVE_INTERVAL,
+            };
+            match events.recv_timeout(timeout) {
                 Ok(AgentEvent::Line(line)) => {
                     if let Some(piece) = line.strip_prefix(mark.as_bytes()) {
                         let piece = piece.strip_prefix(b" ").unwrap_or(piece);
@@ -90,7 +97,9 @@ impl Connection<'_> {
                     unsent_since.get_or_insert_with(Instant::now);
                 }
                 Ok(AgentEvent::Exit(status)) => {
-                    if let Some(summary) = self.session.fleet().then(|| exec::run_summary(started)).flatten() {
+                    if self.session.fleet()
+                        && let Some(summary) = exec::run_summary(started)
+                    {
                         self.reply(id, &Reply::Ran(summary))?;
                     }
                     if self.session.reports() && !report.is_empty() {
@@ -132,7 +141,9 @@ impl Connection<'_> {
     }
 
     fn send_line(&mut self, id: u32, line: &[u8]) -> io::Result<()> {
-        line.chunks(wire::MAX_TEXT)
-            .try_for_each(|piece| self.reply(id, &Reply::Line(piece.into())))
+        for piece in line.chunks(wire::MAX_TEXT) {
+            self.reply(id, &Reply::Line(piece.into()))?;
+        }
+        Ok(())
     }
 }
