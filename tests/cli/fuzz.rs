@@ -11,7 +11,7 @@ use dsau::fsx::{Entry, Kind, Select};
 use dsau::wire::{ByteRange, FileRequest, Hello, Reply, Request};
 use proptest::prelude::*;
 
-use crate::malformed;
+use crate::cfservd::malformed;
 
 /// All files of the corpus of a target, sorted.
 fn corpus(target: &str) -> Vec<PathBuf> {

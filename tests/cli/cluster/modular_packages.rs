@@ -7,8 +7,8 @@ use std::process::Command;
 use dsau::cluster::package::{NodeRequest, answer};
 use dsau::sys::Paths;
 
-use crate::cluster_package::holdings::scenario;
-use crate::cluster_package::{Node, alive, apply, install_engine};
+use super::cmserviced::holdings::scenario;
+use super::cmserviced::{Node, alive, apply, install_engine};
 use support::wait_for;
 
 const HEAD: &str = "package_name csync\nnode_name *\nscript_log_file @/var/adm/cmcluster/log/csync.log\n";
@@ -118,7 +118,7 @@ fn services_come_and_go_without_a_restart() {
     assert_eq!(change(&node, &format!("{ONE}service_restart 1\n{two}")), None);
     let (second, _) = node.started(2);
     assert!(alive(one));
-    crate::cluster_package::end(one);
+    super::cmserviced::end(one);
     let (restarted, _) = node.started(3);
     assert_eq!(change(&node, &two), None);
     assert!(!alive(restarted) && alive(second) && !node.told_of_failure());

@@ -6,13 +6,13 @@ mod upgrade;
 
 use support::policy::PolicyFixture;
 
-/// Runs a script after `packages/machine.sh`, and returns what it prints. In it, `agent RULES [OPTION...]` runs the agent and
+/// Runs a script after `machine.sh`, and returns what it prints. In it, `agent RULES [OPTION...]` runs the agent and
 /// prints its exit status; `$control` has further lines of `control:`.
 fn run(programs: &[&str], script: &str) -> Option<Transcript> {
     if !testkit::has(&[&["root"], programs].concat()) {
         return None;
     }
-    let machine = support::project().join("tests/cli/packages/machine.sh");
+    let machine = support::project().join("tests/cli/cfagent/actions/packages/machine.sh");
     let script = format!("exec 2>&1\n. '{}'\n{script}\necho end", machine.display());
     let said = PolicyFixture::new().apart("-mpf", &script, &[], "")?;
     assert!(said.has("end"), "{}{}", said.out.join("\n"), said.err);

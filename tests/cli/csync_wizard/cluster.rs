@@ -5,8 +5,8 @@ use std::fs;
 use dsau::diag::Exit;
 use dsau::wizard::{Action, Answers};
 
-use crate::wizard_crash::{NEVER, killed};
-use crate::wizard_life::{enable, staged, write_draft};
+use super::kills::{NEVER, killed};
+use super::maintenance::{enable, staged, write_draft};
 use support::output::words;
 use support::wizard::Site;
 use support::wizard_cluster::{MEMBERS, PACKAGE};

@@ -1,6 +1,12 @@
 //! What becomes of a policy that is broken, or arrives in parts: the last good one runs, and it is a whole one.
 
-use super::*;
+use std::fs;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use support::agent::Client;
 
 #[test]
 fn a_new_policy_that_does_not_parse_is_told_and_the_last_good_one_runs() {

@@ -1,18 +1,13 @@
-//! `cfagent` as a user runs it, each in a root of its own (`DSAU_ROOT`).
-
-mod dry;
-mod events;
-mod generations;
-mod strays;
+//! Whole runs of `cfagent`: their output, order, locks and exit status.
 
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
-use support::agent::{Client, Ran, tree};
+use support::agent::Client;
 
 /// The policy of the golden transcript, as far as its actions are files, links and copy.
 const GOLDEN: &str = r"

@@ -9,7 +9,7 @@ use dsau::sys::Paths;
 use dsau::tls::{Deadline, Identity, ServerStream};
 use dsau::wire::{self, Code, Reply};
 
-use crate::large::{Proxy, noise};
+use super::large_files::{Proxy, noise};
 use support::agent_once::{self, Said};
 use support::output;
 use support::server::Host;

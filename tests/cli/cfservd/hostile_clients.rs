@@ -19,8 +19,8 @@ use nix::sched::{CloneFlags, unshare};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrStorage, bind};
 
-use crate::confined::children;
-use crate::malformed::{self, Request};
+use super::malformed::{self, Request};
+use super::privilege_separation::children;
 use support::server::{Host, Master};
 
 const SERVER: &str = "127.0.0.1";

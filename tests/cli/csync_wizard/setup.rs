@@ -1,4 +1,4 @@
-//! `csync_wizard` as a user runs it: a master and its clients in one directory (`wizard_site`).
+//! Setting up a master and its clients, by the menu, by options and from an answer file.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;

@@ -1,6 +1,8 @@
 //! What killed runs left under temporary names goes with the next run that has to do with the directory.
 
-use super::*;
+use std::fs;
+
+use support::agent::Client;
 
 /// Of a process that there cannot be: the highest number Linux can give is 2^22.
 const LEFT: &str = ".dsau-new.4194305-0123456789abcdef";

@@ -1,6 +1,9 @@
 //! `-n` and `--diff`: what every action says it would do, and that it does not.
 
-use super::*;
+use std::fs;
+use std::os::unix::fs::symlink;
+
+use support::agent::{Client, tree};
 
 /// A policy in which every action has something to do.
 const EVERYTHING: &str = "

@@ -1,10 +1,12 @@
 //! `--json`: what programs are told of a run, and what is remembered of it.
 
+use std::fs;
 use std::io::BufRead;
+use std::os::unix::ffi::OsStrExt;
+use std::process::Stdio;
 
 use serde_json::Value;
-
-use super::*;
+use support::agent::{Client, Ran};
 
 /// A run with `--json`: its events. Standard output must be nothing but JSON.
 fn events(lab: &Client, args: &[&str]) -> (Ran, Vec<Value>) {

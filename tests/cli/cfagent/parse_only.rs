@@ -1,4 +1,4 @@
-//! `cfagent -p`: checking a policy without doing anything. The rest of cfagent is in `cfagent.rs`.
+//! `cfagent -p`: checking a policy without doing anything.
 
 use std::fs;
 use std::path::Path;

@@ -686,7 +686,7 @@ fn csync_node() -> Node {
     // The mount point must not be created on this machine.
     node.script("opt/dsau/sbin/mkdir", "#!/bin/sh\n");
     node.script("opt/dsau/sbin/fuser", "#!/bin/sh\necho fuser >>@/steps\n");
-    let template = include_str!("../../share/templates/serviceguard/csync.script.template");
+    let template = include_str!("../../../../share/templates/serviceguard/csync.script.template");
     let values = [
         ("VOL_GRP", "/dev/vgcsync"),
         ("LOG_VOL", "/dev/vgcsync/lvol1"),

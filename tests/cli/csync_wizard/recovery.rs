@@ -5,8 +5,8 @@ use std::fs;
 use dsau::diag::Exit;
 use nix::fcntl::{Flock, FlockArg};
 
-use crate::wizard_cluster::{again, available, highly_available, types};
-use crate::wizard_crash::{NEVER, killed};
+use super::cluster::{again, available, highly_available, types};
+use super::kills::{NEVER, killed};
 use support::output::words;
 use support::wizard::Site;
 use support::wizard_cluster::MEMBERS;

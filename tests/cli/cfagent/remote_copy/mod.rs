@@ -1,0 +1,7 @@
+//! `copy:` from a real `cfservd` on loopback.
+
+mod change_detection;
+mod compression;
+mod faults;
+mod large_files;
+mod system_calls;

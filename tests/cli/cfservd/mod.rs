@@ -1,0 +1,7 @@
+//! `cfservd` on loopback.
+
+mod client_records;
+mod hostile_clients;
+pub(crate) mod malformed;
+mod privilege_separation;
+mod requests;

@@ -1,0 +1,4 @@
+//! `cfshow` on a host and on a master.
+
+mod fleet;
+mod local_state;

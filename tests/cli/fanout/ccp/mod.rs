@@ -1,0 +1,4 @@
+//! `ccp`, which copies files to and from many hosts.
+
+mod copies;
+mod retry;

@@ -1,0 +1,10 @@
+//! The fan-out tools, with a stand-in for ssh (`support::fake_ssh`).
+
+mod ccollate;
+mod ccp;
+mod cexec;
+mod chosts;
+mod csshsetup;
+mod pipelines;
+mod spellings;
+mod system_tools;
