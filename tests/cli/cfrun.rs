@@ -7,6 +7,7 @@ use assert_cmd::Command;
 use predicates::prelude::*;
 
 use support::server::{Host, Master, free_port};
+use support::site::start_client;
 use support::user;
 
 const AGENT: &str = "#!/bin/sh\necho \"agent: $*\"\necho\necho second\n";
@@ -18,15 +19,7 @@ fn caller() -> Host {
 
 /// A host whose agent is a script and may be started by the caller.
 fn called(caller: &Host, address: &str, users: &str) -> Master {
-    let host = Host::new(address);
-    let agent = host.write("bin/agent", AGENT);
-    support::write_program(agent, AGENT);
-    host.meets(caller);
-    let policy = format!(
-        "control:\n cfrunCommand = ( $ROOT/bin/agent )\n AllowUsers = ( {users} )\n BindToInterface = ( {address} )\n \
-         AllowMultipleConnectionsFrom = ( 127. )\nadmit:\n $ROOT/bin/agent 127.0.0.2\n"
-    );
-    Master::start(host, &policy)
+    start_client(caller, address, users, AGENT)
 }
 
 fn hosts(caller: &Host, lines: &str) {

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use dsau::sys::Paths;
-use support::wizard::Site;
+use support::wizard::WizardSite;
 use support::{agent_once, clock};
 
 fn main() {
@@ -31,7 +31,7 @@ fn agent(root: &str, policy: &str, port: u16) {
 
 /// Runs the wizard of the site in `top`, which kills this process at the event with that number.
 fn wizard(top: &Path, event: usize, input: &str) {
-    let mut site = Site::at(top);
+    let mut site = WizardSite::at(top);
     site.die = Some(event);
     let (_, screen) = match input {
         "undo" => {

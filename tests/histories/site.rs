@@ -26,7 +26,8 @@ pub struct Output {
     pub text: String,
 }
 
-pub struct Site {
+/// A site with real agents whose state can be saved and restored, so that histories share their first steps.
+pub struct SnapshotSite {
     /// The machines are in its directory `now`, and the snapshots beside that.
     dir: tempfile::TempDir,
     /// The third byte of its addresses.
@@ -66,11 +67,11 @@ fn must(command: &mut Command) {
     assert!(output.status.success(), "{command:?}: {output:?}");
 }
 
-impl Site {
+impl SnapshotSite {
     /// A strict site with staging and secrets. Its hosts have not run yet.
-    pub fn new(tree: &Tree) -> Site {
+    pub fn new(tree: &Tree) -> SnapshotSite {
         static SUBNETS: AtomicU8 = AtomicU8::new(0);
-        let mut site = Site {
+        let mut site = SnapshotSite {
             dir: support::new_root(),
             subnet: SUBNETS.fetch_add(1, Ordering::Relaxed),
             servers: [None, None, None],
@@ -410,7 +411,7 @@ impl Site {
     }
 }
 
-impl Drop for Site {
+impl Drop for SnapshotSite {
     fn drop(&mut self) {
         self.stop_all();
     }

@@ -5,7 +5,7 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::site::{HOSTS, Output, Site, parse_files};
+use crate::site::{HOSTS, Output, SnapshotSite, parse_files};
 use crate::step::{Disturbance, Pace, Step};
 use crate::tree::{Files, SERVICES, Tree};
 
@@ -98,7 +98,7 @@ pub struct Outcome {
 }
 
 pub struct World {
-    site: Site,
+    site: SnapshotSite,
     pub past: Past,
 }
 
@@ -160,7 +160,7 @@ impl World {
     pub fn new() -> World {
         let tree = Tree::initial();
         World {
-            site: Site::new(&tree),
+            site: SnapshotSite::new(&tree),
             past: Past {
                 count: 0,
                 versions: vec![(tree.clone(), tree.clone())],

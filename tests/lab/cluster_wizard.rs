@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::master_daily::Site;
+use crate::master_daily::DailyMaster;
 use support::lab::Lab;
 
 pub const MEMBERS: [&str; 3] = ["n1", "n2", "n3"];
@@ -105,7 +105,7 @@ fn highly_available_master_is_set_up_or_taken_back() {
     fails(&lab, ANSWERS, "the package csync is running on n2, not on this system");
     lab.wait("n2", "test -e /var/opt/dsau/cfengine_master/inputs/cf.main");
     lab.ok("client1", "cfagent --no-splay --no-lock");
-    Site::new(&lab, "n2", true).daily_work(true);
+    DailyMaster::new(&lab, "n2", true).daily_work(true);
 }
 
 #[test]

@@ -3,7 +3,8 @@
 mod roles;
 mod units;
 
-use support::lab::{Lab, Ran};
+use support::lab::Lab;
+use support::lab_site::LabSite;
 
 const STAGED: &str = "--enable files --enable staging";
 const STRICT: &str = "--enable files --enable staging --enable strict --enable secrets";
@@ -15,64 +16,32 @@ const PRELUDE: &str = r#"set -e; cd /var/opt/dsau/cfengine_master
     web() { echo "classes: any:: web = ( $* )" >inputs/cf.groups; }"#;
 const FROM: &str = "$(masterdir)/templates/file server=$(policyhost)";
 
-struct Site(Lab);
+fn site_on(lab: Lab, options: &str) -> LabSite {
+    let site = LabSite::new(lab, options, PRELUDE);
+    site.ok(
+        "web client1; rules 'control:'; put templates/file text; echo 'import: any:: cf.groups cf.rules' >>inputs/cf.main",
+    );
+    site
+}
 
-impl Site {
-    fn on(lab: Lab, options: &str) -> Site {
-        lab.ok("master", &format!("csync_wizard {options} client1"));
-        let site = Site(lab);
-        site.ok(
-            "web client1; rules 'control:'; put templates/file text; echo 'import: any:: cf.groups cf.rules' >>inputs/cf.main",
-        );
-        site
-    }
+fn new_site(options: &str) -> Option<LabSite> {
+    Some(site_on(Lab::trusted(2)?, options))
+}
 
-    fn new(options: &str) -> Option<Site> {
-        Some(Site::on(Lab::trusted(2)?, options))
-    }
-
-    fn with_systemd() -> Option<Site> {
-        let lab = Lab::of(&["master", "client1:systemd"])?;
-        let key = lab.ok(
-            "master",
-            "ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519; cat /root/.ssh/id_ed25519.pub",
-        );
-        lab.write("client1", "/root/.ssh/authorized_keys", key);
-        lab.ok("master", "ssh-keyscan -t ed25519 client1 >/root/.ssh/known_hosts");
-        Some(Site::on(lab, STRICT))
-    }
-
-    fn master(&self, line: &str) -> Ran {
-        self.0.sh("master", &format!("{PRELUDE}\n{line}"))
-    }
-
-    #[track_caller]
-    fn ok(&self, line: &str) -> String {
-        let ran = self.master(line);
-        assert_eq!(ran.code, 0, "{line}\n{}", ran.all());
-        ran.all()
-    }
-
-    #[track_caller]
-    fn push(&self, edit: &str) -> String {
-        self.ok(&format!("{edit}\ncfrun --exit-status --allow-deletions"))
-    }
-
-    #[track_caller]
-    fn client(&self, line: &str) -> String {
-        self.0.ok("client1", &format!("set -e; {line}"))
-    }
-
-    /// The names in /srv on the client.
-    #[track_caller]
-    fn files(&self) -> String {
-        self.client("ls /srv | xargs").trim().into()
-    }
+fn site_with_systemd() -> Option<LabSite> {
+    let lab = Lab::of(&["master", "client1:systemd"])?;
+    let key = lab.ok(
+        "master",
+        "ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519; cat /root/.ssh/id_ed25519.pub",
+    );
+    lab.write("client1", "/root/.ssh/authorized_keys", key);
+    lab.ok("master", "ssh-keyscan -t ed25519 client1 >/root/.ssh/known_hosts");
+    Some(site_on(lab, STRICT))
 }
 
 #[test]
 fn rollback_names_the_secrets_that_a_host_has_seen() {
-    let Some(site) = Site::new(STRICT) else { return };
+    let Some(site) = new_site(STRICT) else { return };
     site.push("web nobody; secret master_files/web/srv/key the-key");
     site.push("web client1");
     assert_eq!(site.files(), "key");
@@ -84,7 +53,7 @@ fn rollback_names_the_secrets_that_a_host_has_seen() {
 
 #[test]
 fn former_group_takes_its_files_and_secrets_along() {
-    let Some(site) = Site::new(STRICT) else { return };
+    let Some(site) = new_site(STRICT) else { return };
     site.client("echo own >/srv/adopted");
     site.push(&format!(
         "put master_files/web/srv/dir/file text; put master_files/web/srv/adopted text; put master_files/web/srv/edited text
@@ -124,7 +93,7 @@ fn former_group_takes_its_files_and_secrets_along() {
 
 #[test]
 fn other_site_lists_what_a_strict_one_removes() {
-    let Some(site) = Site::new(STAGED) else { return };
+    let Some(site) = new_site(STAGED) else { return };
     site.push("put master_files/web/srv/file text; rules 'control: actionsequence = ( users ) users: web:: deploy'");
     // It learns of the change by a scheduled run.
     site.client("/sbin/init.d/cfservd stop");
@@ -143,7 +112,7 @@ fn other_site_lists_what_a_strict_one_removes() {
 
 #[test]
 fn only_the_revision_removes_a_file() {
-    let Some(site) = Site::new(STRICT) else { return };
+    let Some(site) = new_site(STRICT) else { return };
     site.client("touch /root/on");
     site.push(&format!(
         "put master_files/flag/srv/classdir text; echo 'copy: {FROM} dest=/srv/imported' >inputs/cf.flag
@@ -158,7 +127,7 @@ fn only_the_revision_removes_a_file() {
 
 #[test]
 fn mistake_or_another_action_removes_nothing() {
-    let Some(site) = Site::new(STRICT) else { return };
+    let Some(site) = new_site(STRICT) else { return };
     let key = site.ok("cat /root/.ssh/id_ed25519.pub | tee templates/keys");
     site.client("useradd -m ops; install -d -o ops /home/ops/.ssh");
     site.push(&format!(
@@ -186,7 +155,7 @@ fn mistake_or_another_action_removes_nothing() {
 
 #[test]
 fn unit_is_stopped_before_its_file_goes() {
-    let Some(site) = Site::with_systemd() else { return };
+    let Some(site) = site_with_systemd() else { return };
     let unit = "$'[Service]\\nExecStart=/bin/sleep 7777\\n[Install]\\nWantedBy=multi-user.target'";
     site.client(&format!(
         "echo {unit} | sed s/7777/8888/ >/etc/systemd/system/foreign.service; systemctl daemon-reload"
@@ -208,7 +177,7 @@ fn unit_is_stopped_before_its_file_goes() {
 
 #[test]
 fn unit_without_a_rule_is_stopped_before_its_script_goes() {
-    let Some(site) = Site::with_systemd() else { return };
+    let Some(site) = site_with_systemd() else { return };
     site.push(
         "put master_files/web/etc/systemd/system/own.service $'[Service]\\nExecStart=/bin/sleep 7777\\nExecStop=/bin/sh /srv/stop'
         put master_files/web/srv/stop 'touch /run/stopped'; put master_files/web/srv/other text",
@@ -221,7 +190,7 @@ fn unit_without_a_rule_is_stopped_before_its_script_goes() {
 
 #[test]
 fn retired_service_and_its_account_come_back() {
-    let Some(site) = Site::with_systemd() else { return };
+    let Some(site) = site_with_systemd() else { return };
     site.push(
         "put master_files/web/etc/systemd/system/own.service $'[Service]\\nUser=own\\nExecStart=/bin/sleep 7777'
         put master_files/web/srv/own one; rules 'users: web:: own state=present later services: web:: own state=running'",
@@ -239,7 +208,7 @@ fn retired_service_and_its_account_come_back() {
 
 #[test]
 fn group_that_outlasts_a_rollback_is_listed() {
-    let Some(site) = Site::new(STRICT) else { return };
+    let Some(site) = new_site(STRICT) else { return };
     site.push("rules 'users: web:: anna groups=users'");
     site.push("sed -i 's/anna groups=users/&,sudo/' inputs/cf.*");
     site.ok("cfrun --rollback && cfshow --fleet | grep 'user anna in group sudo'");
@@ -249,7 +218,7 @@ fn group_that_outlasts_a_rollback_is_listed() {
 
 #[test]
 fn file_that_was_not_undone_fails_its_host_until_dismissed() {
-    let Some(site) = Site::new(STRICT) else { return };
+    let Some(site) = new_site(STRICT) else { return };
     site.push("");
     site.push("rules 'editfiles: web:: { /etc/fstab AppendIfNoSuchLine \"# pushed\" }'");
     site.client("echo '# local' >>/etc/fstab");
@@ -267,7 +236,7 @@ fn file_that_was_not_undone_fails_its_host_until_dismissed() {
 
 #[test]
 fn subgroup_wins_and_other_ties_stop_the_push() {
-    let Some(site) = Site::new(STRICT) else { return };
+    let Some(site) = new_site(STRICT) else { return };
     site.push(
         "rules 'classes: zone = ( web ) area = ( zone ) other = ( client1 )'; put master_files/all/srv/value.cftemplate '{{role}}'
         for group in web zone area; do put master_files/$group/srv/file $group; put values/$group.toml \"role = '$group'\"; done
@@ -290,7 +259,7 @@ fn subgroup_wins_and_other_ties_stop_the_push() {
 
 #[test]
 fn listed_name_outlasts_host_name_and_host_table() {
-    let Some(site) = Site::new(STRICT) else { return };
+    let Some(site) = new_site(STRICT) else { return };
     site.push("put master_files/all/srv/name.cftemplate general; put master_files/web/srv/name.cftemplate '{{host}}'");
     site.client(
         "hostname dhcp-7; echo 127.0.0.1 localhost >/etc/hosts; sed -i 's/^hosts:.*/hosts: files/' /etc/nsswitch.conf",
@@ -310,7 +279,7 @@ fn listed_name_outlasts_host_name_and_host_table() {
 
 #[test]
 fn host_that_goes_by_another_name_is_named_elsewhere() {
-    let Some(site) = Site::new(STAGED) else { return };
+    let Some(site) = new_site(STAGED) else { return };
     site.client("hostname dhcp-7");
     assert!(site.push("").contains("calls itself dhcp-7"));
     assert!(site.ok("cfshow --fleet").contains("calls itself dhcp-7"));
@@ -318,7 +287,7 @@ fn host_that_goes_by_another_name_is_named_elsewhere() {
 
 #[test]
 fn push_names_a_stale_address() {
-    let Some(site) = Site::new("--enable staging --enable roaming") else {
+    let Some(site) = new_site("--enable staging --enable roaming") else {
         return;
     };
     assert!(!site.push("").contains("has moved"));
@@ -336,7 +305,7 @@ fn push_names_a_stale_address() {
 
 #[test]
 fn rollback_reloads_for_a_file_that_needs_no_restart() {
-    let Some(site) = Site::with_systemd() else { return };
+    let Some(site) = site_with_systemd() else { return };
     site.push(
         "put master_files/web/etc/systemd/system/own.service $'[Service]\\nExecStart=/bin/sleep 7777\\nExecReload=/bin/cp /srv/soft /run/loaded'
         put master_files/web/srv/soft one; put master_files/web/srv/hard one
@@ -355,7 +324,7 @@ fn rollback_reloads_for_a_file_that_needs_no_restart() {
 
 #[test]
 fn clone_and_unlisted_host_get_nothing() {
-    let Some(site) = Site::new(STRICT) else { return };
+    let Some(site) = new_site(STRICT) else { return };
     let refused = "cfagent -q -K --exit-status && exit 1; grep old /srv/file";
     site.push("put master_files/all/srv/file old");
     site.client("cp /etc/machine-id /root; printf '%032d\\n' 1 >/etc/machine-id");
@@ -369,7 +338,7 @@ fn clone_and_unlisted_host_get_nothing() {
 
 #[test]
 fn push_asks_before_it_takes_the_recorded_login() {
-    let Some(site) = Site::new(STRICT) else { return };
+    let Some(site) = new_site(STRICT) else { return };
     site.push("put master_files/web/etc/sudoers.d/ops 'ops ALL=(ALL) ALL'; sed -i '/^client1/s/$/ # ssh user ops/' inputs/cfrun.hosts");
     assert_ne!(site.master("web nobody; cfrun").code, 0);
     site.client("test -e /etc/sudoers.d/ops");
@@ -379,7 +348,7 @@ fn push_asks_before_it_takes_the_recorded_login() {
 
 #[test]
 fn removal_revokes_first_and_cleans_when_repeated() {
-    let Some(site) = Site::new(STRICT) else { return };
+    let Some(site) = new_site(STRICT) else { return };
     site.push("secret values/web/password the-password");
     site.client("mv /root/.ssh/authorized_keys /root");
     assert!(
@@ -403,7 +372,7 @@ fn wizard_follows_routes_and_ssh_config() {
         ip -4 addr flush eth0; ip addr add 192.0.2.15/24 dev eth0; ip addr add 10.78.1.1/16 dev eth0
         cd /root/.ssh; mv id_ed25519 site; printf 'Host client1\\n IdentityFile ~/.ssh/site\\n' >config; cexec --mux-exit; :",
     );
-    let site = Site::on(lab, STAGED);
+    let site = site_on(lab, STAGED);
     site.push("put master_files/all/srv/peers.cftemplate '{{#each members.all}}{{address}} {{/each}}'");
     assert_eq!(site.client("cat /srv/peers"), "10.78.1.2 10.78.1.1 \n");
     site.ok("cexec --mux-exit || :; csync_wizard --check");

@@ -1,5 +1,5 @@
 //! One suite of daily work that runs unchanged on every form of master: single, highly available and converted, with and without
-//! staging. A feature that administrators use daily gets a step in [`Site::daily_work`].
+//! staging. A feature that administrators use daily gets a step in [`DailyMaster::daily_work`].
 
 use serde_json::Value;
 
@@ -17,7 +17,7 @@ const SLOW_PACKAGE: &str = r"set -e; rm -rf /etc/apt/sources.list.d/* /var/lib/a
 const SERVER_PID: &str = "cat /var/opt/dsau/cfengine/cfservd.pid";
 
 /// A master on the members of [`cluster`], whose client is client1.
-pub struct Site<'a> {
+pub struct DailyMaster<'a> {
     lab: &'a Lab,
     /// The machine that is the master now.
     owner: &'static str,
@@ -27,9 +27,9 @@ pub struct Site<'a> {
     round: u32,
 }
 
-impl<'a> Site<'a> {
+impl<'a> DailyMaster<'a> {
     pub fn new(lab: &'a Lab, owner: &'static str, is_package: bool) -> Self {
-        Site {
+        DailyMaster {
             lab,
             owner,
             is_package,
@@ -355,7 +355,7 @@ impl<'a> Site<'a> {
 #[ignore = "takes minutes; run with --ignored"]
 fn single_and_converted_masters_do_the_same_work() {
     let Some(lab) = cluster() else { return };
-    let mut site = Site::new(&lab, "n1", false);
+    let mut site = DailyMaster::new(&lab, "n1", false);
     site.ok("csync_wizard client1");
     site.daily_work(false);
 
@@ -389,7 +389,7 @@ fn alerts(lab: &Lab, nodes: &[&str]) -> String {
 #[ignore = "takes minutes; run with --ignored"]
 fn members_watch_the_master() {
     let Some(lab) = cluster() else { return };
-    let mut site = Site::new(&lab, "n1", true);
+    let mut site = DailyMaster::new(&lab, "n1", true);
     lab.write("n1", "/root/answers", ANSWERS);
     site.ok(&format!(
         r#"set -e; csync_wizard -f /root/answers

@@ -23,7 +23,7 @@ echo 'shellcommands: web:: "/bin/echo $(db_password); /bin/false" unless="/bin/f
 echo 'control: any:: FleetAlertCommand = ( "/usr/bin/tee /root/alert" )' >>inputs/cf.site
 "#;
 
-struct Site<'a> {
+struct NginxSite<'a> {
     lab: &'a Lab,
     master: &'a str,
 }
@@ -38,7 +38,7 @@ fn prepare(lab: &Lab) {
     }
 }
 
-impl Site<'_> {
+impl NginxSite<'_> {
     /// Keeps all output in /root/output.
     #[track_caller]
     fn ok(&self, line: &str) -> String {
@@ -196,7 +196,7 @@ fn example_works_on_a_single_master() {
     lab.install_askpass("master");
     lab.ok("master", &format!("{LOGINS} lb web[1-3]"));
     let (lab, master) = (&lab, "master");
-    let site = Site { lab, master };
+    let site = NginxSite { lab, master };
     site.set_up("csync_wizard --enable files --enable staging --enable secrets lb web1 web2");
     site.work(&[]);
 }
@@ -220,9 +220,9 @@ fn example_works_after_a_failover_of_the_master() {
     lab.write("n1", "/root/answers", answers);
     let wizard = "csync_wizard -f /root/answers; csync_wizard --enable files --enable staging --enable secrets";
     let lab = &lab;
-    Site { lab, master: "n1" }.set_up(wizard);
+    NginxSite { lab, master: "n1" }.set_up(wizard);
     lab.ok("n1", "cmhaltpkg csync && cmrunpkg -n n2 csync && cmmodpkg -e csync");
-    Site { lab, master: "n2" }.work(&["n1"]);
+    NginxSite { lab, master: "n2" }.work(&["n1"]);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The first run of a host, and the owners and types of its golden files, on strict sites and others.
 
-use support::lab::{Lab, Ran};
+use support::lab::Lab;
+use support::lab_site::LabSite;
 
 const STAGED: &str = "--enable files --enable staging";
 /// Without the schedule, whose runs would repair what a push has left.
@@ -23,64 +24,24 @@ const SHOP: &str = r#"put etc/apt/sources.list.d/site.list 'deb [trusted=yes] fi
         editfiles: client1:: { /etc/shopd.conf ReplaceAll "=1" With "=2" }'"#;
 const SHOP_WORKS: &str = "runuser -u shopd cp /srv/shop/key /srv/data; grep port=2 /srv/conf";
 
-struct Site(Lab);
-
-impl Site {
-    fn new(options: &str) -> Option<Site> {
-        let lab = Lab::trusted(2)?;
-        lab.ok("master", &format!("csync_wizard {options} client1"));
-        Some(Site(lab))
-    }
-
-    fn master(&self, line: &str) -> Ran {
-        self.0.sh("master", &format!("{PRELUDE}\n{line}"))
-    }
-
-    #[track_caller]
-    fn client(&self, line: &str) -> String {
-        self.0.ok("client1", &format!("set -e; {line}"))
-    }
-
-    #[track_caller]
-    fn push(&self, edit: &str) -> String {
-        let ran = self.master(&format!(
-            "{edit}\ncfrun --preview --exit-status; cfrun --exit-status --allow-deletions"
-        ));
-        assert_eq!(ran.code, 0, "{edit}\n{}", ran.all());
-        ran.all()
-    }
-
-    #[track_caller]
-    fn fails(&self, edit: &str, cause: &str) {
-        let ran = self.master(&format!("{edit}\ncfrun --exit-status"));
-        assert!(ran.code != 0 && ran.all().contains(cause), "{edit}\n{}", ran.all());
-    }
-
-    #[track_caller]
-    fn roll_back(&self) -> String {
-        self.0.ok("master", "cfrun --rollback --exit-status 2>&1")
-    }
-
-    #[track_caller]
-    fn assert_converged(&self) {
-        assert_eq!(self.client("cfagent -qKI --exit-status 2>&1"), "");
-    }
+fn new_site(options: &str) -> Option<LabSite> {
+    Some(LabSite::new(Lab::trusted(2)?, options, PRELUDE))
 }
 
 #[test]
 fn rules_wait_for_packages_on_any_site() {
-    let Some(site) = Site::new(STAGED) else { return };
+    let Some(site) = new_site(STAGED) else { return };
     site.client(REPOSITORY);
-    site.push(SHOP);
+    site.preview_and_push(SHOP);
     site.client(SHOP_WORKS);
     site.assert_converged();
 }
 
 #[test]
 fn strict_site_needs_one_run() {
-    let Some(site) = Site::new(STRICT) else { return };
+    let Some(site) = new_site(STRICT) else { return };
     site.client(REPOSITORY);
-    site.push(&format!(
+    site.preview_and_push(&format!(
         r#"{SHOP}; put etc/keys/ops "$(cat /root/.ssh/id_*.pub)"; put etc/skel/.site x; put home/ops/.config/notes x
         rules 'users: client1:: shopd uid=777 shell=/opt/shell groups=shoppers
                 ops groups=shoppers,team sshkeyfile=/etc/keys/ops
@@ -94,7 +55,7 @@ fn strict_site_needs_one_run() {
         site.client("getent passwd shopd | cut -d: -f3,7; id -Gn shopd"),
         "777:/opt/shell\nshopd shoppers\n"
     );
-    site.0
+    site.lab
         .ok("master", "ssh ops@client1 'cp .site .config && touch /srv/ops/new'");
     site.assert_converged();
     assert!(site.roll_back().contains("not undone: users ops"));
@@ -103,9 +64,9 @@ fn strict_site_needs_one_run() {
 #[test]
 fn commands_follow_the_changes_that_trigger_them() {
     for options in [STAGED, STRICT] {
-        let Some(site) = Site::new(options) else { return };
+        let Some(site) = new_site(options) else { return };
         site.client(REPOSITORY);
-        site.push(&format!(
+        site.preview_and_push(&format!(
             r#"{SHOP}; rules 'control: any:: actionsequence = ( users )
                 users: client1:: ops
                 files: client1:: /etc/shopd.conf owner=ops action=fixplain define=owned
@@ -122,8 +83,8 @@ fn commands_follow_the_changes_that_trigger_them() {
 
 #[test]
 fn early_rules_keep_their_order_without_packages() {
-    let Some(site) = Site::new(STRICT) else { return };
-    site.push(
+    let Some(site) = new_site(STRICT) else { return };
+    site.preview_and_push(
         r#"put etc/skel/a golden; put srv/b x
         rules 'editfiles: client1:: { /etc/skel/a AppendIfNoSuchLine "edited" } # dsau: allow edited-copy
             shellcommands: before_packages.etc_skel_a_changed:: "/bin/touch /srv/early"
@@ -134,9 +95,9 @@ fn early_rules_keep_their_order_without_packages() {
 
 #[test]
 fn new_account_gets_only_its_own_directory() {
-    let Some(site) = Site::new(STRICT) else { return };
+    let Some(site) = new_site(STRICT) else { return };
     site.client("mkdir /home/ops /srv/shared");
-    let output = site.push("rules 'users: client1:: ops\n app home=/srv/shared\n local home=/usr/local'");
+    let output = site.preview_and_push("rules 'users: client1:: ops\n app home=/srv/shared\n local home=/usr/local'");
     assert_eq!(
         site.client("stat -c %U /home/ops /srv/shared /usr/local"),
         "ops\nroot\nroot\n"
@@ -146,11 +107,11 @@ fn new_account_gets_only_its_own_directory() {
 
 #[test]
 fn strict_is_switched_on_purpose() {
-    let Some(site) = Site::new("--enable files") else {
+    let Some(site) = new_site("--enable files") else {
         return;
     };
     site.fails("csync_wizard --enable strict", "needs staging");
-    let output = site.push("rules 'users: client1:: ops'; csync_wizard --quick client1");
+    let output = site.preview_and_push("rules 'users: client1:: ops'; csync_wizard --quick client1");
     assert!(output.contains(": users: ops\n"), "{output}");
     site.client("id ops");
     site.fails("csync_wizard --disable staging", "needs staging");
@@ -161,7 +122,7 @@ fn strict_is_switched_on_purpose() {
         "is a download",
     );
     site.fails("csync_wizard --disable strict", "switches StrictSite off");
-    site.0.ok("master", "cfrun --exit-status --allow-non-strict");
+    site.lab.ok("master", "cfrun --exit-status --allow-non-strict");
     site.client("userdel -r ops; cfagent -qK; ! id ops");
     site.fails(
         "rules 'control: client1:: StrictSite = ( on )'",
@@ -171,9 +132,9 @@ fn strict_is_switched_on_purpose() {
 
 #[test]
 fn owners_travel_by_name() {
-    let Some(site) = Site::new(STRICT) else { return };
+    let Some(site) = new_site(STRICT) else { return };
     site.client("useradd -u 1500 guest; useradd -m -u 1600 ops; useradd -u 710 app");
-    site.push(
+    site.preview_and_push(
         "useradd -u 1500 ann; useradd -u 700 app; useradd -u 701 other
         put srv/job x 775; put srv/private x 600; put srv/web x 640; put srv/key x 600; put home/ops/.config/rc x
         chown -R ann: .; chgrp www-data srv/web; chown app: srv/key",
@@ -200,35 +161,35 @@ fn owners_travel_by_name() {
     ] {
         site.fails(&format!("chmod 700 srv/job; put srv/new new; {edit}"), cause);
         site.client("test ! -e /srv/new");
-        site.push(&format!("rules 'files: client1:: /srv/new {rule} action=fixplain'"));
+        site.preview_and_push(&format!("rules 'files: client1:: /srv/new {rule} action=fixplain'"));
         assert_eq!(site.client("stat -c %U:%a /srv/new"), result);
-        site.push("rm srv/new; sed -i '/^files: client1/d' ../../inputs/cf.main");
+        site.preview_and_push("rm srv/new; sed -i '/^files: client1/d' ../../inputs/cf.main");
     }
 }
 
 #[test]
 fn every_change_of_type_takes_one_push() {
-    let Some(site) = Site::new(STAGED) else { return };
+    let Some(site) = new_site(STAGED) else { return };
     // The file behind the link equals that in the directory, so a step that followed the link would remove it.
     site.client("mkdir -p /srv/target/sub; echo x >/srv/target/sub/file");
     let list = || site.client("cd /srv; find . -mindepth 1 -printf '%P:%y\\n' | LC_ALL=C sort | xargs");
     let file = ("put srv/path x", "path:f");
     let link = ("ln -s /srv/target srv/path", "path:l");
     let directory = ("put srv/path/sub/file x", "path/sub/file:f path/sub:d path:d");
-    site.push("rules 'shellcommands: client1:: \"/bin/true\"'");
+    site.preview_and_push("rules 'shellcommands: client1:: \"/bin/true\"'");
     for (edit, objects) in [file, link, directory, file, directory, link, file] {
         let (before, edit) = (list(), format!("rm -rf srv/path; {edit}"));
-        site.push(&edit);
+        site.preview_and_push(&edit);
         let output = site.roll_back();
         assert!(
             list() == before && !output.contains("not undone: /srv"),
             "{edit}\n{}\n{output}",
             list()
         );
-        site.push(&edit);
+        site.preview_and_push(&edit);
         assert_eq!(list(), format!("{objects} target/sub/file:f target/sub:d target:d\n"));
     }
-    site.push("rm srv/path; put srv/path/own x");
+    site.preview_and_push("rm srv/path; put srv/path/own x");
     site.client("touch /srv/path/foreign");
     site.fails("rm -r srv/path; put srv/path x", "/srv/path/foreign was not created");
     site.client("ls /srv/path/own /srv/path/foreign");
@@ -236,9 +197,9 @@ fn every_change_of_type_takes_one_push() {
 
 #[test]
 fn rejected_change_of_type_is_reverted() {
-    let Some(site) = Site::new(STAGED) else { return };
+    let Some(site) = new_site(STAGED) else { return };
     site.client("mkdir /srv/good /srv/bad; echo >/srv/good/a.conf; echo Bad 1 >/srv/bad/a.conf");
-    site.push(
+    site.preview_and_push(
         r#"put etc/ssh/sshd_config.d/site.conf 'Include /etc/ssh/site/*.conf'
         rules 'services: client1:: sshd watch=/etc/ssh validate="/usr/sbin/sshd -t"
             shellcommands: client1:: "/bin/true"'"#,
@@ -247,7 +208,7 @@ fn rejected_change_of_type_is_reverted() {
         ("ln -s /srv/good etc/ssh/site", "put etc/ssh/site/a.conf 'Bad 1'"),
         ("put etc/ssh/site/a.conf ''", "ln -s /srv/bad etc/ssh/site"),
     ] {
-        site.push(&format!("rm -rf etc/ssh/site; {good}"));
+        site.preview_and_push(&format!("rm -rf etc/ssh/site; {good}"));
         site.fails(&format!("rm -r etc/ssh/site; {bad}"), "Bad configuration option");
         let is_intact = "sshd -t; ls /etc/ssh/site/a.conf /srv/{good,bad}/a.conf";
         site.client(&format!("cfagent -qK || :; {is_intact}"));
@@ -259,14 +220,16 @@ fn rejected_change_of_type_is_reverted() {
 
 #[test]
 fn links_of_the_host_are_followed_and_kept() {
-    let Some(site) = Site::new(STAGED) else { return };
-    site.push("put lib/site/a own; put ../all/usr/lib/site/a general");
+    let Some(site) = new_site(STAGED) else { return };
+    site.preview_and_push("put lib/site/a own; put ../all/usr/lib/site/a general");
     site.assert_converged();
     for edit in ["rm -r ../all/usr; mkdir usr; mv lib usr", "mv usr/lib .; rmdir usr"] {
-        site.push(edit);
+        site.preview_and_push(edit);
         assert_eq!(site.client("cat /usr/lib/site/a"), "own\n");
     }
-    site.push("rm -r lib; put srv/other x; rules 'editfiles: elsewhere:: { /lib/site/a EmptyEntireFilePlease }'");
+    site.preview_and_push(
+        "rm -r lib; put srv/other x; rules 'editfiles: elsewhere:: { /lib/site/a EmptyEntireFilePlease }'",
+    );
     site.client("test ! -e /usr/lib/site");
 
     site.client("cd /srv; mkdir data; install -d -o nobody open; ln -s /srv/data open/link; ln -s /mnt/missing disk");
@@ -281,14 +244,15 @@ fn links_of_the_host_are_followed_and_kept() {
 
 #[test]
 fn findings_stop_a_push_but_no_stored_revision() {
-    let Some(site) = Site::new(STRICT) else { return };
+    let Some(site) = new_site(STRICT) else { return };
     site.fails("put etc/app.cftemplate '{% if x %}'", "[jinja-syntax]");
     site.client("cfagent -qK; test ! -e /etc/app");
-    site.0.ok("master", "cfrun --no-check --exit-status master");
-    let history = site.0.ok("master", "cfrun --history | grep app.cftemplate");
+    site.lab.ok("master", "cfrun --no-check --exit-status master");
+    let history = site.lab.ok("master", "cfrun --history | grep app.cftemplate");
     let stored = history.split_whitespace().next().unwrap();
-    site.push("put etc/app.cftemplate good");
-    site.0.ok("master", &format!("cfrun --rollback {stored} --exit-status"));
+    site.preview_and_push("put etc/app.cftemplate good");
+    site.lab
+        .ok("master", &format!("cfrun --rollback {stored} --exit-status"));
     assert_eq!(
         site.client("rm /etc/app; cfagent -qK --exit-status; cat /etc/app"),
         "{% if x %}\n"
@@ -297,9 +261,9 @@ fn findings_stop_a_push_but_no_stored_revision() {
 
 #[test]
 fn push_compares_the_values_with_the_previous_revision() {
-    let Some(site) = Site::new(STRICT) else { return };
+    let Some(site) = new_site(STRICT) else { return };
     let all = "values() { mkdir -p ../../values; tr ' ' '\\n' <<<\"$2\" >../../values/$1.toml; }; values all";
-    site.push(&format!(
+    site.preview_and_push(&format!(
         "{all} 'dir=1 tls=true size=1'; values client1 size=2; rules 'directories: client1:: /srv/$(dir) etc_app_changed:: /opt/$(dir)'
         put etc/app.cftemplate '{{{{#if tls}}}}{{{{size}}}}{{{{/if}}}}'"
     ));
@@ -313,11 +277,11 @@ fn push_compares_the_values_with_the_previous_revision() {
         "values/client1.toml:1",
     );
     assert_eq!(site.client("cat /etc/app"), "2\n");
-    site.push(&format!(
+    site.preview_and_push(&format!(
         "{all} 'tls=true limit=1'; values client1 limit=3; values debian dir=2"
     ));
     assert_eq!(site.client("test -d /srv/2; cat /etc/app"), "3\n");
-    site.push(&format!(
+    site.preview_and_push(&format!(
         "{all} 'tls=true limit=1 dir=2'; rm ../../values/{{alpine,debian}}.toml"
     ));
     site.fails(
@@ -325,20 +289,22 @@ fn push_compares_the_values_with_the_previous_revision() {
         "[removed-value]",
     );
     // The master never has the class etc_app_changed.
-    site.push("sed -i '$d' ../../inputs/cf.main; echo dir=3 >>../../values/client1.toml");
+    site.preview_and_push("sed -i '$d' ../../inputs/cf.main; echo dir=3 >>../../values/client1.toml");
 }
 
 #[test]
 fn wizard_checks_a_strict_site_with_its_hosts() {
-    let Some(site) = Site::new(STRICT) else { return };
-    site.push(r#"put etc/app one; rules 'editfiles: master:: { /etc/app AutoCreate AppendIfNoSuchLine "two" }'"#);
-    site.0.ok("master", "csync_wizard --check");
+    let Some(site) = new_site(STRICT) else { return };
+    site.preview_and_push(
+        r#"put etc/app one; rules 'editfiles: master:: { /etc/app AutoCreate AppendIfNoSuchLine "two" }'"#,
+    );
+    site.lab.ok("master", "csync_wizard --check");
 }
 
 #[test]
 fn removal_names_the_values_of_the_host() {
-    let Some(site) = Site::new(STRICT) else { return };
-    site.push("put ../../values/client1.toml 'port = 1'");
-    let report = site.0.ok("master", "csync_wizard --remove client1 2>&1");
+    let Some(site) = new_site(STRICT) else { return };
+    site.preview_and_push("put ../../values/client1.toml 'port = 1'");
+    let report = site.lab.ok("master", "csync_wizard --remove client1 2>&1");
     assert!(report.contains("values/client1.toml"), "{report}");
 }

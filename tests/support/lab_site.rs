@@ -1,5 +1,5 @@
 //! Sets up a complete site in one call: keys exchanged, policy files from the templates, cfservd running everywhere.
-//! `manual.rs` tests the same by hand, `wizard.rs` with the wizard.
+//! `manual.rs` tests the same by hand, `wizard.rs` with the wizard. [`LabSite`] is a small site that the wizard has set up.
 
 use crate::lab::{DOMAIN, Lab, Ran};
 
@@ -87,4 +87,73 @@ pub fn converge(lab: &Lab, host: &str) -> String {
     let ran = agent(lab, host);
     assert_eq!(ran.code, 0, "cfagent on {host}: {}", ran.all());
     ran.all()
+}
+
+/// The hosts `master` and `client1` of a lab, set up by the wizard.
+pub struct LabSite {
+    pub lab: Lab,
+    /// Shell code that precedes each script on the master.
+    prelude: &'static str,
+}
+
+impl LabSite {
+    /// `options` are those of the wizard. The master must be able to log in to the client.
+    pub fn new(lab: Lab, options: &str, prelude: &'static str) -> LabSite {
+        lab.ok("master", &format!("csync_wizard {options} client1"));
+        LabSite { lab, prelude }
+    }
+
+    /// Runs a script on the master, after the prelude.
+    pub fn master(&self, line: &str) -> Ran {
+        self.lab.sh("master", &format!("{}\n{line}", self.prelude))
+    }
+
+    /// As [`LabSite::master`], for a script that must succeed. Returns all its output.
+    #[track_caller]
+    pub fn ok(&self, line: &str) -> String {
+        let ran = self.master(line);
+        assert_eq!(ran.code, 0, "{line}\n{}", ran.all());
+        ran.all()
+    }
+
+    /// Runs a script on the client, which must succeed.
+    #[track_caller]
+    pub fn client(&self, line: &str) -> String {
+        self.lab.ok("client1", &format!("set -e; {line}"))
+    }
+
+    /// Runs the script `edit` on the master, and pushes.
+    #[track_caller]
+    pub fn push(&self, edit: &str) -> String {
+        self.ok(&format!("{edit}\ncfrun --exit-status --allow-deletions"))
+    }
+
+    /// As [`LabSite::push`], after a preview that must succeed too.
+    #[track_caller]
+    pub fn preview_and_push(&self, edit: &str) -> String {
+        self.push(&format!("{edit}\ncfrun --preview --exit-status"))
+    }
+
+    /// Asserts that the edit, or the push after it, fails with this text.
+    #[track_caller]
+    pub fn fails(&self, edit: &str, cause: &str) {
+        let ran = self.master(&format!("{edit}\ncfrun --exit-status"));
+        assert!(ran.code != 0 && ran.all().contains(cause), "{edit}\n{}", ran.all());
+    }
+
+    #[track_caller]
+    pub fn roll_back(&self) -> String {
+        self.lab.ok("master", "cfrun --rollback --exit-status 2>&1")
+    }
+
+    #[track_caller]
+    pub fn assert_converged(&self) {
+        assert_eq!(self.client("cfagent -qKI --exit-status 2>&1"), "");
+    }
+
+    /// The names in /srv on the client.
+    #[track_caller]
+    pub fn files(&self) -> String {
+        self.client("ls /srv | xargs").trim().into()
+    }
 }

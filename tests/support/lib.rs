@@ -12,8 +12,9 @@ pub mod lab_site;
 pub mod output;
 pub mod policy;
 pub mod power;
+pub mod remote_copy;
 pub mod server;
-pub mod sync;
+pub mod site;
 pub mod wizard;
 pub mod wizard_cluster;
 

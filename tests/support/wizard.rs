@@ -24,7 +24,7 @@ use nix::unistd::getpid;
 pub const PID: &str = "var/opt/dsau/cfengine/cfservd.pid";
 
 /// A master and the machines around it.
-pub struct Site {
+pub struct WizardSite {
     top: PathBuf,
     _owned: Option<tempfile::TempDir>,
     /// Hosts that do not answer.
@@ -47,24 +47,24 @@ pub struct Site {
 /// script, so it is a copy of sleep.
 const AGENT: &str = "#!/bin/sh\n[ \"$1\" != --history ] || exit 0\necho \"agent $*\" >>\"${DSAU_ROOT}/called\"\n[ ! -e \"${DSAU_ROOT}/agent-fails\" ]\n";
 
-impl Site {
-    pub fn new(hosts: &[&str]) -> Site {
-        let site = Site::within(tempfile::tempdir().unwrap());
+impl WizardSite {
+    pub fn new(hosts: &[&str]) -> WizardSite {
+        let site = WizardSite::within(tempfile::tempdir().unwrap());
         for host in hosts {
             site.install(host);
         }
         site
     }
 
-    fn within(top: tempfile::TempDir) -> Site {
-        let mut site = Site::at(top.path());
+    fn within(top: tempfile::TempDir) -> WizardSite {
+        let mut site = WizardSite::at(top.path());
         site._owned = Some(top);
         site
     }
 
     /// A site that somebody else made.
-    pub fn at(top: &Path) -> Site {
-        Site {
+    pub fn at(top: &Path) -> WizardSite {
+        WizardSite {
             top: top.to_path_buf(),
             _owned: None,
             dead: Mutex::default(),
@@ -78,7 +78,7 @@ impl Site {
     }
 
     /// The same once more, elsewhere; what runs there runs here, too.
-    pub fn copy(&self) -> Site {
+    pub fn copy(&self) -> WizardSite {
         let top = tempfile::tempdir().unwrap();
         let copied = Command::new("cp")
             .arg("-a")
@@ -86,7 +86,7 @@ impl Site {
             .arg(top.path())
             .status();
         assert!(copied.unwrap().success());
-        let site = Site::within(top);
+        let site = WizardSite::within(top);
         for host in site.hosts() {
             // A backup knows by whole paths where its files belong.
             let backups = site.root(&host).join("var/opt/dsau/cfengine/backups");
@@ -286,7 +286,7 @@ impl Site {
     }
 }
 
-impl Drop for Site {
+impl Drop for WizardSite {
     fn drop(&mut self) {
         if self._owned.is_none() {
             return;
@@ -297,7 +297,7 @@ impl Drop for Site {
     }
 }
 
-impl NameService for Site {
+impl NameService for WizardSite {
     fn own(&self) -> Option<String> {
         Some(self.here.clone())
     }
@@ -331,7 +331,7 @@ impl NameService for Site {
     }
 }
 
-impl ScriptRunner for Site {
+impl ScriptRunner for WizardSite {
     fn run(&self, call: &ScriptCall) -> Result<ScriptOutput, RemoteError> {
         let ScriptCall { host, script, .. } = call;
         self.event();
@@ -364,7 +364,7 @@ impl ScriptRunner for Site {
     }
 }
 
-impl Site {
+impl WizardSite {
     /// Runs a script on a host.
     pub fn script_on(&self, host: &str, call: &ScriptCall) -> Result<ScriptOutput, RemoteError> {
         let mut command = Command::new("/bin/sh");
@@ -380,7 +380,7 @@ impl Site {
 /// A dialog whose texts count as events.
 struct Watched<'a, D> {
     lines: D,
-    site: &'a Site,
+    site: &'a WizardSite,
 }
 
 impl<D: Dialog> Dialog for Watched<'_, D> {

@@ -1,4 +1,4 @@
-//! The hosts m, n2 and n3 of a [`Site`] as a cluster. Its state is in files, and shell scripts stand in for the cm commands, so that a
+//! The hosts m, n2 and n3 of a [`WizardSite`] as a cluster. Its state is in files, and shell scripts stand in for the cm commands, so that a
 //! wizard that is killed leaves what a real one leaves.
 
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use dsau::sys::Paths;
 use dsau::wizard::{ClusterHost, PushFailure, WizardError};
 use ipnetwork::IpNetwork;
 
-use crate::wizard::Site;
+use crate::wizard::WizardSite;
 
 pub const MEMBERS: [&str; 3] = ["m", "n2", "n3"];
 
@@ -59,10 +59,10 @@ cmhaltpkg)
 esac
 "#;
 
-impl Site {
+impl WizardSite {
     /// The clients c1 and c2, and a running cluster without packages.
-    pub fn with_cluster() -> Site {
-        let site = Site::new(&["m", "n2", "n3", "c1", "c2"]);
+    pub fn with_cluster() -> WizardSite {
+        let site = WizardSite::new(&["m", "n2", "n3", "c1", "c2"]);
         let cluster = site.cluster_dir();
         for dir in ["bin", "shared", "down"] {
             fs::create_dir_all(cluster.join(dir)).unwrap();
@@ -181,7 +181,7 @@ impl Site {
     }
 }
 
-impl ClusterHost for Site {
+impl ClusterHost for WizardSite {
     /// No cfservd listens here; tests/lab/install.rs has real pushes.
     fn try_push(&self, _: &Paths, _: &[String]) -> BTreeMap<String, PushFailure> {
         BTreeMap::new()

@@ -8,7 +8,7 @@ use dsau::wizard::{Action, Answers};
 use super::kills::{NEVER, killed};
 use super::maintenance::{enable, staged, write_draft};
 use support::output::words;
-use support::wizard::Site;
+use support::wizard::WizardSite;
 use support::wizard_cluster::{MEMBERS, PACKAGE};
 
 const MAIN: &str = "var/opt/dsau/cfengine_master/inputs/cf.main";
@@ -30,20 +30,20 @@ pub fn again(clients: &str) -> String {
 const ALONE: &str = "\n1\nn\ny\nc1\n\n\n\n9\n";
 
 #[track_caller]
-pub fn types(site: &Site, input: &str) -> String {
+pub fn types(site: &WizardSite, input: &str) -> String {
     let (exit, screen) = site.menu(input);
     assert_eq!(exit, Exit::Done, "{screen}");
     screen
 }
 
-pub fn highly_available(clients: &str) -> Site {
-    let site = Site::with_cluster();
+pub fn highly_available(clients: &str) -> WizardSite {
+    let site = WizardSite::with_cluster();
     types(&site, &available(clients));
     assert_eq!(site.owner(), "m");
     site
 }
 
-fn edit(site: &Site) {
+fn edit(site: &WizardSite) {
     let path = site.root(&site.here).join(MAIN);
     let text = fs::read_to_string(&path).unwrap() + EDIT;
     fs::write(path, text).unwrap();
@@ -93,7 +93,7 @@ const SCREENS: [&str; 19] = [
 
 #[test]
 fn screens_of_a_package_are_those_of_the_manual() {
-    let site = Site::with_cluster();
+    let site = WizardSite::with_cluster();
     let screen = words(&types(&site, &available("c1")));
     let mut rest = screen.as_str();
     for text in SCREENS {
@@ -119,7 +119,7 @@ fn edits_survive_a_killed_wizard() {
 
 /// Kills the wizard, or cuts the power of its node, at some of its events; at each in `tests/scenarios/sync-faults -w`. The next wizard, there or on
 /// another member, finishes or takes it back. An edit that was made in between stays.
-fn interrupted_at_events(base: &Site, input: &str, power: bool) {
+fn interrupted_at_events(base: &WizardSite, input: &str, power: bool) {
     let whole = base.copy();
     assert!(!killed(&whole, input, NEVER));
     let events: usize = fs::read_to_string(whole.top().join("events")).unwrap().parse().unwrap();
@@ -187,19 +187,19 @@ fn interrupted_at_events(base: &Site, input: &str, power: bool) {
 
 #[test]
 fn killed_while_making_the_package() {
-    interrupted_at_events(&Site::with_cluster(), &available("c1"), false);
+    interrupted_at_events(&WizardSite::with_cluster(), &available("c1"), false);
 }
 
 #[test]
 #[ignore = "takes minutes; run with --ignored"]
 fn power_cut_while_making_the_package() {
-    interrupted_at_events(&Site::with_cluster(), &available("c1"), true);
+    interrupted_at_events(&WizardSite::with_cluster(), &available("c1"), true);
 }
 
 #[test]
 #[ignore = "takes minutes; run with --ignored"]
 fn power_cut_while_a_single_master_becomes_a_package() {
-    let site = Site::with_cluster();
+    let site = WizardSite::with_cluster();
     types(&site, ALONE);
     interrupted_at_events(&site, &available("c2"), true);
 }
@@ -212,7 +212,7 @@ fn power_cut_while_adding_clients_to_a_package() {
 
 #[test]
 fn forms_change_any_number_of_times() {
-    let site = Site::with_cluster();
+    let site = WizardSite::with_cluster();
     types(&site, ALONE);
     edit(&site);
     for _ in 0..2 {
@@ -235,7 +235,7 @@ fn forms_change_any_number_of_times() {
     assert_eq!(site.read("m", MAIN).matches(EDIT).count(), 3);
 }
 
-fn delete_package(site: &Site) {
+fn delete_package(site: &WizardSite) {
     site.cm("cmhaltpkg csync");
     site.cm("cmdeleteconf -f -p csync");
 }
@@ -288,7 +288,7 @@ fn client_of_an_earlier_package_stays_listed_if_it_is_down() {
 #[test]
 fn single_master_contacts_its_clients_only_after_a_change_of_address() {
     const AGAIN: &str = "\n1\nn\ny\nn\n\n\n9\n";
-    let site = Site::with_cluster();
+    let site = WizardSite::with_cluster();
     types(&site, ALONE);
     let screen = types(&site, AGAIN);
     assert!(listed_as_configured(&screen).is_empty(), "{screen}");
@@ -373,7 +373,7 @@ fn halted_package_and_standby_say_what_leads_on() {
 
 #[test]
 fn failed_first_try_leaves_nothing() {
-    let site = Site::with_cluster();
+    let site = WizardSite::with_cluster();
     let state = || {
         let files = ["etc/hosts", "etc/rc.config.d/cfservd"];
         let read = |host| files.map(|file| site.read(host, file).trim_end().to_string());
@@ -401,7 +401,7 @@ fn failed_first_try_leaves_nothing() {
 
 #[test]
 fn wrong_answers_are_asked_again_at_once() {
-    let site = Site::with_cluster();
+    let site = WizardSite::with_cluster();
     fs::write(site.root("n2").join("data"), "").unwrap();
     let answers =
         "\n1\ny\n/dev/wrong\n\n/dev/vgcsync/wrong\n\n/data\n\n\n\n10.0.0.2\n10.9.9.9\nn2\n10.0.0.100\n\nn\n\n\n9\n";
@@ -421,7 +421,7 @@ fn wrong_answers_are_asked_again_at_once() {
 
 #[test]
 fn cluster_over_several_subnets_is_told_first() {
-    let site = Site::with_cluster();
+    let site = WizardSite::with_cluster();
     for member in MEMBERS {
         let file = site.root(member).join("etc/cmcluster/cmclconfig");
         let text = fs::read_to_string(&file).unwrap().replace("10.0.0.7", "10.1.0.7");
@@ -451,7 +451,7 @@ fn cluster_over_several_subnets_is_told_first() {
 
 #[test]
 fn signals_of_the_terminal_do_not_reach_cluster_commands() {
-    let site = Site::with_cluster();
+    let site = WizardSite::with_cluster();
     let tool = site.read("m", "opt/dsau/sbin/cmapplyconf");
     let tool = tool.replacen(
         "set -eu\n",
@@ -503,7 +503,7 @@ fn every_command_on_a_standby_names_the_owner() {
 
 #[test]
 fn clients_to_retry_move_with_the_package() {
-    let mut site = Site::with_cluster();
+    let mut site = WizardSite::with_cluster();
     site.dead.lock().unwrap().insert("c2".to_string());
     let answers = Answers {
         clients: vec!["c2".to_string()],
@@ -542,9 +542,10 @@ fn check_lists_each_member_once_with_the_owner() {
 
 #[test]
 fn staging_needs_upgraded_members_and_survives_conversions() {
-    let mut site = Site::with_cluster();
-    let install =
-        |site: &Site, member, help| site.program(member, "opt/dsau/sbin/cfrun", &format!("#!/bin/sh\necho {help}\n"));
+    let mut site = WizardSite::with_cluster();
+    let install = |site: &WizardSite, member, help| {
+        site.program(member, "opt/dsau/sbin/cfrun", &format!("#!/bin/sh\necho {help}\n"))
+    };
     for member in MEMBERS {
         install(&site, member, "--batch");
     }
@@ -558,7 +559,7 @@ fn staging_needs_upgraded_members_and_survives_conversions() {
     assert_eq!(site.owner(), "");
     install(&site, "n3", "--batch");
 
-    let check = |site: &Site, master: &str| {
+    let check = |site: &WizardSite, master: &str| {
         let update = staged(site, "update.conf");
         assert!(update.contains(&format!("( \"{master}.example.com\" )")), "{update}");
         assert!(!update.contains("# draft"));

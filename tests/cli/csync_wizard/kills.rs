@@ -7,7 +7,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use support::wizard::{PID, Site};
+use support::wizard::{PID, WizardSite};
 
 /// An event that is never reached.
 pub const NEVER: usize = 1_000_000;
@@ -16,7 +16,7 @@ const KEYS: &str = "var/opt/dsau/cfengine/ppkeys";
 const CLIENTS: [(&str, &str); 2] = [("c1", "10.0.0.2"), ("c2", "10.0.0.3")];
 
 /// Runs the wizard in a child that is killed at an event. Returns whether it was killed.
-pub fn killed(site: &Site, input: &str, event: usize) -> bool {
+pub fn killed(site: &WizardSite, input: &str, event: usize) -> bool {
     let done = Command::new(support::HELPER)
         .arg("wizard")
         .arg(site.top())
@@ -31,7 +31,7 @@ pub fn killed(site: &Site, input: &str, event: usize) -> bool {
 }
 
 /// The configuration files of a host.
-fn config(site: &Site, host: &str) -> BTreeMap<String, String> {
+fn config(site: &WizardSite, host: &str) -> BTreeMap<String, String> {
     let work = "var/opt/dsau/cfengine";
     let names = ["cf.main", "cfagent.conf", "cfservd.conf", "cfrun.hosts", "update.conf"];
     let mut files: Vec<String> = names.iter().map(|name| format!("{work}/inputs/{name}")).collect();
@@ -46,7 +46,7 @@ fn config(site: &Site, host: &str) -> BTreeMap<String, String> {
 }
 
 /// The state that must be the old or the new one: files, running cfservd, trusted keys.
-fn state(site: &Site) -> BTreeMap<String, String> {
+fn state(site: &WizardSite) -> BTreeMap<String, String> {
     let mut all = BTreeMap::new();
     for host in ["m", "c1", "c2"] {
         for (file, text) in config(site, host) {
@@ -67,13 +67,13 @@ fn state(site: &Site) -> BTreeMap<String, String> {
     all
 }
 
-fn keys(site: &Site) -> Vec<String> {
+fn keys(site: &WizardSite) -> Vec<String> {
     ["m", "c1", "c2"]
         .map(|host| site.read(host, &format!("{KEYS}/localhost.pub")))
         .to_vec()
 }
 
-fn check_no_leftovers(site: &Site, when: &str) {
+fn check_no_leftovers(site: &WizardSite, when: &str) {
     for file in [
         "tmpdir/csync_wizard.journal",
         "backups/unfinished",
@@ -89,7 +89,7 @@ fn check_no_leftovers(site: &Site, when: &str) {
 
 /// Kills the wizard at each event of a scenario; the next run alternately finishes and rolls back. `keys_too`: all hosts must
 /// use the old keys, or all the new ones.
-fn kill_at_each_event(base: &Site, input: &str, keys_too: bool) {
+fn kill_at_each_event(base: &WizardSite, input: &str, keys_too: bool) {
     let before = state(base);
     let whole = base.copy();
     assert!(!killed(&whole, input, NEVER));
@@ -150,8 +150,8 @@ fn kill_at_each_event(base: &Site, input: &str, keys_too: bool) {
 }
 
 /// A master with these clients.
-fn site(clients: &str) -> Site {
-    let site = Site::new(&["m", "c1", "c2"]);
+fn site(clients: &str) -> WizardSite {
+    let site = WizardSite::new(&["m", "c1", "c2"]);
     let named: String = clients.split_whitespace().map(|client| format!("{client}\n")).collect();
     let (exit, screen) = site.menu(&format!("\n1\ny\n{named}\n\n\n9\n"));
     assert_eq!(exit.code(), 0, "{screen}");
@@ -160,7 +160,7 @@ fn site(clients: &str) -> Site {
 
 #[test]
 fn killed_while_setting_up_a_master() {
-    kill_at_each_event(&Site::new(&["m", "c1", "c2"]), "\n1\ny\nc1\nc2\n\n\n\n9\n", false);
+    kill_at_each_event(&WizardSite::new(&["m", "c1", "c2"]), "\n1\ny\nc1\nc2\n\n\n\n9\n", false);
 }
 
 #[test]

@@ -8,13 +8,13 @@ use dsau::master::{Master, staging};
 use dsau::wizard::{Action, Answers, WizardError};
 
 use support::output::words;
-use support::wizard::Site;
+use support::wizard::WizardSite;
 
 const INPUTS: &str = "var/opt/dsau/cfengine_master/inputs";
 
 #[test]
 fn an_undo_puts_back_the_newest_backup_and_a_second_one_takes_that_back() {
-    let site = Site::new(&["m", "c1", "c2"]);
+    let site = WizardSite::new(&["m", "c1", "c2"]);
     site.menu("\n1\ny\nc1\n\n\n\n9\n");
     let before = site.state();
     site.menu("\n2\nc2\n\n9\n");
@@ -48,7 +48,7 @@ fn an_undo_puts_back_the_newest_backup_and_a_second_one_takes_that_back() {
 
 #[test]
 fn an_undo_of_the_first_configuration_leaves_a_system_that_is_no_master() {
-    let site = Site::new(&["m", "c1"]);
+    let site = WizardSite::new(&["m", "c1"]);
     let before = site.state();
     site.menu("\n1\ny\nc1\n\n\n\n9\n");
     let (exit, screen) = site.silent(|wizard| wizard.undo(None));
@@ -59,7 +59,7 @@ fn an_undo_of_the_first_configuration_leaves_a_system_that_is_no_master() {
 
 #[test]
 fn an_older_backup_is_put_back_by_its_name_and_a_wrong_name_changes_nothing() {
-    let site = Site::new(&["m", "c1", "c2"]);
+    let site = WizardSite::new(&["m", "c1", "c2"]);
     site.menu("\n1\nn\n\n\n9\n");
     let master_alone = site.state();
     site.menu("\n2\nc1\n\n9\n");
@@ -85,7 +85,7 @@ fn an_older_backup_is_put_back_by_its_name_and_a_wrong_name_changes_nothing() {
 
 #[test]
 fn keys_that_were_renewed_since_a_backup_stay_as_they_are() {
-    let site = Site::new(&["m", "c1", "c2"]);
+    let site = WizardSite::new(&["m", "c1", "c2"]);
     site.menu("\n1\ny\nc1\n\n\n\n9\n");
     site.menu("\n1\ny\ny\nc1\nc2\n\n\n\n9\n");
     site.menu("\n4\ny\n\n9\n");
@@ -102,7 +102,7 @@ fn keys_that_were_renewed_since_a_backup_stay_as_they_are() {
 
 #[test]
 fn clients_that_failed_are_counted_and_a_retry_configures_them_and_nobody_else() {
-    let site = Site::new(&["m", "c1", "c2"]);
+    let site = WizardSite::new(&["m", "c1", "c2"]);
     site.dead.lock().unwrap().insert("c2".to_string());
     let answers = Answers {
         action: Action::Master,
@@ -131,7 +131,7 @@ fn clients_that_failed_are_counted_and_a_retry_configures_them_and_nobody_else()
 
 #[test]
 fn a_check_has_a_line_for_each_client_and_says_what_is_wrong() {
-    let site = Site::new(&["m", "c1", "c2", "far"]);
+    let site = WizardSite::new(&["m", "c1", "c2", "far"]);
     site.menu("\n1\ny\nc1\nc2\nfar\n\n\n\n9\n");
     // The agents of this site fetch nothing and leave no record.
     for client in ["c1", "c2"] {
@@ -200,7 +200,7 @@ fn a_check_has_a_line_for_each_client_and_says_what_is_wrong() {
 
 #[test]
 fn client_that_cannot_be_cleaned_is_still_removed() {
-    let site = Site::new(&["m", "c1", "c2", "far"]);
+    let site = WizardSite::new(&["m", "c1", "c2", "far"]);
     site.menu("\n1\ny\nc1\nc2\nfar\n\n\n\n9\n");
     *site.broken.lock().unwrap() = Some(("c2".to_string(), "inputs.removed"));
     let answers = Answers {
@@ -225,7 +225,7 @@ fn client_that_cannot_be_cleaned_is_still_removed() {
 
 #[test]
 fn address_means_its_client_or_is_refused() {
-    let site = Site::new(&["m", "c1", "c2"]);
+    let site = WizardSite::new(&["m", "c1", "c2"]);
     site.menu("\n1\ny\nc1\nc2\n\n\n\n9\n");
     let add = |name: &str| {
         let (exit, screen) = site.replay(&Answers {
@@ -258,7 +258,7 @@ fn address_means_its_client_or_is_refused() {
 
 #[test]
 fn two_systems_cannot_have_one_address() {
-    let site = Site::new(&["m", "c1"]);
+    let site = WizardSite::new(&["m", "c1"]);
     // 'twin' is another name with the address of c1, 'mirror' with that of the master.
     let (exit, screen) = site.menu("\n1\ny\nc1\ntwin\nmirror\n\n\n\n9\n");
     assert_eq!(exit, Exit::Done, "{screen}");
@@ -279,7 +279,7 @@ fn two_systems_cannot_have_one_address() {
 
 #[test]
 fn a_journal_that_cannot_be_read_stops_the_wizard_before_it_does_anything() {
-    let site = Site::new(&["m"]);
+    let site = WizardSite::new(&["m"]);
     site.menu("\n1\nn\n\n\n9\n");
     let before = site.state();
     let journal = site.root("m").join("var/opt/dsau/cfengine/tmpdir/csync_wizard.journal");
@@ -293,7 +293,7 @@ fn a_journal_that_cannot_be_read_stops_the_wizard_before_it_does_anything() {
 
 #[test]
 fn running_scheduler_is_noticed_first() {
-    let site = Site::new(&["m"]);
+    let site = WizardSite::new(&["m"]);
     site.menu("\n1\nn\n\n\n9\n");
     let program = site.root("m").join("opt/dsau/sbin/cfexecd");
     symlink("/bin/sleep", &program).unwrap();
@@ -322,7 +322,7 @@ fn adding(clients: &[&str]) -> Answers {
 
 #[test]
 fn remove_handles_dead_hosts_and_lists_leftovers() {
-    let site = Site::new(&["m", "c1", "c2"]);
+    let site = WizardSite::new(&["m", "c1", "c2"]);
     site.menu("\n1\ny\nc1\nc2\n\n\n\n9\n");
     let tree = site.paths().master();
     for file in ["all/etc/motd", "c2/etc/cron.d/job", "c2/etc/key.cftemplate.age"] {
@@ -364,7 +364,7 @@ fn remove_handles_dead_hosts_and_lists_leftovers() {
 
 #[test]
 fn ssh_port_is_used_and_remembered() {
-    let mut site = Site::new(&["m", "c1", "c2"]);
+    let mut site = WizardSite::new(&["m", "c1", "c2"]);
     site.listens
         .extend([("c1".to_string(), 2201), ("c2".to_string(), 2202)]);
     assert_eq!(site.menu("\n1\ny\nc1:2201\n\n\n\n9\n").0, Exit::Done);
@@ -385,7 +385,7 @@ fn ssh_port_is_used_and_remembered() {
 
 #[test]
 fn restored_master_is_set_up_when_clients_are_named() {
-    let site = Site::new(&["m", "c1", "c2"]);
+    let site = WizardSite::new(&["m", "c1", "c2"]);
     site.menu("\n1\ny\nc1\nc2\n\n\n\n9\n");
     // A new installation with only the tree restored.
     dsau::wizard::local::service(&site.paths(), "stop").unwrap();
@@ -401,20 +401,20 @@ fn restored_master_is_set_up_when_clients_are_named() {
 }
 
 /// A policy file as the master on `site.here` serves it with staging.
-pub fn staged(site: &Site, name: &str) -> String {
+pub fn staged(site: &WizardSite, name: &str) -> String {
     let master = Master::find(&site.paths()).unwrap();
     assert!(staging::is_enabled(&master));
     let text = staging::read(&master, None, &format!("inputs/{name}")).unwrap();
     String::from_utf8(text.unwrap()).unwrap()
 }
 
-pub fn enable(site: &Site, name: &str) -> Result<Exit, WizardError> {
+pub fn enable(site: &WizardSite, name: &str) -> Result<Exit, WizardError> {
     site.silent(|wizard| wizard.switch_examples(&[name.to_string()], true))
         .0
 }
 
 /// Adds an unpushed edit to the policy files.
-pub fn write_draft(site: &Site) {
+pub fn write_draft(site: &WizardSite) {
     for name in ["cf.main", "cfservd.conf", "update.conf"] {
         let path = site.paths().master().join("inputs").join(name);
         fs::write(&path, fs::read_to_string(&path).unwrap() + "# draft\n").unwrap();
@@ -423,7 +423,7 @@ pub fn write_draft(site: &Site) {
 
 #[test]
 fn staging_publishes_only_the_wizards_settings() {
-    let site = Site::new(&["m", "c1", "far"]);
+    let site = WizardSite::new(&["m", "c1", "far"]);
     enable(&site, "staging").unwrap();
     site.menu("\n1\ny\nc1\n\n\n\n9\n");
     write_draft(&site);
@@ -450,7 +450,7 @@ fn staging_publishes_only_the_wizards_settings() {
 
 #[test]
 fn example_brings_its_policy_file_and_names_missing_sources() {
-    let site = Site::new(&["m"]);
+    let site = WizardSite::new(&["m"]);
     let (_, screen) = site.silent(|wizard| wizard.switch_examples(&["sshd".to_string()], true));
     assert!(
         screen.contains("master_files/etc/ssh/sshd_config before the next push"),

@@ -8,7 +8,7 @@ use nix::fcntl::{Flock, FlockArg};
 use super::cluster::{again, available, highly_available, types};
 use super::kills::{NEVER, killed};
 use support::output::words;
-use support::wizard::Site;
+use support::wizard::WizardSite;
 use support::wizard_cluster::MEMBERS;
 
 const WORK: &str = "var/opt/dsau/cfengine";
@@ -17,7 +17,7 @@ const ALONE: &str = "\n1\ny\nc1\n\n\n\n9\n";
 
 #[test]
 fn member_that_was_a_single_master_serves_old_files_no_more() {
-    let mut site = Site::with_cluster();
+    let mut site = WizardSite::with_cluster();
     site.here = "n2".to_string();
     types(&site, "\n1\nn\nn\n\n\n9\n");
     assert!(site.exists("n2", &format!("{INPUTS}/update.conf")));
@@ -100,7 +100,7 @@ fn interrupted_change_of_keys_is_finished_on_the_next_master() {
 
 #[test]
 fn client_that_is_lost_during_a_change_of_keys_gets_them_later() {
-    let site = Site::new(&["m", "c1", "c2"]);
+    let site = WizardSite::new(&["m", "c1", "c2"]);
     types(&site, "\n1\ny\nc1\nc2\n\n\n\n9\n");
     *site.broken.lock().unwrap() = Some(("c2".to_string(), "next.priv\" \"$keys/localhost.priv"));
     let (_, screen) = site.menu("\n4\ny\n\n9\n");
@@ -118,7 +118,7 @@ fn client_that_is_lost_during_a_change_of_keys_gets_them_later() {
 
 #[test]
 fn removed_client_runs_no_policy_any_more() {
-    let site = Site::new(&["m", "c1"]);
+    let site = WizardSite::new(&["m", "c1"]);
     types(&site, ALONE);
     let table = site.root("c1").join("var/spool/cron/crontabs");
     fs::create_dir_all(&table).unwrap();
@@ -131,7 +131,7 @@ fn removed_client_runs_no_policy_any_more() {
 #[test]
 #[ignore = "takes minutes; run with --ignored"]
 fn thousands_of_keys_reach_the_members() {
-    let site = Site::with_cluster();
+    let site = WizardSite::with_cluster();
     let keys = site.root("m").join(WORK).join("ppkeys");
     fs::create_dir_all(&keys).unwrap();
     for n in 0..1500 {

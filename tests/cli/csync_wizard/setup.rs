@@ -9,7 +9,7 @@ use dsau::wizard::{Action, Answers};
 use predicates::prelude::*;
 
 use support::output::words;
-use support::wizard::Site;
+use support::wizard::WizardSite;
 
 /// The session in HP's manual, "Using the Wizard to Configure a Standalone Synchronization Server". Quotes and a path differ:
 /// `share/doc/deviations.md`.
@@ -28,7 +28,7 @@ A file containing the answers for this run of the Configuration Synchronization 
 
 #[test]
 fn master_setup_shows_the_screens_of_the_manual() {
-    let site = Site::new(&["m"]);
+    let site = WizardSite::new(&["m"]);
     let (exit, screen) = site.menu("\n1\nn\n\n\n9\n");
     assert_eq!(exit, Exit::Done, "{screen}");
     assert!(words(&screen).starts_with(&words(STANDALONE)), "{screen}");
@@ -68,7 +68,7 @@ fn master_setup_shows_the_screens_of_the_manual() {
 
 #[test]
 fn clients_are_configured_with_the_master() {
-    let site = Site::new(&["m", "c1", "far"]);
+    let site = WizardSite::new(&["m", "c1", "far"]);
     let (exit, screen) = site.menu("\n1\ny\nc1\nfar.other.net\n\n\n\n9\n");
     assert_eq!(exit, Exit::Done, "{screen}");
     assert!(
@@ -126,13 +126,13 @@ fn clients_are_configured_with_the_master() {
 
 #[test]
 fn replay_gives_the_same_configuration() {
-    let one = Site::new(&["m", "c1"]);
+    let one = WizardSite::new(&["m", "c1"]);
     one.menu("\n1\ny\nc1\n\n\n\n9\n");
     let file = one
         .root("m")
         .join("var/opt/dsau/cfengine/tmpdir/csync_wizard_input.txt");
     let answers = Answers::load(&file).unwrap();
-    let other = Site::new(&["m", "c1"]);
+    let other = WizardSite::new(&["m", "c1"]);
     let (exit, screen) = other.replay(&answers);
     assert_eq!(exit.unwrap(), Exit::Done, "{screen}");
     assert!(!screen.contains("Press") && !screen.contains('?'), "{screen}");
@@ -169,7 +169,7 @@ cfengine keys have been created, now distributing.... The client c1.example.com 
 
 #[test]
 fn adding_a_client_updates_the_answers() {
-    let site = Site::new(&["m", "c1"]);
+    let site = WizardSite::new(&["m", "c1"]);
     site.menu("\n1\nn\n\n\n9\n");
     let (exit, screen) = site.menu("\n2\nc1\n\n5\n\n9\n");
     assert_eq!(exit, Exit::Done, "{screen}");
@@ -193,7 +193,7 @@ fn adding_a_client_updates_the_answers() {
 
 #[test]
 fn unreachable_client_is_refused_with_a_hint() {
-    let site = Site::new(&["m"]);
+    let site = WizardSite::new(&["m"]);
     site.menu("\n1\nn\n\n\n9\n");
     let before = site.state();
     let (exit, screen) = site.menu("\n2\nnobody\ndead\nm\n-x\n\n\n9\n");
@@ -213,7 +213,7 @@ fn unreachable_client_is_refused_with_a_hint() {
 
 #[test]
 fn replay_skips_failed_clients() {
-    let site = Site::new(&["m", "c1", "c2"]);
+    let site = WizardSite::new(&["m", "c1", "c2"]);
     *site.broken.lock().unwrap() = Some(("c2".to_string(), "init.d/cfservd"));
     let answers = Answers {
         action: Action::Master,
@@ -244,7 +244,7 @@ fn replay_skips_failed_clients() {
 
 #[test]
 fn failed_first_run_keeps_the_client() {
-    let site = Site::new(&["m", "c1"]);
+    let site = WizardSite::new(&["m", "c1"]);
     fs::write(site.root("c1").join("agent-fails"), "").unwrap();
     let (exit, screen) = site.menu("\n1\ny\nc1\n\n\n\n9\n");
     assert_eq!(exit, Exit::Failed);
@@ -260,7 +260,7 @@ fn failed_first_run_keeps_the_client() {
 
 #[test]
 fn failure_on_the_master_is_rolled_back() {
-    let site = Site::new(&["m"]);
+    let site = WizardSite::new(&["m"]);
     let before = site.state();
     fs::write(site.root("m").join("service-fails"), "").unwrap();
     let (exit, screen) = site.menu("\n1\nn\n\n9\n");
@@ -276,7 +276,7 @@ fn failure_on_the_master_is_rolled_back() {
 
 #[test]
 fn killed_run_is_rolled_back_by_the_next() {
-    let site = Site::new(&["m"]);
+    let site = WizardSite::new(&["m"]);
     site.menu("\n1\nn\n\n\n9\n");
     let before = site.state();
     // The state after a kill: the mark of an unfinished run and a half-written file.
@@ -303,7 +303,7 @@ fn killed_run_is_rolled_back_by_the_next() {
 
 #[test]
 fn edited_policy_survives_a_second_run() {
-    let site = Site::new(&["m", "c1"]);
+    let site = WizardSite::new(&["m", "c1"]);
     site.menu("\n1\ny\nc1\n\n\n\n9\n");
     let main = site.root("m").join("var/opt/dsau/cfengine_master/inputs/cf.main");
     let mine = fs::read_to_string(&main).unwrap() + "\ntidy:\n /tmp/x pattern=* age=1\n";
@@ -335,7 +335,7 @@ fn edited_policy_survives_a_second_run() {
 
 #[test]
 fn client_is_removed_from_both_sides() {
-    let site = Site::new(&["m", "c1", "far"]);
+    let site = WizardSite::new(&["m", "c1", "far"]);
     site.menu("\n1\ny\nc1\nfar\n\n\n\n9\n");
     let (exit, screen) = site.menu("\n3\nnobody\nfar\n\n9\n");
     assert_eq!(exit, Exit::Done, "{screen}");
@@ -366,7 +366,7 @@ fn client_is_removed_from_both_sides() {
 
 #[test]
 fn lost_client_is_removed_from_the_master_only() {
-    let site = Site::new(&["m", "c1"]);
+    let site = WizardSite::new(&["m", "c1"]);
     site.menu("\n1\ny\nc1\n\n\n\n9\n");
     site.dead.lock().unwrap().insert("c1".to_string());
     let (exit, screen) = site.menu("\n3\nc1\nn\n\n9\n");
@@ -386,7 +386,7 @@ fn lost_client_is_removed_from_the_master_only() {
 
 #[test]
 fn new_keys_are_for_all_or_none() {
-    let site = Site::new(&["m", "c1", "c2"]);
+    let site = WizardSite::new(&["m", "c1", "c2"]);
     site.menu("\n1\ny\nc1\nc2\n\n\n\n9\n");
     let keys = "var/opt/dsau/cfengine/ppkeys";
     let all = || ["m", "c1", "c2"].map(|host| site.read(host, &format!("{keys}/localhost.pub")));
@@ -428,7 +428,7 @@ fn new_keys_are_for_all_or_none() {
 
 #[test]
 fn master_may_be_listed_as_client() {
-    let site = Site::new(&["m", "c1"]);
+    let site = WizardSite::new(&["m", "c1"]);
     site.menu("\n1\ny\nc1\n\n\n\n9\n");
     let list = site.root("m").join("var/opt/dsau/cfengine_master/inputs/cfrun.hosts");
     let text = fs::read_to_string(&list).unwrap() + "m.example.com\n";
@@ -450,7 +450,7 @@ fn master_may_be_listed_as_client() {
 
 #[test]
 fn contradicting_hosts_file_is_reported() {
-    let site = Site::new(&["m", "c1"]);
+    let site = WizardSite::new(&["m", "c1"]);
     fs::write(site.root("c1").join("etc/hosts"), "192.0.2.7 M.example.com m # old\n").unwrap();
     let (exit, screen) = site.menu("\n1\ny\nc1\n\n\n\n9\n");
     assert_eq!(exit, Exit::Failed);
@@ -463,7 +463,7 @@ fn contradicting_hosts_file_is_reported() {
 
 #[test]
 fn choices_without_a_master_are_refused() {
-    let site = Site::new(&["m"]);
+    let site = WizardSite::new(&["m"]);
     for choice in ["2", "3", "4"] {
         let (exit, screen) = site.menu(&format!("\n{choice}\n\n9\n"));
         assert_eq!(exit, Exit::Policy);
@@ -480,7 +480,7 @@ fn choices_without_a_master_are_refused() {
 
 #[test]
 fn answers_of_another_master_are_refused() {
-    let site = Site::new(&["m"]);
+    let site = WizardSite::new(&["m"]);
     let answers = Answers {
         policy_host: Some("far.other.net".to_string()),
         ..Answers::default()
@@ -590,7 +590,7 @@ fn options_have_their_documented_status() {
 
 #[test]
 fn summary_names_the_enabled_examples() {
-    let site = Site::new(&["m"]);
+    let site = WizardSite::new(&["m"]);
     let names = ["files".to_string(), "cron".to_string()];
     let (prepared, said) = site.silent(|wizard| wizard.switch_examples(&names, true));
     assert_eq!(prepared.unwrap(), Exit::Done, "{said}");

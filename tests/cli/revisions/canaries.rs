@@ -5,18 +5,16 @@ use super::*;
 /// Of five clients, the last three are database servers.
 const GROUPS: &str = "classes: db = ( IPRange(127.0.0.4-6) )\n";
 
-impl Site {
-    /// The batches of a good rollout, without `127.0.0.`.
-    fn batches(&self, sizes: &str) -> String {
-        let output = self.cfrun(&["--no-check", "--batch", sizes]).success();
-        let said = String::from_utf8_lossy(&output.get_output().stderr).replace("127.0.0.", "");
-        let batches = said.lines().filter(|line| line.starts_with("cfrun: batch "));
-        Vec::from_iter(batches.map(|line| line.rsplit(": ").next().unwrap())).join(" ")
-    }
+/// Runs a rollout that must succeed, and returns its batches without `127.0.0.`.
+fn roll_out(site: &Site, sizes: &str) -> String {
+    let output = site.cfrun(&["--no-check", "--batch", sizes]).success();
+    let said = String::from_utf8_lossy(&output.get_output().stderr).replace("127.0.0.", "");
+    let batches = said.lines().filter(|line| line.starts_with("cfrun: batch "));
+    Vec::from_iter(batches.map(|line| line.rsplit(": ").next().unwrap())).join(" ")
+}
 
-    fn set_rules(&self, rules: &str) {
-        self.write("inputs/cfagent.conf", &format!("{STRICT}{GROUPS}{rules}"));
-    }
+fn set_rules(site: &Site, rules: &str) {
+    site.write("inputs/cfagent.conf", &format!("{STRICT}{GROUPS}{rules}"));
 }
 
 #[test]
@@ -27,7 +25,7 @@ fn each_change_is_proved_on_one_host() {
         round += 1;
         site.write(MOTD, &round.to_string());
         change(&site);
-        site.batches("1,100%")
+        roll_out(&site, "1,100%")
     };
     let (one_kind, two_kinds) = ("2 [3-6]", "2 [3-4] [5-6]");
     assert_eq!(batches(&|_| ()), one_kind);
@@ -40,11 +38,11 @@ fn each_change_is_proved_on_one_host() {
         one_kind
     );
     assert_eq!(batches(&|site| site.write("README", "x")), one_kind);
-    assert_eq!(batches(&|site| site.set_rules("# A comment\n")), one_kind);
+    assert_eq!(batches(&|site| set_rules(site, "# A comment\n")), one_kind);
     assert_eq!(batches(&|site| site.write("values/all.toml", "a = 1")), two_kinds);
-    assert_eq!(batches(&|site| site.set_rules("directories: db:: /srv/db")), two_kinds);
+    assert_eq!(batches(&|site| set_rules(site, "directories: db:: /srv/db")), two_kinds);
     assert_eq!(
-        batches(&|site| site.set_rules("\n\ndirectories: db:: /srv/db any:: /srv/all")),
+        batches(&|site| set_rules(site, "\n\ndirectories: db:: /srv/db any:: /srv/all")),
         one_kind
     );
     // The new motd has consequences only on some hosts.
@@ -52,14 +50,14 @@ fn each_change_is_proved_on_one_host() {
         "services: db:: app watch=/motd",
         "shellcommands: db.motd_changed:: \"/bin/true\"",
     ] {
-        batches(&|site| site.set_rules(rule));
+        batches(&|site| set_rules(site, rule));
         assert_eq!(batches(&|_| ()), two_kinds, "{rule}");
     }
     let copy = format!(
         "copy: db:: {} dest=/etc/x server=master",
         site.path("templates/x").display()
     );
-    batches(&|site| site.set_rules(&copy));
+    batches(&|site| set_rules(site, &copy));
     assert_eq!(batches(&|site| site.write("templates/x", "x")), two_kinds);
 }
 
@@ -67,7 +65,7 @@ fn each_change_is_proved_on_one_host() {
 fn first_batch_has_one_host_only_on_a_strict_site() {
     for (site, batches) in [(Site::strict(3, ""), "2 [3-4]"), (Site::staged(3), "[2-3] 4")] {
         site.write(MOTD, "two");
-        assert_eq!(site.batches("2"), batches);
+        assert_eq!(roll_out(&site, "2"), batches);
     }
 }
 

@@ -20,28 +20,17 @@ pub(super) fn sh(dir: &Path, line: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-impl Site {
-    /// A repository with the working tree as its first commit.
-    pub(super) fn repository(&self) -> PathBuf {
-        let top = self.server.host.root.path();
-        sh(
-            top,
-            &format!(
-                "cp -r {} repo; cd repo; git init -q; git add -A; git commit -qm First",
-                self.path("").display()
-            ),
-        );
-        top.join("repo")
-    }
-
-    pub(super) fn deploy(&self, dir: &Path, args: &[&str]) -> Assert {
-        self.cfrun(&[&["--from", dir.to_str().unwrap()], args].concat())
-    }
-
-    pub(super) fn history(&self, args: &[&str]) -> String {
-        let output = self.cfrun(&[&["--history"], args].concat()).success();
-        String::from_utf8(output.get_output().stdout.clone()).unwrap()
-    }
+/// A repository with the working tree as its first commit.
+pub(super) fn repository(site: &Site) -> PathBuf {
+    let top = site.server.host.root.path();
+    sh(
+        top,
+        &format!(
+            "cp -r {} repo; cd repo; git init -q; git add -A; git commit -qm First",
+            site.path("").display()
+        ),
+    );
+    top.join("repo")
 }
 
 pub(super) fn commit(dir: &Path, motd: &str) {
@@ -55,7 +44,7 @@ pub(super) fn commit(dir: &Path, motd: &str) {
 fn commit_goes_to_test_and_then_to_production() {
     testkit::needs!("git");
     let site = Site::strict(3, "");
-    let repo = site.repository();
+    let repo = repository(&site);
     sh(
         &repo,
         "echo 'classes: test = ( IPRange(127.0.0.2) )' >>inputs/cfagent.conf",
@@ -124,7 +113,7 @@ fn commit_goes_to_test_and_then_to_production() {
 fn every_clone_gives_the_same_revision() {
     testkit::needs!("root", "git");
     let site = Site::staged(1);
-    let repo = site.repository();
+    let repo = repository(&site);
     commit(&repo, "two");
     let top = repo.parent().unwrap();
     fs::set_permissions(top, fs::Permissions::from_mode(0o755)).unwrap();
@@ -151,7 +140,7 @@ fn every_clone_gives_the_same_revision() {
 fn stale_clone_locks_nobody_out() {
     testkit::needs!("git");
     let site = Site::staged(2);
-    let repo = site.repository();
+    let repo = repository(&site);
     site.write("inputs/update.conf", "control:\n policyhost = ( 127.0.0.9 )\n");
     site.write("inputs/cfservd.conf", "control:\n domain_list = ( \"*.a,*.new\" )\n");
     sh(
@@ -174,7 +163,7 @@ fn stale_clone_locks_nobody_out() {
 fn older_working_tree_needs_consent() {
     testkit::needs!("git");
     let site = Site::staged(2);
-    let repo = site.repository();
+    let repo = repository(&site);
     commit(&repo, "two");
     site.deploy(&repo, &["127.0.0.2"]).success();
     for args in [&[][..], &["127.0.0.3"]] {
@@ -203,7 +192,7 @@ fn older_working_tree_needs_consent() {
 fn older_working_tree_is_named_before_what_it_deletes() {
     testkit::needs!("git");
     let site = Site::staged(1);
-    let repo = site.repository();
+    let repo = repository(&site);
     commit(&repo, "two");
     site.deploy(&repo, &[]).success();
     fs::remove_file(site.path(MOTD)).unwrap();
@@ -214,7 +203,7 @@ fn older_working_tree_is_named_before_what_it_deletes() {
 fn shallow_clones_promote_as_far_as_the_history_is_known() {
     testkit::needs!("git");
     let site = Site::strict(2, "");
-    let (repo, test, production) = (site.repository(), "127.0.0.2", "127.0.0.3");
+    let (repo, test, production) = (repository(&site), "127.0.0.2", "127.0.0.3");
     site.deploy(&repo, &[]).success();
     let deploy_shallow = || {
         sh(&repo, "rm -rf ../ci; git clone -q --depth 1 file://$PWD ../ci");
@@ -258,7 +247,7 @@ fn shallow_clones_promote_as_far_as_the_history_is_known() {
 fn checkout_without_a_hotfix_is_noted() {
     testkit::needs!("git");
     let site = Site::staged(1);
-    let repo = site.repository();
+    let repo = repository(&site);
     commit(&repo, "hotfix");
     site.deploy(&repo, &[]).success();
     sh(&repo, "git checkout -q -b feature HEAD~");
@@ -272,7 +261,7 @@ fn checkout_without_a_hotfix_is_noted() {
 fn waiting_pushes_deliver_what_they_were_given() {
     testkit::needs!("git");
     let site = Site::staged(3);
-    let repo = site.repository();
+    let repo = repository(&site);
     commit(&repo, "commit");
     let mut first = site.hold(0, &["127.0.0.2"]);
     site.write(MOTD, "reviewed");
@@ -341,7 +330,7 @@ fn bad_sources_are_refused() {
 fn promotion_does_not_lose_a_hotfix() {
     testkit::needs!("git");
     let site = Site::strict(2, "");
-    let repo = site.repository();
+    let repo = repository(&site);
     site.deploy(&repo, &[]).success();
     commit(&repo, "feature");
     site.deploy(&repo, &["127.0.0.2"]).success();
@@ -371,7 +360,7 @@ fn promotion_does_not_lose_a_hotfix() {
 fn failed_deployment_concerns_only_its_own_hosts() {
     testkit::needs!("git");
     let site = Site::strict(2, "");
-    let repo = site.repository();
+    let repo = repository(&site);
     commit(&repo, "bad");
     site.deploy(&repo, &[]).success();
     commit(&repo, "worse");
@@ -390,7 +379,7 @@ fn failed_deployment_concerns_only_its_own_hosts() {
 fn refusal_is_remembered_while_other_hosts_are_deployed() {
     testkit::needs!("git");
     let site = Site::strict(2, "");
-    let repo = site.repository();
+    let repo = repository(&site);
     commit(&repo, "good");
     site.deploy(&repo, &[]).success();
     sh(&repo, "echo 'bogus: ((' >>inputs/cfagent.conf");
@@ -408,7 +397,7 @@ fn refusal_is_remembered_while_other_hosts_are_deployed() {
 fn what_no_host_gets_does_not_hide_a_rolled_back_change() {
     testkit::needs!("git");
     let site = Site::strict(1, "");
-    let repo = site.repository();
+    let repo = repository(&site);
     site.deploy(&repo, &[]).success();
     sh(
         &repo,
@@ -431,7 +420,7 @@ fn what_no_host_gets_does_not_hide_a_rolled_back_change() {
 fn only_edits_that_hosts_got_block_a_promotion() {
     testkit::needs!("git");
     let site = Site::strict(2, "");
-    let repo = site.repository();
+    let repo = repository(&site);
     for (file, status) in [("notes.txt", 0), ("master_files/all/fix", 1)] {
         sh(&repo, &format!("echo x >{file}"));
         site.deploy(&repo, &["127.0.0.3"]).success();
@@ -451,7 +440,7 @@ fn only_edits_that_hosts_got_block_a_promotion() {
 fn hotfix_that_is_committed_afterwards_blocks_no_promotion() {
     testkit::needs!("git");
     let site = Site::strict(2, "");
-    let repo = site.repository();
+    let repo = repository(&site);
     sh(&repo, &format!("printf fix >{MOTD}"));
     site.deploy(&repo, &[]).success();
     commit(&repo, "fix");
@@ -466,7 +455,7 @@ fn hotfix_that_is_committed_afterwards_blocks_no_promotion() {
 fn ignored_files_are_left_out() {
     testkit::needs!("git");
     let site = Site::staged(1);
-    let repo = site.repository();
+    let repo = repository(&site);
     sh(
         &repo,
         r#"printf '*.plain\n.env\n' >.gitignore; mkdir .env; touch .env/token 'master_files/all/a "b".plain'"#,

@@ -9,19 +9,17 @@ fn checked_site(classes: &str) -> Site {
     site
 }
 
-impl Site {
-    fn push_twice(&self) {
-        for text in ["two", "three"] {
-            self.write(MOTD, text);
-            self.cfrun(&[]).success();
-        }
+fn push_twice(site: &Site) {
+    for text in ["two", "three"] {
+        site.write(MOTD, text);
+        site.cfrun(&[]).success();
     }
 }
 
 #[test]
 fn stray_text_is_found_after_a_good_push() {
     let site = checked_site("");
-    site.push_twice();
+    push_twice(&site);
     assert!(site.master().records().join("passed-check").exists());
     let contents = || {
         let files = site.master().records().join("pushes/contents").read_dir().unwrap();
@@ -40,7 +38,7 @@ fn new_tie_is_found_after_a_good_push() {
     let site = checked_site("classes: one = ( any ) two = ( any )\n");
     site.write("master_files/one/etc/a", "same");
     site.write("master_files/two/etc/a", "same");
-    site.push_twice();
+    push_twice(&site);
     site.write("master_files/two/etc/a", "else");
     site.cfrun(&[]).failure().stderr(contains("neither takes precedence"));
 }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::checkouts::{commit, sh};
+use super::checkouts::{commit, repository, sh};
 use super::*;
 
 enum Outcome {
@@ -16,41 +16,39 @@ use Outcome::{Pushed, Refused};
 /// A script that makes the site `c` beside `repo`, and what a push from there does.
 type Row = (&'static str, Outcome);
 
-impl Site {
-    /// All that a client is served below `master_files/all`. A directory appears only if it is empty.
-    fn golden_files(&self) -> String {
-        let entries = self
-            .connect(0)
-            .manifest(&self.path("master_files/all"), &all())
-            .unwrap();
-        let describe = |entry: &Entry| {
-            let is_empty = !entries
-                .iter()
-                .any(|other| other.path.starts_with(format!("{}/", entry.path).as_bytes()));
-            match entry.kind {
-                Kind::File => {
-                    let content = self.get(0, &format!("master_files/all/{}", entry.path)).unwrap();
-                    Some(format!("{}={}", entry.path, content.trim()))
-                }
-                _ => is_empty.then(|| entry.path.to_string()),
+/// All that a client is served below `master_files/all`. A directory appears only if it is empty.
+fn golden_files(site: &Site) -> String {
+    let entries = site
+        .connect(0)
+        .manifest(&site.path("master_files/all"), &all())
+        .unwrap();
+    let describe = |entry: &Entry| {
+        let is_empty = !entries
+            .iter()
+            .any(|other| other.path.starts_with(format!("{}/", entry.path).as_bytes()));
+        match entry.kind {
+            Kind::File => {
+                let content = site.get(0, &format!("master_files/all/{}", entry.path)).unwrap();
+                Some(format!("{}={}", entry.path, content.trim()))
             }
-        };
-        let is_of_git = |entry: &&Entry| entry.path.ends_with(b".gitignore") || entry.path.ends_with(b".gitmodules");
-        let mut files = Vec::from_iter(
-            entries[1..]
-                .iter()
-                .filter(|entry| !is_of_git(entry))
-                .filter_map(describe),
-        );
-        files.sort();
-        files.join(" ")
-    }
+            _ => is_empty.then(|| entry.path.to_string()),
+        }
+    };
+    let is_of_git = |entry: &&Entry| entry.path.ends_with(b".gitignore") || entry.path.ends_with(b".gitmodules");
+    let mut files = Vec::from_iter(
+        entries[1..]
+            .iter()
+            .filter(|entry| !is_of_git(entry))
+            .filter_map(describe),
+    );
+    files.sort();
+    files.join(" ")
 }
 
 /// `setup` changes the repository before it gets the commit that says "two".
 fn check(setup: &str, rows: &[Row]) {
     let site = Site::staged(1);
-    let repo = site.repository();
+    let repo = repository(&site);
     let top = repo.parent().unwrap();
     fs::set_permissions(top, fs::Permissions::from_mode(0o755)).unwrap();
     sh(
@@ -60,10 +58,10 @@ fn check(setup: &str, rows: &[Row]) {
     commit(&repo, "two");
     for (script, outcome) in rows {
         sh(top, &format!("rm -rf c outer; all=c/master_files/all; {script}"));
-        let before = (site.golden_files(), site.calls(0).len());
+        let before = (golden_files(&site), site.calls(0).len());
         let push = site.deploy(&top.join("c"), &[]);
         let message = String::from_utf8_lossy(&push.get_output().stderr).into_owned();
-        let after = (site.golden_files(), site.calls(0).len());
+        let after = (golden_files(&site), site.calls(0).len());
         match outcome {
             Pushed(files) => assert_eq!(after, (files.to_string(), before.1 + 1), "{script}: {message}"),
             Refused(text) => {
@@ -225,7 +223,7 @@ fn incomplete_clone(repo: &Path) -> PathBuf {
 fn rollback_after_a_refused_checkout_changes_no_host() {
     testkit::needs!("git");
     let site = Site::strict(1, "");
-    let repo = site.repository();
+    let repo = repository(&site);
     commit(&repo, "two");
     site.deploy(&repo, &[]).success();
     site.deploy(&incomplete_clone(&repo), &["--no-check", "--allow-deletions"])
@@ -238,7 +236,7 @@ fn rollback_after_a_refused_checkout_changes_no_host() {
 fn only_a_checkout_needs_git() {
     testkit::needs!("git");
     let site = Site::staged(1);
-    let repo = site.repository();
+    let repo = repository(&site);
     let without_git = |args: &[&str]| {
         Command::from_std(site.command(args))
             .env("PATH", "/nonexistent")
@@ -262,5 +260,5 @@ fn incomplete_working_tree_is_pushed_with_a_warning() {
     site.cfrun(&[])
         .success()
         .stderr(contains("warning: the working tree is incomplete: a sparse checkout"));
-    assert_eq!(site.golden_files(), "a.plain=ignored motd=one");
+    assert_eq!(golden_files(&site), "a.plain=ignored motd=one");
 }

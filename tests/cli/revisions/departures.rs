@@ -2,7 +2,7 @@
 
 use predicates::prelude::PredicateBooleanExt;
 
-use super::checkouts::{commit, sh};
+use super::checkouts::{commit, repository, sh};
 use super::*;
 
 fn billing(members: &str) -> String {
@@ -56,7 +56,7 @@ fn former_members_are_named_until_they_get_a_push() {
 fn host_that_is_ahead_has_not_left() {
     testkit::needs!("git");
     let site = Site::strict(2, "classes: billing = ( IPRange(127.0.0.3) )\n");
-    let repo = site.repository();
+    let repo = repository(&site);
     site.deploy(&repo, &[]).success();
     commit(&repo, "two");
     site.deploy(&repo, &["127.0.0.2"]).success();

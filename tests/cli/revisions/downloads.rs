@@ -11,32 +11,34 @@ const POLICY: &str =
     "classes: web = ( IPRange(127.0.0.2) ) copy: /cfengine_master/master_files dest=/ classdirs=true server=m\n";
 const SHOP: &str = "master_files/web/shop";
 
-impl Site {
-    fn releases(&self) -> PathBuf {
-        self.server.host.root.path().join("releases")
-    }
+fn releases(site: &Site) -> PathBuf {
+    site.server.host.root.path().join("releases")
+}
 
-    /// Makes an archive of what a script creates, and pins it as the download at `path`.
-    pub(super) fn publish(&self, path: &str, version: &str, script: &str) {
-        let dir = self.releases().join(version);
-        fs::create_dir_all(&dir).unwrap();
-        let script = format!("printf {version} >version; {script}\n cd ..; tar -czf {version}.tgz {version}");
-        Command::new("sh")
-            .args(["-ec", &script])
-            .current_dir(&dir)
-            .assert()
-            .success();
-        self.pin(path, &format!("url = 'file://{}.tgz'\ntake = '*'\n", dir.display()));
-    }
+/// Makes an archive of what a script creates, and pins it as the download at `path`.
+pub(super) fn publish(site: &Site, path: &str, version: &str, script: &str) {
+    let dir = releases(site).join(version);
+    fs::create_dir_all(&dir).unwrap();
+    let script = format!("printf {version} >version; {script}\n cd ..; tar -czf {version}.tgz {version}");
+    Command::new("sh")
+        .args(["-ec", &script])
+        .current_dir(&dir)
+        .assert()
+        .success();
+    pin(
+        site,
+        path,
+        &format!("url = 'file://{}.tgz'\ntake = '*'\n", dir.display()),
+    );
+}
 
-    pub(super) fn pin(&self, path: &str, text: &str) {
-        self.write(&format!("{path}.cfdownload"), text);
-        self.cfrun(&["--pin", self.path("").to_str().unwrap()]).success();
-    }
+pub(super) fn pin(site: &Site, path: &str, text: &str) {
+    site.write(&format!("{path}.cfdownload"), text);
+    site.cfrun(&["--pin", site.path("").to_str().unwrap()]).success();
+}
 
-    fn version(&self) -> String {
-        self.get(0, &format!("{SHOP}/version")).unwrap()
-    }
+fn version(site: &Site) -> String {
+    site.get(0, &format!("{SHOP}/version")).unwrap()
 }
 
 #[test]
@@ -44,18 +46,18 @@ fn download_is_private_and_outlasts_its_source() {
     testkit::needs!("curl");
     let site = Site::strict(2, POLICY);
     site.write("roles/web/role.cf", "");
-    site.publish("roles/web/files/opt/tool", "tool", "");
+    publish(&site, "roles/web/files/opt/tool", "tool", "");
     site.write("roles/unused/role.cf", "");
-    site.publish(SHOP, "1", "seq 30 | xargs touch");
+    publish(&site, SHOP, "1", "seq 30 | xargs touch");
     site.cfrun(&[]).success();
-    site.publish(SHOP, "2", "");
+    publish(&site, SHOP, "2", "");
     site.write("roles/unused/files/opt/a.cfdownload", "url = 'file:///missing'");
     site.cfrun(&["--preview"]).success();
-    assert_eq!(site.version(), "1");
+    assert_eq!(version(&site), "1");
 
-    fs::remove_dir_all(site.releases()).unwrap();
+    fs::remove_dir_all(releases(&site)).unwrap();
     site.cfrun(&[]).success();
-    assert_eq!(site.version(), "2");
+    assert_eq!(version(&site), "2");
     assert_eq!(site.get(0, "roles/web/files/opt/tool/version").unwrap(), "tool");
     for path in ["roles/web/files/opt/tool/version", "master_files/web/shop/version"] {
         assert!(matches!(site.get(1, path), Err(SourceError::Refused(_))), "{path}");
@@ -64,7 +66,7 @@ fn download_is_private_and_outlasts_its_source() {
     site.cfrun(&["--history", "/shop/version"])
         .stdout(contains("shop.cfdownload"));
     site.cfrun(&["--rollback"]).success();
-    assert_eq!(site.version(), "1");
+    assert_eq!(version(&site), "1");
     assert!(!site.path(SHOP).exists());
 }
 
@@ -72,8 +74,8 @@ fn download_is_private_and_outlasts_its_source() {
 fn bad_download_pushes_and_stores_nothing() {
     testkit::needs!("curl");
     let (site, file) = (Site::strict(1, POLICY), format!("{SHOP}.cfdownload"));
-    site.publish(SHOP, "2", "");
-    site.publish(SHOP, "1", "");
+    publish(&site, SHOP, "2", "");
+    publish(&site, SHOP, "1", "");
     site.cfrun(&[]).success();
     let good = fs::read_to_string(site.path(&file)).unwrap();
     let stored = || {
@@ -95,7 +97,7 @@ fn bad_download_pushes_and_stores_nothing() {
             assert_eq!((stored(), site.calls(0)), before, "{message}");
         }
     }
-    assert_eq!(site.version(), "1");
+    assert_eq!(version(&site), "1");
 }
 
 #[test]
@@ -133,7 +135,7 @@ fn single_file_follows_redirects_and_takes_its_execute_bit() {
             client.write_all(format!("HTTP/1.0 {answer}").as_bytes()).unwrap();
         }
     });
-    site.pin(SHOP, &url);
+    pin(&site, SHOP, &url);
     for mode in [0o644, 0o755] {
         site.chmod(&format!("{SHOP}.cfdownload"), mode);
         site.cfrun(&[]).success().stderr(contains("hunter2").not());
@@ -149,12 +151,12 @@ fn single_file_follows_redirects_and_takes_its_execute_bit() {
 fn fetch_has_only_the_rights_of_the_sudo_user() {
     testkit::needs!("root", "curl");
     let site = Site::strict(1, POLICY);
-    site.publish(SHOP, "1", "chmod 755 ../..; chmod 700 ..");
+    publish(&site, SHOP, "1", "chmod 755 ../..; chmod 700 ..");
     let push = || Command::from_std(site.command(&[])).env("SUDO_USER", "nobody").assert();
     push().code(1).stderr(contains("fetched as nobody"));
-    fs::set_permissions(site.releases(), fs::Permissions::from_mode(0o755)).unwrap();
+    fs::set_permissions(releases(&site), fs::Permissions::from_mode(0o755)).unwrap();
     push().success();
-    assert_eq!(site.version(), "1");
+    assert_eq!(version(&site), "1");
 }
 
 /// Gives a site of real agents class directories. Returns the download `shop` of its first host.
@@ -179,7 +181,7 @@ fn host_has_exactly_one_release() {
     };
     let shop = copy_class_directories(&site);
     let has = |version: &str, site: &Site| {
-        let release = site.releases().join(version);
+        let release = releases(site).join(version);
         Command::new("diff")
             .args(["-r", "--no-dereference", "-x", "settings", "-x", "upload"])
             .args([&shop, &release])
@@ -195,7 +197,8 @@ fn host_has_exactly_one_release() {
         ran.stdout(contains(format!("/copy/shop: {line}")).and(contains("/shop/version").not()))
     };
     let common = "long=$(printf 'n%.0s' $(seq 250)); mkdir $long; cp version $long/$long";
-    site.publish(
+    publish(
+        &site,
         "master_files/all/shop",
         "1",
         &format!("{common}; mkdir a old; touch a/f b old/f settings; ln -s a c"),
@@ -208,7 +211,7 @@ fn host_has_exactly_one_release() {
     // Each of a, b and c changes its type.
     let second = format!("{common}; mkdir b c; touch b/f c/f settings; ln -s b a");
     for (class, version) in [("all", "2"), ("linux", "3")] {
-        site.publish(&format!("master_files/{class}/shop"), version, &second);
+        publish(&site, &format!("master_files/{class}/shop"), version, &second);
         push(&["--preview"], "content updated");
         has("1", &site);
         push(&["--batch", "1"], "content updated");
@@ -240,14 +243,15 @@ fn tree_that_was_installed_by_hand_follows_the_releases() {
         Command::new("sh")
             .args(["-ec", script])
             .env("SHOP", &shop)
-            .current_dir(site.releases())
+            .current_dir(releases(&site))
             .assert()
             .success()
     };
     let push = |args: &[&str]| site.cfrun(&[&["--exit-status"], args].concat()).success();
     push(&[]);
     let long = "n".repeat(250);
-    site.publish(
+    publish(
+        &site,
         "master_files/all/shop",
         "1",
         &format!("mkdir old; touch old/f same {long}; ln -s old link"),
@@ -255,7 +259,7 @@ fn tree_that_was_installed_by_hand_follows_the_releases() {
     sh(&format!("cp -a 1 mine; echo edited >mine/{long}; cp -a mine $SHOP"));
     push(&["--preview"]).stdout(contains(format!("/shop/{long}: content updated")));
     push(&[]);
-    site.publish("master_files/all/shop", "2", "mkdir link; touch link/g same");
+    publish(&site, "master_files/all/shop", "2", "mkdir link; touch link/g same");
     push(&[]);
     sh("diff -r --no-dereference 2 $SHOP; test $(cat $SHOP/../../backups/*) = edited");
     push(&["--rollback"]);
@@ -268,13 +272,14 @@ fn objects_of_the_site_win_over_members() {
     testkit::needs!("curl");
     let Some((_turn, site)) = agents::site() else { return };
     let shop = copy_class_directories(&site);
-    site.publish(
+    publish(
+        &site,
         "master_files/linux/shop",
         "1",
         "mkdir one two keys; touch one/bundled two/bundled; ln -s keys conf",
     );
-    site.publish("master_files/all/shop/one", "2", "");
-    site.publish("master_files/linux/shop/two", "3", "");
+    publish(&site, "master_files/all/shop/one", "2", "");
+    publish(&site, "master_files/linux/shop/two", "3", "");
     site.write("master_files/all/shop/conf/db", "");
     site.write("master_files/all/shop/keys/key", "");
     site.chmod("master_files/all/shop/keys", 0o700);
@@ -295,11 +300,15 @@ fn guards_judge_golden_files_that_become_downloads() {
     site.chmod(key, 0o600);
     site.cfrun(&[]).success();
     fs::remove_dir_all(site.path(SHOP)).unwrap();
-    site.publish(SHOP, "1", "");
+    publish(&site, SHOP, "1", "");
     site.cfrun(&[]).success();
 
     fs::rename(site.path(key), site.path(&format!("{key}.cfdownload"))).unwrap();
-    site.pin(key, &format!("url = 'file://{}/1/version'", site.releases().display()));
+    pin(
+        &site,
+        key,
+        &format!("url = 'file://{}/1/version'", releases(&site).display()),
+    );
     site.cfrun(&[]).code(1).stderr(contains("--allow-readable"));
     site.write(
         "inputs/cfagent.conf",

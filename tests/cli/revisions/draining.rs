@@ -3,6 +3,7 @@
 use dsau::master::fleet::{Archive, RunReport};
 use predicates::prelude::PredicateBooleanExt;
 
+use super::downloads::publish;
 use super::*;
 
 const RULE: &str =
@@ -142,12 +143,12 @@ fn incomplete_download_gets_no_step_and_no_restart() {
     );
     // The check takes the class directories to be laid out like a machine.
     let push = || site.cfrun(&["127.0.0.2", "--exit-status", "--no-check"]);
-    site.publish("master_files/all/shop", "1", "");
+    publish(&site, "master_files/all/shop", "1", "");
     push().success();
 
     let hook = fs::read_to_string(at("bin/hook")).unwrap();
     site.hook(0, &format!("trap '' XFSZ; ulimit -f 1000; {hook}"));
-    site.publish("master_files/all/shop", "2", "seq 300000 >large");
+    publish(&site, "master_files/all/shop", "2", "seq 300000 >large");
     push().code(1).stdout(contains("its download is incomplete"));
     assert_eq!(fs::read_to_string(at("copy/shop/version")).unwrap(), "1");
     site.hook(0, &hook);

@@ -1,5 +1,6 @@
 //! The master's records while one system call of `cfrun` after another fails.
 
+use super::downloads::pin;
 use super::*;
 use support::io_faults::{Fault, Lasting, sweep};
 
@@ -77,7 +78,7 @@ fn sweep_download(lasting: Lasting, stride: u64) {
     sweep(lasting, stride, |fault| {
         count += 1;
         fs::write(&source, count.to_string()).unwrap();
-        site.pin(MOTD, &format!("url = 'file://{}'", source.display()));
+        pin(&site, MOTD, &format!("url = 'file://{}'", source.display()));
         run(&site, fault, &[], &count.to_string());
         recover(&site, fault, &[], &count.to_string());
     });

@@ -2,38 +2,6 @@
 
 use super::*;
 
-impl Site {
-    pub(super) fn push(&self, motd: &str, args: &[&str]) {
-        self.write(MOTD, motd);
-        self.cfrun(args).success();
-    }
-
-    /// Rolls back, and gives the message of the day of each client, then that of the working tree.
-    pub(super) fn roll_back(&self, args: &[&str]) -> String {
-        self.cfrun(&[args, &["--rollback"]].concat()).success();
-        self.state()
-    }
-
-    pub(super) fn state(&self) -> String {
-        format!(
-            "{} / {}",
-            self.motds().join(" "),
-            fs::read_to_string(self.path(MOTD)).unwrap()
-        )
-    }
-
-    /// Every file of the master's tree and records, except locks.
-    pub(super) fn files(&self) -> String {
-        let list = "find \"$@\" -type f ! -name '*lock' -exec sha256sum {} + | sort";
-        let mut command = std::process::Command::new("sh");
-        command
-            .args(["-c", list, "sh"])
-            .arg(self.path(""))
-            .arg(self.master().records());
-        String::from_utf8(command.output().unwrap().stdout).unwrap()
-    }
-}
-
 #[test]
 fn each_host_returns_to_its_own_revision() {
     let site = Site::staged(2);

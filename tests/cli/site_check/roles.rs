@@ -27,18 +27,19 @@ const SITE: Files = &[
     ("roles/base/files/etc/motd", "base"),
 ];
 
-struct Site(tempfile::TempDir);
+/// The files of a site, without any host or server.
+struct SiteTree(tempfile::TempDir);
 
-impl Site {
+impl SiteTree {
     /// Each text is appended to its file.
-    fn with(files: Files) -> Site {
+    fn with(files: Files) -> SiteTree {
         let top = tempfile::tempdir().unwrap();
         for (name, text) in SITE.iter().chain(files) {
             let path = top.path().join("site").join(name);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(&path, fs::read_to_string(&path).unwrap_or_default() + text + "\n").unwrap();
         }
-        Site(top)
+        SiteTree(top)
     }
 
     fn check(&self, args: &[&str]) -> Assert {
@@ -65,12 +66,12 @@ impl Site {
 
 #[test]
 fn one_role_serves_two_sites() {
-    Site::with(&[]).gives(&[
+    SiteTree::with(&[]).gives(&[
         ("web1/etc/port", "80"),
         ("db/etc/port", "none"),
         ("db/etc/motd", "base"),
     ]);
-    let site = Site::with(&[
+    let site = SiteTree::with(&[
         ("values/all.toml", "app.port = 81"),
         ("values/web2.toml", "app.sites.shop.name = 'a'"),
     ]);
@@ -81,7 +82,7 @@ fn one_role_serves_two_sites() {
 
 #[test]
 fn file_of_the_site_wins_and_settles_a_tie() {
-    Site::with(&[
+    SiteTree::with(&[
         ("roles/app/files/etc/motd", "app"),
         ("master_files/all/etc/motd", "site"),
     ])
@@ -92,39 +93,39 @@ fn file_of_the_site_wins_and_settles_a_tie() {
 fn template_or_download_that_no_host_gets_is_a_warning() {
     const FILE: (&str, &str) = ("master_files/web/etc/port", "1");
     const PINNED: &str = "git = '/srv/app'\ncommit = '0123456789012345678901234567890123456789'";
-    Site::with(&[FILE])
+    SiteTree::with(&[FILE])
         .check(&[])
         .success()
         .stderr(contains("replaces roles/app/files/etc/port.cftemplate"));
-    Site::with(&[
+    SiteTree::with(&[
         ("roles/app/files/opt/a.cfdownload", PINNED),
         ("master_files/all/opt/a.cfdownload", PINNED),
     ])
     .check(&[])
     .success()
     .stderr(contains("replaces roles/app/files/opt/a.cfdownload"));
-    Site::with(&[
+    SiteTree::with(&[
         FILE,
         (MAIN, "# dsau: allow hidden-role-file in master_files/web/etc/port"),
     ])
     .gives(&[("web1/etc/port", "1")]);
-    Site::with(&[("master_files/web1/etc/port", "1")]).gives(&[("web1/etc/port", "1"), ("web2/etc/port", "80")]);
+    SiteTree::with(&[("master_files/web1/etc/port", "1")]).gives(&[("web1/etc/port", "1"), ("web2/etc/port", "80")]);
 }
 
 #[test]
 fn member_that_comes_too_late_for_a_role_is_a_warning() {
-    Site::with(&[(MAIN, "classes: web = ( db )")])
+    SiteTree::with(&[(MAIN, "classes: web = ( db )")])
         .check(&[])
         .success()
         .stderr(contains("line for 'web' does not count for 'app'"))
         .stderr(contains("[members-too-late]"));
-    Site::with(&[(MAIN, "classes: web = ( db ) app = ( web )")]).gives(&[("db/etc/port", "80")]);
-    Site::with(&[(MAIN, "classes: app = ( db )")]).gives(&[("db/etc/port", "80")]);
+    SiteTree::with(&[(MAIN, "classes: web = ( db ) app = ( web )")]).gives(&[("db/etc/port", "80")]);
+    SiteTree::with(&[(MAIN, "classes: app = ( db )")]).gives(&[("db/etc/port", "80")]);
 }
 
 #[test]
 fn variant_wins_over_its_role_but_not_over_the_site() {
-    Site::with(&[
+    SiteTree::with(&[
         ("roles/app/defaults.linux.toml", "port = 82"),
         ("roles/base/files.linux/etc/motd", "linux"),
         ("values/web2.toml", "app.port = 83"),
@@ -138,7 +139,7 @@ fn variant_wins_over_its_role_but_not_over_the_site() {
 
 #[test]
 fn names_of_a_role_are_its_own() {
-    Site::with(&[
+    SiteTree::with(&[
         ("values/all.toml", "role = 'value'\ndir = 'site'"),
         ("master_files/all/etc/site.cftemplate", "{{role}} {{dir}}"),
         (
@@ -162,7 +163,7 @@ fn names_of_a_role_are_its_own() {
 
 #[test]
 fn repeated_template_names_its_element_as_the_rule_does() {
-    Site::with(&[
+    SiteTree::with(&[
         ("values/all.toml", "app.sites = { a.name = 'A', b.name = 'B' }"),
         (
             "roles/app/templates/site.cftemplate",
@@ -174,7 +175,7 @@ fn repeated_template_names_its_element_as_the_rule_does() {
 
 #[test]
 fn template_may_repeat_over_the_table_of_another_role() {
-    let site = Site::with(&[
+    let site = SiteTree::with(&[
         ("values/web.toml", "app.sites.shop.name = 'a'"),
         (
             "roles/base/role.cf",
@@ -187,7 +188,7 @@ fn template_may_repeat_over_the_table_of_another_role() {
 
 #[test]
 fn role_is_told_a_group() {
-    Site::with(&[
+    SiteTree::with(&[
         ("values/all.toml", "app.peers = 'web'"),
         (TEMPLATE, "{{#each (lookup members app.peers)}}{{host}} {{/each}}"),
         (RULES, "copy: $(role)/peer dest=/peers/$(members[$(app.peers)].host)"),
@@ -202,7 +203,7 @@ fn role_is_told_a_group() {
 
 #[test]
 fn role_without_hosts_is_only_a_warning() {
-    let site = Site::with(&[
+    let site = SiteTree::with(&[
         ("roles/mail/role.cf", "directories: /$(mail.dir)"),
         ("roles/other/files/x.age", ""),
     ]);
@@ -214,7 +215,7 @@ fn role_without_hosts_is_only_a_warning() {
 #[test]
 fn links_are_no_roles() {
     for name in ["site/roles", "site/roles/app"] {
-        let site = Site::with(&[]);
+        let site = SiteTree::with(&[]);
         let [link, target] = [name, "elsewhere"].map(|name| site.0.path().join(name));
         fs::rename(&link, &target).unwrap();
         std::os::unix::fs::symlink(target, link).unwrap();
@@ -275,7 +276,7 @@ const MISTAKES: &[(&str, Files)] = &[
 fn likely_mistakes_are_errors() {
     let mut missed = String::new();
     for (message, files) in MISTAKES {
-        let output = Site::with(files).check(&[]).get_output().clone();
+        let output = SiteTree::with(files).check(&[]).get_output().clone();
         let said = String::from_utf8_lossy(&output.stderr);
         if output.status.code() != Some(1) || !said.contains(message) || !said.contains(files[0].0) {
             missed += &format!("{files:?}\n{said}\n");

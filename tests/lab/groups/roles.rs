@@ -1,6 +1,6 @@
 //! A role on a real host: it arrives, yields to the site, goes back, and leaves.
 
-use super::{STRICT, Site};
+use super::{STRICT, new_site};
 
 const APP: &str = r#"rules 'classes: app = ( web )'
     put roles/app/defaults.toml $'port = 80\npeers = "web"\nsites = {}'
@@ -19,7 +19,7 @@ const APP: &str = r#"rules 'classes: app = ( web )'
 
 #[test]
 fn role_arrives_goes_back_and_leaves() {
-    let Some(site) = Site::new(STRICT) else { return };
+    let Some(site) = new_site(STRICT) else { return };
     let preview = site.ok(&format!("{APP}; cfrun --preview"));
     assert!(
         preview.contains("+Shop in /srv") && preview.contains("+81"),
@@ -65,7 +65,7 @@ fn role_arrives_goes_back_and_leaves() {
 
 #[test]
 fn checkout_may_have_only_roles() {
-    let Some(site) = Site::new(STRICT) else { return };
+    let Some(site) = new_site(STRICT) else { return };
     let deploy = |edit: &str| {
         site.ok(&format!(
             "cd /root/site; {edit}; git add -A; git -c user.name=test -c user.email=test@example.com commit -qm edit
@@ -85,7 +85,7 @@ fn checkout_may_have_only_roles() {
 
 #[test]
 fn files_stay_while_their_role_cannot_be_fetched_or_may_return() {
-    let Some(site) = Site::new(STRICT) else { return };
+    let Some(site) = new_site(STRICT) else { return };
     site.push("put master_files/web/srv/file text");
     site.client("cd /var/opt/dsau/cfengine; mkdir roles; mount -t tmpfs -o ro none roles; touch /run/wanted");
     let push = site.master(

@@ -1,6 +1,8 @@
 //! Generated units and instances of templates, as their rules come and go.
 
-use super::Site;
+use support::lab_site::LabSite;
+
+use super::site_with_systemd;
 
 /// Stands in for Quadlet, and for a generator that dsau does not know. While a unit runs, its file in /srv has the text of its source.
 const GENERATOR: &str = r#"#!/bin/sh
@@ -15,9 +17,9 @@ done
 const QUADLETS: &str = "master_files/web/etc/containers/systemd";
 const ROLLBACK: &str = "cfrun --rollback --preview --exit-status; cfrun --rollback --exit-status";
 
-fn with_generator() -> Option<Site> {
-    let site = Site::with_systemd()?;
-    site.0.write("client1", "/root/generator", GENERATOR);
+fn with_generator() -> Option<LabSite> {
+    let site = site_with_systemd()?;
+    site.lab.write("client1", "/root/generator", GENERATOR);
     site.client("install -D /root/generator /etc/systemd/system-generators/boxes");
     site.push("");
     Some(site)
@@ -81,8 +83,8 @@ fn unit_of_any_generator_comes_and_goes() {
 }
 
 /// Each instance needs one file that systemd reads, one that its command names, and one that only its program finds.
-fn with_instances() -> Option<Site> {
-    let site = Site::with_systemd()?;
+fn with_instances() -> Option<LabSite> {
+    let site = site_with_systemd()?;
     site.push(
         r#"put master_files/web/etc/systemd/system/shop@.service "$(printf '%s\n' '[Service]' EnvironmentFile=/srv/env-%i \
             WorkingDirectory=/srv 'ExecStartPre=/bin/cat /srv/arg-%i %i.conf' 'ExecStart=/bin/sleep 7777' \
@@ -143,8 +145,8 @@ fn instances_end_with_their_template() {
 
 #[test]
 fn service_that_stays_keeps_its_drop_in() {
-    let Some(site) = Site::with_systemd() else { return };
-    site.0
+    let Some(site) = site_with_systemd() else { return };
+    site.lab
         .write("client1", "/etc/systemd/system/shop.service", "[Service]\nType=exec\n");
     site.push(
         r"put master_files/web/etc/systemd/system/shop.service.d/start.conf $'[Service]\nExecStart=/bin/sleep 7777'

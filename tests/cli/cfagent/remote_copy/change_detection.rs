@@ -8,8 +8,8 @@ use std::thread::sleep;
 use std::time::{Duration, SystemTime};
 
 use support::agent_once::{self, Said};
+use support::remote_copy::RemoteCopy;
 use support::server::Host;
-use support::sync::Site;
 
 /// Longer than a stamp is too young to be relied on.
 const SETTLED: Duration = Duration::from_millis(300);
@@ -18,20 +18,20 @@ const RULE: &str = "type=checksum backup=false";
 
 /// A master that serves `srv`, and a client that keeps a copy of it.
 struct TreeCopy {
-    site: Site,
+    site: RemoteCopy,
     rule: &'static str,
 }
 
 impl std::ops::Deref for TreeCopy {
-    type Target = Site;
-    fn deref(&self) -> &Site {
+    type Target = RemoteCopy;
+    fn deref(&self) -> &RemoteCopy {
         &self.site
     }
 }
 
 impl TreeCopy {
     fn new(rule: &'static str) -> TreeCopy {
-        let site = Site::new(Host::new("127.0.0.2"), &[], "");
+        let site = RemoteCopy::new(Host::new("127.0.0.2"), &[], "");
         let server = &site.master.host;
         server.write("srv/f", "content one\n");
         server.write("srv/d/g", "another\n");

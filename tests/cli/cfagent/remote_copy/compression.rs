@@ -12,12 +12,12 @@ use dsau::wire::{self, Code, Reply};
 use super::large_files::{Proxy, noise};
 use support::agent_once::{self, Said};
 use support::output;
+use support::remote_copy::RemoteCopy;
 use support::server::Host;
-use support::sync::Site;
 
 /// A server, a client, and a counting proxy between them.
 struct CountedCopy {
-    site: Site,
+    site: RemoteCopy,
     proxy: Proxy,
 }
 
@@ -31,8 +31,8 @@ fn text(seed: usize, lines: usize) -> String {
 }
 
 impl std::ops::Deref for CountedCopy {
-    type Target = Site;
-    fn deref(&self) -> &Site {
+    type Target = RemoteCopy;
+    fn deref(&self) -> &RemoteCopy {
         &self.site
     }
 }
@@ -40,7 +40,7 @@ impl std::ops::Deref for CountedCopy {
 impl CountedCopy {
     /// `words` are options of the server, `control` belongs to its policy.
     fn new(words: &[&str], control: &str) -> CountedCopy {
-        let site = Site::new(Host::new("127.0.0.1"), words, control);
+        let site = RemoteCopy::new(Host::new("127.0.0.1"), words, control);
         let proxy = Proxy::to(site.master.port);
         CountedCopy { site, proxy }
     }

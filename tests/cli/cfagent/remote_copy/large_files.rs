@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 use dsau::sys::Paths;
 
 use support::agent_once::{self, Said};
+use support::remote_copy::RemoteCopy;
 use support::server::Host;
-use support::sync::Site;
 
 const SIZE: usize = 24_000_000;
 
@@ -101,21 +101,21 @@ fn run(root: &Path, port: u16) -> Said {
 
 /// A server with a large and a small file, and a client.
 struct LargeCopy {
-    site: Site,
+    site: RemoteCopy,
     proxy: Proxy,
     content: Vec<u8>,
 }
 
 impl std::ops::Deref for LargeCopy {
-    type Target = Site;
-    fn deref(&self) -> &Site {
+    type Target = RemoteCopy;
+    fn deref(&self) -> &RemoteCopy {
         &self.site
     }
 }
 
 impl LargeCopy {
     fn new(rule: &str) -> LargeCopy {
-        let site = Site::new(Host::new("127.0.0.1"), &[], "");
+        let site = RemoteCopy::new(Host::new("127.0.0.1"), &[], "");
         site.master.host.write("srv/a", "small\n");
         site.master.host.write("srv/z", "small, too\n");
         site.policy("", "", &format!("server=127.0.0.1 backup=false {rule}"));

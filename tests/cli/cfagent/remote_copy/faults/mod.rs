@@ -28,8 +28,8 @@ use self::moment::{Dice, Lengths, PARTS, Part, Watch};
 use self::tree::{DIRS, Tree};
 use support::agent_once;
 use support::clock::Clock;
+use support::remote_copy::RemoteCopy;
 use support::server::{Host, all};
-use support::sync::Site;
 
 const CLIENT: &str = "127.0.0.2";
 const SPARE_MOMENTS: u64 = 60;
@@ -57,7 +57,7 @@ struct Tally {
 
 /// A master, a client that keeps a copy of its tree, and a cable between them.
 struct FaultySync {
-    site: Site,
+    site: RemoteCopy,
     cable: Cable,
     policy: PathBuf,
     tree: Tree,
@@ -74,14 +74,14 @@ struct FaultySync {
 }
 
 impl std::ops::Deref for FaultySync {
-    type Target = Site;
-    fn deref(&self) -> &Site {
+    type Target = RemoteCopy;
+    fn deref(&self) -> &RemoteCopy {
         &self.site
     }
 }
 
 impl std::ops::DerefMut for FaultySync {
-    fn deref_mut(&mut self) -> &mut Site {
+    fn deref_mut(&mut self) -> &mut RemoteCopy {
         &mut self.site
     }
 }
@@ -95,7 +95,7 @@ impl FaultySync {
         println!("{moments} moments of a sync of {files} files and one of {large} bytes");
         let place = tempfile::tempdir().unwrap();
         let disk = if disk { Some(Disk::mounted(place.path())?) } else { None };
-        let site = Site::new(Host::in_root(place, CLIENT), &[], "");
+        let site = RemoteCopy::new(Host::in_root(place, CLIENT), &[], "");
         let control = " TimeOut = ( 3 )\n UndoSpace = ( 64 )\n";
         let mut site = FaultySync {
             policy: site.policy(control, "all", "server=127.0.0.1 type=checksum backup=false purge=true"),

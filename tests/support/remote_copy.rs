@@ -5,14 +5,14 @@ use std::process::Command;
 
 use crate::server::{Host, Master, SERVER};
 
-pub struct Site {
+pub struct RemoteCopy {
     pub master: Master,
     pub client: Host,
 }
 
-impl Site {
+impl RemoteCopy {
     /// `options` are those of cfservd; `control` is added to its configuration.
-    pub fn new(client: Host, options: &[&str], control: &str) -> Site {
+    pub fn new(client: Host, options: &[&str], control: &str) -> RemoteCopy {
         let server = Host::new(SERVER);
         server.meets(&client);
         let address = client.address;
@@ -20,7 +20,7 @@ impl Site {
             "control:\n AllowMultipleConnectionsFrom = ( 127. )\n{control}admit:\n $ROOT/srv {address} root={address}\n"
         );
         let master = Master::start_by(server, &rules, Command::new("env"), options);
-        Site { master, client }
+        RemoteCopy { master, client }
     }
 
     /// A path in the served directory.
