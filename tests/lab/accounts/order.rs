@@ -2,7 +2,7 @@
 
 use super::{EXCHANGE, agent, host, logins, prepare};
 
-const LATER: &str = "control: actionsequence = ( copy files shellcommands )";
+pub(super) const LATER: &str = "control: actionsequence = ( copy files shellcommands )";
 
 #[test]
 fn later_rule_may_remove_an_obstacle() {
@@ -78,20 +78,5 @@ fn each_rule_is_diagnosed_and_reported_once() {
         ran.out
     );
     assert_eq!(lab.read("host", "/root/asked").trim(), "anna\nbert");
-    assert_eq!(logins(&lab, "anna"), "new");
-}
-
-#[test]
-fn repeat_includes_a_rule_that_its_lock_has_skipped() {
-    let Some(lab) = host("") else { return };
-    prepare(&lab, "anna", "cp /root/old.pub /root/named.pub");
-    let keys = "sshkeyfile=/root/named.pub purgekeys=true";
-    let copy = "copy: rotate:: /root/new.pub dest=/root/named.pub type=checksum";
-    agent(
-        &lab,
-        "-n",
-        &format!("anna {keys} ifelapsed=60\nbert {keys} ifelapsed=0\n{LATER} {copy}"),
-    );
-    lab.ok("host", "cfagent -q -f /root/p.cf && cfagent -q -Drotate -f /root/p.cf");
     assert_eq!(logins(&lab, "anna"), "new");
 }
