@@ -8,7 +8,7 @@ use predicates::prelude::*;
 
 use support::server::{Host, Master, free_port};
 use support::site::start_client;
-use support::user;
+use support::{OTHER_USER, user};
 
 const AGENT: &str = "#!/bin/sh\necho \"agent: $*\"\necho\necho second\n";
 
@@ -79,7 +79,7 @@ fn the_agent_runs_with_the_options_behind_the_dashes_and_its_output_comes_back_c
 fn hosts_that_fail_are_named_with_the_reason_and_the_others_still_run() {
     let (caller, stranger) = (caller(), Host::new("127.0.0.9"));
     let good = called(&caller, "127.0.0.1", &user().name);
-    let unwilling = called(&caller, "127.0.0.3", "nobody");
+    let unwilling = called(&caller, "127.0.0.3", OTHER_USER);
     let other_key = called(&caller, "127.0.0.4", &user().name);
     let file = caller.work("ppkeys/root-127.0.0.4.pub");
     fs::write(file, stranger.key().pem()).unwrap();
@@ -219,7 +219,7 @@ fn the_file_of_the_master_is_read_where_inputs_has_none_and_output_goes_into_fil
 fn many_hosts_are_counted_kept_apart_and_those_that_failed_are_called_again() {
     let caller = caller();
     let one = called(&caller, "127.0.0.1", &user().name);
-    let unwilling = called(&caller, "127.0.0.3", "nobody");
+    let unwilling = called(&caller, "127.0.0.3", OTHER_USER);
     let dead = free_port("127.0.0.6".parse().unwrap());
     let list = |third: u16| {
         let text = format!(
@@ -301,7 +301,7 @@ fn push_that_would_lock_the_master_out_is_refused() {
     for (file, text, reason) in [
         (
             "cfservd.conf",
-            server("AllowUsers = ( nobody )"),
+            server(&format!("AllowUsers = ( {OTHER_USER} )")),
             "is not in AllowUsers",
         ),
         (
@@ -343,6 +343,6 @@ fn push_that_would_lock_the_master_out_is_refused() {
 fn write_users(master: &Master, users: &str) {
     let file = master.host.work("inputs/cfservd.conf");
     let text = fs::read_to_string(&file).unwrap();
-    fs::write(&file, text.replace("( nobody )", &format!("( {users} )"))).unwrap();
+    fs::write(&file, text.replace(OTHER_USER, users)).unwrap();
     master.says("reloaded the policy");
 }

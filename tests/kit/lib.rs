@@ -61,7 +61,8 @@ pub fn skip_log() -> Option<PathBuf> {
     env::var_os("DSAU_SKIP_LOG").map(PathBuf::from).or_else(of_nextest)
 }
 
-/// Whether the machine has all of these; skips otherwise. Each is `root` for that user, `namespaces`, or a program.
+/// Whether the machine has all of these; skips otherwise. Each is `root` for that user, `namespaces`, `login shell`, or a
+/// program.
 #[track_caller]
 pub fn has(needs: &[&str]) -> bool {
     let missing = missing(needs);
@@ -70,6 +71,9 @@ pub fn has(needs: &[&str]) -> bool {
     }
     missing.is_none()
 }
+
+/// Succeeds if the login shell of this account runs commands. An empty field means `/bin/sh`, see passwd(5).
+const TRY_LOGIN_SHELL: &str = r#"shell=$(getent passwd "$(id -u)" | cut -d: -f7); "${shell:-/bin/sh}" -c true"#;
 
 /// The first need of [`has`] that the machine lacks.
 #[expect(clippy::disallowed_methods, reason = "the probe ends at once")]
@@ -80,6 +84,11 @@ pub fn missing<'a>(needs: &[&'a str]) -> Option<&'a str> {
         // Root in an ordinary container may not make any.
         "namespaces" => !std::process::Command::new("unshare")
             .args(["-mn", "true"])
+            .output()
+            .is_ok_and(|ran| ran.status.success()),
+        // Service accounts have nologin(8) in its place.
+        "login shell" => !std::process::Command::new("sh")
+            .args(["-c", TRY_LOGIN_SHELL])
             .output()
             .is_ok_and(|ran| ran.status.success()),
         program => !env::split_paths(&path).any(|directory| directory.join(program).is_file()),

@@ -42,6 +42,9 @@ pub fn new_root() -> tempfile::TempDir {
     tempfile::TempDir::with_suffix(".d").unwrap()
 }
 
+/// The name of a user who is not the one that runs the tests. That one may be `nobody`.
+pub const OTHER_USER: &str = "somebody-else";
+
 /// The account that runs the tests.
 pub fn user() -> User {
     User::from_uid(geteuid()).unwrap().unwrap()

@@ -73,6 +73,7 @@ fn every_error_is_told_with_file_and_line_and_a_caret() {
         .args(["-qec", "\"$CFAGENT\" -p -K -q -f \"$POLICY\"", "/dev/null"])
         .env("CFAGENT", env!("CARGO_BIN_EXE_cfagent"))
         .env("POLICY", &file)
+        .env("SHELL", "/bin/sh")
         .env("DSAU_ROOT", root.path())
         .env_remove("CFINPUTS")
         .output()

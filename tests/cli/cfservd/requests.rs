@@ -528,7 +528,7 @@ fn cfrun_request_starts_permitted_agent() {
     let agent = "#!/bin/sh\necho \"ran: $*\"\necho\necho done >&2\nexit 3\n";
     let me = support::user().name;
     for (users, hosts, why) in [
-        ("nobody", "127.0.0.2", "is not in AllowUsers"),
+        (support::OTHER_USER, "127.0.0.2", "is not in AllowUsers"),
         (me.as_str(), "127.0.0.3", "does not list this host"),
         (me.as_str(), "127.0.0.2", ""),
     ] {

@@ -116,6 +116,7 @@ fn blocks(output: &Output) -> Vec<String> {
 
 #[test]
 fn pdsh_output_and_status_match() {
+    testkit::needs!("login shell");
     let Some(both) = Both::of("pdsh") else { return };
     let three = "echo $HOST; test $HOST != n2 || exit 3";
     for args in [
@@ -282,6 +283,7 @@ fn dshbak_and_clubak_output_matches() {
 
 #[test]
 fn clush_output_and_status_match() {
+    testkit::needs!("login shell");
     let Some(both) = Both::of("clush") else { return };
     let three = "echo $HOST; test $HOST != n2 || exit 3";
     let some = "test $HOST = n2 && echo other || echo same";
@@ -611,6 +613,7 @@ fn clubak_heads_names_and_failures_match() {
 
 #[test]
 fn clush_lists_order_and_heads_match() {
+    testkit::needs!("login shell");
     let Some(both) = Both::of("clush") else { return };
     for args in [
         &["-n", "-w", "n4", "-w", "n[4-6]!n[4-5]", "echo a"][..],

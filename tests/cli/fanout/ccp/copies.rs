@@ -96,6 +96,7 @@ fn hosts_that_are_not_reached_are_named_and_the_status_says_so() {
 
 #[test]
 fn without_any_hosts_the_copy_is_made_on_this_machine() {
+    testkit::needs!("login shell");
     let hosts = Hosts::new();
     fs::write(hosts.dir.path().join("a"), "a").unwrap();
     let target = hosts.dir.path().join("copy");

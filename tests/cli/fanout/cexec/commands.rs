@@ -225,6 +225,7 @@ fn control_c_kills_all_remote_commands() {
 
 #[test]
 fn default_hosts_have_a_fixed_precedence() {
+    testkit::needs!("login shell");
     let hosts = Hosts::new();
     let file = |name: &str, text: &str| {
         let path = hosts.dir.path().join(name);

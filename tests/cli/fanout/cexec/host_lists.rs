@@ -107,6 +107,7 @@ fn list_cut_by_a_variable_is_noticed() {
 
 #[test]
 fn run_without_hosts_says_where() {
+    testkit::needs!("login shell");
     let hosts = Hosts::new();
     let output = run(&hosts, &["true"]);
     assert!(err(&output).contains("this machine only"), "{}", err(&output));
@@ -117,6 +118,7 @@ fn run_without_hosts_says_where() {
 
 #[test]
 fn retried_hosts_keep_their_numbers() {
+    testkit::needs!("login shell");
     let hosts = Hosts::new();
     let script = "test -e ok || exit 1; echo $DSAU_RANK";
     write(&hosts, "script", script);

@@ -99,6 +99,7 @@ fn a_prompt_names_the_hosts_edits_lines_and_remembers_them() {
 
 #[test]
 fn hosts_and_the_form_of_the_output_are_changed_at_the_prompt_and_commands_run_here() {
+    testkit::needs!("login shell");
     let hosts = Hosts::new();
     let mut terminal = prompt(&hosts, &["--no-gauge", "-w", "n[1-2]"], "n[1-2]> ");
     for (line, wanted) in [
@@ -137,6 +138,7 @@ fn hosts_and_the_form_of_the_output_are_changed_at_the_prompt_and_commands_run_h
 
 #[test]
 fn control_c_ends_the_command_or_the_line_and_never_the_prompt() {
+    testkit::needs!("login shell");
     let hosts = Hosts::new();
     let mut terminal = prompt(&hosts, &["--no-gauge", "-w", "n1"], "n1> ");
     terminal.send("echo never").unwrap();
@@ -203,6 +205,7 @@ fn sigterm_ends_the_prompt_at_once_and_a_dumb_terminal_will_do() {
 
 #[test]
 fn without_a_terminal_each_line_of_standard_input_is_a_command_and_the_worst_status_counts() {
+    testkit::needs!("login shell");
     let hosts = Hosts::new();
     let input = "# first\n\necho a\nexit ${HOST#n}\n!read x; echo here$x; exit 1\n=n1\n  echo b\n";
     let output = lines(&hosts, &["-w", "n[1-3]"], input);

@@ -53,6 +53,7 @@ fn the_domain_is_left_out_only_when_it_is_the_same_for_all() {
 
 #[test]
 fn a_command_runs_here_once_for_each_host() {
+    testkit::needs!("login shell");
     let hosts = Hosts::new();
     let output = cexec(
         &hosts,
