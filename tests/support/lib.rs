@@ -12,8 +12,9 @@ pub mod lab_site;
 pub mod output;
 pub mod policy;
 pub mod power;
+pub mod remote_copy;
 pub mod server;
-pub mod sync;
+pub mod site;
 pub mod wizard;
 pub mod wizard_cluster;
 
@@ -40,6 +41,9 @@ pub fn programs() -> PathBuf {
 pub fn new_root() -> tempfile::TempDir {
     tempfile::TempDir::with_suffix(".d").unwrap()
 }
+
+/// The name of a user who is not the one that runs the tests. That one may be `nobody`.
+pub const OTHER_USER: &str = "somebody-else";
 
 /// The account that runs the tests.
 pub fn user() -> User {
