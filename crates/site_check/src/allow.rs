@@ -9,8 +9,9 @@ use dsau_policy::{CHECKS, Finding, Pos};
 
 const MARK: &str = "dsau: allow ";
 
+/// The places at which a comment allows findings.
 enum Reach {
-    /// Of the file that has the comment.
+    /// Line numbers in the file that has the comment.
     Lines(RangeInclusive<u32>),
     /// A pattern for files and directories.
     Path(BString),
@@ -22,46 +23,53 @@ pub(super) struct Allowance {
     pos: Pos,
 }
 
+/// Returns the allowances in the comments of one file.
 pub(super) fn allowances(file: &str, content: &[u8]) -> Vec<Allowance> {
     let Some(content) = text::read(content).ok().filter(|content| content.contains_str(MARK)) else {
         return Vec::new();
     };
 
     let lines: Vec<_> = content.lines().collect();
-    let allowance = |(at, line): (usize, &&[u8])| {
-        let (before, rest) = line.split_once_str(MARK)?;
-        let code = ["#", "{{!", "{{!--"]
-            .iter()
-            .find_map(|start| before.trim_end().strip_suffix(start.as_bytes()))?;
-        let rest = rest.split_str("}}").next()?.replace(", ", ",");
-        let words: Vec<_> = rest
-            .fields()
-            .map(|word| word.trim_end_with(|c| c == ':' || c == '-'))
-            .collect();
+    (0..lines.len())
+        .filter_map(|index| parse_allowance(file, &lines, index))
+        .collect()
+}
 
-        let last = if code.iter().all(|byte| b" \t#".contains(byte)) {
-            end_of_statement(&lines, at)
-        } else {
-            at
-        };
-        Some(Allowance {
-            checks: words
-                .first()?
-                .split_str(",")
-                .map(|name| name.to_str_lossy().into())
-                .collect(),
-            reach: match words[..] {
-                [_, b"in", path, ..] => Reach::Path(path.trim_end_with(|c| c == '/').into()),
-                _ => Reach::Lines(at as u32 + 1..=last as u32 + 1),
-            },
-            pos: Pos {
-                file: file.into(),
-                line: at as u32 + 1,
-                col: 1,
-            },
-        })
+/// Parses the comment in `lines[index]`. A comment after code covers its own line; any other covers the statement below it too.
+fn parse_allowance(file: &str, lines: &[&[u8]], index: usize) -> Option<Allowance> {
+    let (before, rest) = lines[index].split_once_str(MARK)?;
+    let code = ["#", "{{!", "{{!--"]
+        .iter()
+        .find_map(|start| before.trim_end().strip_suffix(start.as_bytes()))?;
+    let arguments = rest.split_str("}}").next()?.replace(", ", ",");
+    let words: Vec<_> = arguments
+        .fields()
+        .map(|word| word.trim_end_with(|c| c == ':' || c == '-'))
+        .collect();
+    let checks = words
+        .first()?
+        .split_str(",")
+        .map(|name| name.to_str_lossy().into())
+        .collect();
+
+    let stands_alone = code.iter().all(|byte| b" \t#".contains(byte));
+    let last_index = if stands_alone {
+        end_of_statement(lines, index)
+    } else {
+        index
     };
-    lines.iter().enumerate().filter_map(allowance).collect()
+    let line = index as u32 + 1;
+    let reach = match words[..] {
+        [_, b"in", path, ..] => Reach::Path(path.trim_end_with(|c| c == '/').into()),
+        _ => Reach::Lines(line..=last_index as u32 + 1),
+    };
+
+    let pos = Pos {
+        file: file.into(),
+        line,
+        col: 1,
+    };
+    Some(Allowance { checks, reach, pos })
 }
 
 /// The last of the lines that a comment introduces: the next one that is not a comment, and those indented below it.
@@ -73,25 +81,27 @@ fn end_of_statement(lines: &[&[u8]], comment: usize) -> usize {
     };
     let first = comment + lines[comment..].iter().take_while(is_comment).count();
     let indent = |line: &[u8]| line.len() - line.trim_start().len();
-    first
-        + lines
-            .iter()
-            .skip(first + 1)
-            .take_while(|line| indent(line) > indent(lines[first]))
-            .count()
+    let continuation = lines
+        .iter()
+        .skip(first + 1)
+        .take_while(|line| indent(line) > indent(lines[first]));
+    first + continuation.count()
 }
 
 impl Allowance {
     pub fn covers(&self, check: &str, pos: &Pos) -> bool {
         let file = BStr::new(&*pos.file);
-        self.checks.iter().any(|allowed| allowed == check)
-            && match &self.reach {
-                Reach::Lines(lines) => pos.file == self.pos.file && lines.contains(&pos.line),
-                Reach::Path(pattern) => file
-                    .find_iter("/")
-                    .chain([file.len()])
-                    .any(|end| wildcard::matches(pattern, &file[..end])),
-            }
+        if !self.checks.iter().any(|allowed| allowed == check) {
+            return false;
+        }
+        match &self.reach {
+            Reach::Lines(lines) => pos.file == self.pos.file && lines.contains(&pos.line),
+            // The pattern may match the file or any directory above it.
+            Reach::Path(pattern) => file
+                .find_iter("/")
+                .chain([file.len()])
+                .any(|end| wildcard::matches(pattern, &file[..end])),
+        }
     }
 
     pub fn unknown_check(&self) -> Option<Finding> {

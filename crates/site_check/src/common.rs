@@ -3,11 +3,11 @@
 use std::cell::LazyCell;
 use std::collections::{BTreeSet, HashSet};
 
-use bstr::{BStr, ByteSlice};
+use bstr::{BStr, BString, ByteSlice};
 
 use crate::golden_files::golden_file;
 use crate::problem::possible_error;
-use crate::tree::{GOLDEN, Tree};
+use crate::tree::{GOLDEN, OTHERS_WRITE, Tree};
 use crate::{Former, Purpose, Site};
 use dsau_agent::BytesPath;
 use dsau_base::text::DiagnosticKind;
@@ -18,7 +18,7 @@ use dsau_policy::{self as policy, ClassExpr, Finding, Membership, Program, Rule,
 use dsau_transfer::fsx::Kind;
 
 impl Site {
-    /// The hosts must have been judged, which shows what they copy.
+    /// Must be called after the hosts are judged, because that fills [`Site::copied`].
     pub(super) fn common_findings(&self, purpose: Purpose<'_>) -> Vec<Finding> {
         let survey = self.survey();
         let mut found = self.audit_values(purpose);
@@ -29,13 +29,9 @@ impl Site {
         if let Some(main) = survey.main().next() {
             let files = Tree::below(&self.tree.entries, b"values")
                 .filter(|(.., entry)| entry.kind == Kind::File)
-                .filter_map(|(name, path, _)| Some((ValueFile::of(name)?.class(), self.tree.pos(path, 1))));
-            found.extend(policy::value_classes(
-                main,
-                &Vec::from_iter(files),
-                &self.known_names,
-                self,
-            ));
+                .filter_map(|(name, path, _)| Some((ValueFile::of(name)?.class(), self.tree.pos(path, 1))))
+                .collect::<Vec<_>>();
+            found.extend(policy::value_classes(main, &files, &self.known_names, self));
             found.extend(self.golden_files(main, purpose));
             found.extend(self.unreachable_rules(main));
         }
@@ -43,31 +39,15 @@ impl Site {
         found
     }
 
+    /// Lints the golden files. `main` is the policy of cfagent.conf.
     fn golden_files(&self, main: &Program, purpose: Purpose<'_>) -> Vec<Finding> {
-        let entries = &self.tree.entries;
-        let mut sources = main
+        let copies_golden_files = main
             .section(Section::Copy)
             .filter(|rule| rule.has_class_dirs())
-            .filter_map(|rule| path_in_site(&main.context.expand(rule.promiser.as_bstr())));
-        if !sources.any(|source| source == GOLDEN) {
-            let has_files = self.has_golden_files("all");
-            let mut uncopied = main
-                .context
-                .get(GOLDEN)
-                .filter(|_| has_files)
-                .and_then(|dir| policy::uncopied_golden_files(main, &dir.to_str_lossy()));
-            uncopied
-                .iter_mut()
-                .for_each(|finding| finding.what.pos = self.tree.pos(b"master_files/all", 1));
-
-            let hint = "add 'copy: any:: $(master_files) dest=/ classdirs=true server=$(policyhost)' to inputs/cf.main";
-            return self
-                .tree
-                .role_directories
-                .iter()
-                .map(|dir| self.role_error(dir, "no rule copies golden files".into(), hint))
-                .chain(uncopied)
-                .collect();
+            .filter_map(|rule| path_in_site(&main.context.expand(rule.promiser.as_bstr())))
+            .any(|source| source == GOLDEN);
+        if !copies_golden_files {
+            return self.uncopied_golden_files(main);
         }
 
         let files = self.tree.golden_files().filter_map(|(name, entry)| {
@@ -81,44 +61,56 @@ impl Site {
         }
 
         // A clone that was made with the umask 0, as some CI systems do, says nothing about the modes on the master.
-        if matches!(purpose, Purpose::Check)
-            && entries
-                .get(BStr::new("inputs"))
-                .is_some_and(|inputs| inputs.mode & 0o002 != 0)
-        {
+        let inputs = self.tree.entries.get(BStr::new("inputs"));
+        if matches!(purpose, Purpose::Check) && inputs.is_some_and(|inputs| inputs.mode & OTHERS_WRITE != 0) {
             found.retain(|finding| finding.check != "world-writable");
         }
         found
     }
 
+    /// The findings for a policy in which no rule copies the class directories of `master_files`.
+    fn uncopied_golden_files(&self, main: &Program) -> Vec<Finding> {
+        let hint = "add 'copy: any:: $(master_files) dest=/ classdirs=true server=$(policyhost)' to inputs/cf.main";
+        let mut found: Vec<_> = self
+            .tree
+            .role_directories
+            .iter()
+            .map(|dir| self.role_error(dir, "no rule copies golden files".into(), hint))
+            .collect();
+
+        if self.has_golden_files("all")
+            && let Some(dir) = main.context.get(GOLDEN)
+            && let Some(mut finding) = policy::uncopied_golden_files(main, &dir.to_str_lossy())
+        {
+            finding.what.pos = self.tree.pos(b"master_files/all", 1);
+            found.push(finding);
+        }
+        found
+    }
+
+    /// Compares the keys of all values with the names that the policy and the templates use.
     fn audit_values(&self, purpose: Purpose<'_>) -> Vec<Finding> {
         let tree = &self.tree;
         let survey = self.survey();
         let copied = self.copied.borrow();
-        let layers = tree.layers.values().flatten().flatten().map(|layer| &**layer);
+        let layers = tree.valid_layers();
         let classes = survey.classes.iter().chain(&self.host_classes).map(ToString::to_string);
         let audit = Audit::new(layers.collect(), &self.outline, classes.collect(), &self.known_names);
         let mut found: Vec<_> = survey.main().flat_map(|main| audit.policy(main)).collect();
         for (path, compiled) in &tree.templates {
             let lists = copied.templates.get(path);
-            let of_names = compiled.as_ref().map(|template| {
-                let mut found = audit.template(template.usage(), lists.unwrap_or(&BTreeSet::new()));
+            let mut name_findings = Vec::new();
+            if let Ok(template) = compiled {
+                name_findings = audit.template(template.usage(), lists.unwrap_or(&BTreeSet::new()));
                 if self.renderings.borrow().contains_key(path) {
-                    found
-                        .iter_mut()
-                        .for_each(|finding| self.raise_misspelled_condition(template, finding));
+                    for finding in &mut name_findings {
+                        self.raise_misspelled_condition(template, finding);
+                    }
                 }
-                found
-            });
+            }
 
-            let top = path
-                .strip_prefix(b"master_files/")
-                .and_then(|path| path.split_str("/").next());
             // A template that is copied as it is may have any content.
-            if lists.is_none()
-                && tree.role_path(path).is_none_or(|path| path.place().is_none())
-                && top.is_none_or(|top| self.is_source(top.as_bstr()) && !self.is_class_directory(top.as_bstr()))
-            {
+            if lists.is_none() && !self.may_be_golden_template(path) {
                 continue;
             }
 
@@ -126,14 +118,9 @@ impl Site {
             let content = text::read(&content).unwrap_or_default();
             let in_text =
                 template::mistakes_in_text(&tree.name(path), &content.to_str_lossy(), &|name| audit.is_name(name));
-            found.extend(
-                compiled
-                    .iter()
-                    .flat_map(|template| template.usage().mistakes.clone())
-                    .chain(in_text)
-                    .map(Finding::from)
-                    .chain(of_names.unwrap_or_default()),
-            );
+            let in_tags = compiled.iter().flat_map(|template| template.usage().mistakes.clone());
+            found.extend(in_tags.chain(in_text).map(Finding::from));
+            found.extend(name_findings);
         }
 
         let mut changes = Changes::default();
@@ -163,24 +150,38 @@ impl Site {
         found
     }
 
-    /// A condition that is close to the name of a value fails the check on every site.
+    /// Whether a template lies where a rule with `classdirs=` would render it: among the files of a role, or in a class directory.
+    fn may_be_golden_template(&self, path: &BString) -> bool {
+        if self.tree.role_path(path).is_some_and(|path| path.place().is_some()) {
+            return true;
+        }
+        let top = path
+            .strip_prefix(b"master_files/")
+            .and_then(|path| path.split_str("/").next());
+        top.is_some_and(|top| !self.is_source(top.as_bstr()) || self.is_class_directory(top.as_bstr()))
+    }
+
+    /// Makes the finding of an unset name an error, on every site, if the name is a condition and close to the name of a value.
     fn raise_misspelled_condition(&self, template: &template::GoldenTemplate, finding: &mut Finding) {
         let what = &mut finding.what;
-        let is_its = |(name, line): &(&str, usize)| {
+        let is_reported = |(name, line): &(&str, usize)| {
             *line == what.pos.line as usize
                 && matches!(what.kind.as_deref(), Some(DiagnosticKind::UnsetName(unset)) if unset == name)
         };
-        let name = template
-            .conditions()
-            .find(is_its)
-            .filter(|(name, _)| !self.outline.asks_for((*name).into()) && !self.has_value(name));
-        if let Some(hint) = name.and_then(|(name, _)| self.tree.similar_value(name)) {
+        let Some((name, _)) = template.conditions().find(is_reported) else {
+            return;
+        };
+
+        if !self.outline.asks_for(name.into())
+            && !self.has_value(name)
+            && let Some(hint) = self.tree.similar_value(name)
+        {
             what.hint.get_or_insert(hint);
             finding.severity = Severity::Error;
         }
     }
 
-    /// The rules under several classes, each of which has hosts, but no host all of them.
+    /// Finds the rules that need several classes at once, where each class has hosts, but no host has them all.
     fn unreachable_rules(&self, main: &Program) -> Vec<Finding> {
         let mut seen = HashSet::new();
         let hosts = LazyCell::new(|| Vec::from_iter(self.representatives()));
@@ -198,7 +199,7 @@ impl Site {
 
         let hint = "'a.b' means both classes and 'a|b' either; the class of the import counts too";
         let finding = |rule: &Rule| {
-            // Two groups may get a common host later, but two hosts stay two.
+            // Two groups may get a common host later, but no host can ever have the names of two.
             let hosts = rule
                 .class
                 .names()
@@ -219,15 +220,15 @@ impl Site {
         rules.map(finding).collect()
     }
 
-    /// The files that are there in vain, or are copied with text that was not meant for the hosts.
+    /// Finds the files that nothing uses, or that are copied with text that was not meant for the hosts.
     fn stray_files(&self) -> Vec<Finding> {
         let tree = &self.tree;
         let copied = self.copied.borrow();
         let mut found = Vec::new();
         for (path, entry) in tree.entries.iter().filter(|(_, entry)| entry.kind == Kind::File) {
             let (top, name) = path.split_once_str("/").unwrap_or_default();
-            let is_policy =
-                top == b"inputs" && (name.starts_with(b"cf.") && name != b"cf.preconf" || name.ends_with(b".cf"));
+            let has_policy_name = (name.starts_with(b"cf.") && name != b"cf.preconf") || name.ends_with(b".cf");
+            let is_policy = top == b"inputs" && has_policy_name;
             let is_hidden =
                 top == GOLDEN.as_bytes() && tree.templates.contains_key([path, TEMPLATE_SUFFIX].concat().as_bstr());
             if is_policy && !self.has_policy_file(path.as_path()) {

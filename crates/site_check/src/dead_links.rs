@@ -31,7 +31,7 @@ pub(super) struct Links<'a> {
     golden: OnceCell<HashSet<BString>>,
 }
 
-/// What the rules of a host put there.
+/// The paths that the rules of a host create on that host.
 pub(super) struct Provided {
     paths: BTreeSet<PathBuf>,
     /// Links, downloads, and the destinations of rules that the check cannot follow. Anything may be below them.
@@ -52,6 +52,7 @@ fn resolve(path: &Path) -> (PathBuf, bool) {
     (resolved, climbs)
 }
 
+/// As [`resolve`], for the target of a link.
 fn follow(link: &Path, target: &BStr) -> (PathBuf, bool) {
     resolve(&link.with_file_name("").join(target.as_path()))
 }
@@ -86,10 +87,12 @@ impl<'a> Links<'a> {
         let in_tree = in_tree.as_os_str().as_encoded_bytes().as_bstr();
         if !leaves_site && self.tree.entries.contains_key(in_tree) {
             let is_renamed = in_tree.ends_with(TEMPLATE_SUFFIX) || in_tree.ends_with(ENCRYPTED);
-            return is_renamed || follow(name.as_path(), target).1;
+            let (_, leaves_source) = follow(name.as_path(), target);
+            return is_renamed || leaves_source;
         }
+
         let is_of_system = |top: &&str| on_host.starts_with(Path::new("/").join(top));
-        passes_root && !SYSTEM_DIRECTORIES.iter().any(is_of_system) || self.is_golden(&on_host)
+        (passes_root && !SYSTEM_DIRECTORIES.iter().any(is_of_system)) || self.is_golden(&on_host)
     }
 
     /// Whether some class has a file at this path of a host, or had one before this push.
@@ -104,7 +107,7 @@ impl<'a> Links<'a> {
         let files = self.tree.golden_files().filter(|(.., entry)| entry.kind != Kind::Dir);
         let path = path.as_os_str().as_encoded_bytes().as_bstr();
         self.removed.contains(path)
-            || path != "/" && self.golden.get_or_init(|| files.map(place).collect()).contains(path)
+            || (path != "/" && self.golden.get_or_init(|| files.map(place).collect()).contains(path))
     }
 }
 
@@ -128,16 +131,16 @@ impl Host<'_> {
         let Ok(prepared) = self.prepare() else { return provided };
 
         for rule in &prepared.rules {
-            let paths = |text: &BString| {
-                let paths = prepared.context.iterate(text.as_bstr());
+            let paths = |text: &BStr| {
+                let paths = prepared.context.iterate(text);
                 Vec::from_iter(paths.iter().map(|path| resolve(path.as_path()).0))
             };
             let is_from_site = || path_in_site(&prepared.context.expand(rule.promiser.as_bstr())).is_some();
-            match (rule.section, rule.attrs.get("destination")) {
-                (Section::Copy, Some(to)) if !is_from_site() => provided.opaque.extend(paths(&to.value)),
-                (Section::Links, _) => provided.opaque.extend(paths(&rule.promiser)),
+            match (rule.section, rule.destination()) {
+                (Section::Copy, Some(destination)) if !is_from_site() => provided.opaque.extend(paths(destination)),
+                (Section::Links, _) => provided.opaque.extend(paths(rule.promiser.as_bstr())),
                 (section, _) if sections.contains(&section) => {
-                    provided.paths.extend(paths(&rule.promiser));
+                    provided.paths.extend(paths(rule.promiser.as_bstr()));
                 }
                 _ => {}
             }
@@ -147,6 +150,7 @@ impl Host<'_> {
 }
 
 impl Provided {
+    /// Whether the path is provided itself, is a directory above a provided path, or lies below an opaque one.
     pub fn has(&self, path: &Path) -> bool {
         let next = self.paths.range(path.to_path_buf()..).next();
         next.is_some_and(|next| next.starts_with(path)) || path.ancestors().any(|above| self.opaque.contains(above))

@@ -12,11 +12,12 @@ use dsau_policy::{Body, Context, Finding, Membership, Rule, Section};
 /// Words of commands that create the paths among their arguments.
 const CREATING: [&str; 4] = ["mkdir", "tar", "unzip", "clone"];
 
+/// A rule of `shellcommands:`, with the absolute paths in its text.
 struct Command<'r> {
     rule: &'r Rule,
-    /// Its arguments and its directory.
+    /// The paths in the arguments, in `chdir=`, and in the file tests of `unless=`.
     named: Vec<PathBuf>,
-    /// The paths that are likely to be missing before it has run.
+    /// The paths that are likely to be missing before the command has run.
     created: Vec<PathBuf>,
 }
 
@@ -34,10 +35,10 @@ impl<'r> Command<'r> {
         let arguments = line.split_once_str(" ").unwrap_or_default().1;
         let mut named = Vec::from_iter(absolute_paths(arguments).map(Path::to_path_buf));
         let mut created = Vec::new();
-        if line
+        let creates_arguments = line
             .fields()
-            .any(|word| CREATING.iter().any(|name| word.as_bstr().as_path().ends_with(name)))
-        {
+            .any(|word| CREATING.iter().any(|name| word.as_bstr().as_path().ends_with(name)));
+        if creates_arguments {
             created.clone_from(&named);
         }
 
@@ -70,23 +71,26 @@ impl Host<'_> {
             .outline
             .all_rules()
             .any(|rule| rule.section == Section::ShellCommands);
-        let Some(Ok(prepared)) = has_commands.then(|| self.prepare()) else {
+        if !has_commands {
+            return Vec::new();
+        }
+        let Ok(prepared) = self.prepare() else {
             return Vec::new();
         };
 
-        // One under any other class may react to a change, or have a place of its own in the action sequence.
+        // Only commands that the host certainly runs count.
+        // A command under any other class may react to a change, or have a place of its own in the action sequence.
         let commands = Vec::from_iter(
             rules_of(&prepared, Section::ShellCommands)
                 .filter(|rule| self.holds(&rule.class) == Membership::Yes)
                 .map(|rule| Command::of(rule, &prepared.context)),
         );
-        [
-            self.blind_watches(&prepared, &commands),
-            self.early_links(&prepared, &commands),
-        ]
-        .concat()
+        let mut findings = self.blind_watches(&prepared, &commands);
+        findings.extend(self.early_links(&prepared, &commands));
+        findings
     }
 
+    /// Finds the paths in `watch=` that only a command changes.
     fn blind_watches(&self, prepared: &Prepared, commands: &[Command<'_>]) -> Vec<Finding> {
         // A rule that creates the directory or sets modes does not bring a new version.
         let written = LazyCell::new(|| self.provided_by(&[Section::EditFiles, Section::Disable]));
@@ -107,6 +111,7 @@ impl Host<'_> {
         findings
     }
 
+    /// Finds the links that are made before the command that creates their target.
     fn early_links(&self, prepared: &Prepared, commands: &[Command<'_>]) -> Vec<Finding> {
         let provided = LazyCell::new(|| self.provided_paths());
         let mut findings = Vec::new();

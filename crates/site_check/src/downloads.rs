@@ -11,7 +11,7 @@ use dsau_transfer::fsx::{Entry, Kind};
 
 impl Site {
     pub(super) fn download_errors(&self) -> Vec<PolicyError> {
-        let is_meant = |entry: &&Entry| {
+        let is_download = |entry: &&Entry| {
             let suffixes = &entry.path[installed_name(&entry.path).len()..];
             let is_used = || match self.tree.role_path(&entry.path) {
                 Some(path) => self.outline.uses_role(path.role),
@@ -24,7 +24,7 @@ impl Site {
         self.tree
             .entries
             .values()
-            .filter(is_meant)
+            .filter(is_download)
             .filter_map(|entry| self.check_download(entry).err())
             .collect()
     }
@@ -67,6 +67,7 @@ impl Site {
             );
         };
 
+        // A plain file, a template or a secret of the same name would be installed at the same path.
         let twins = [&b""[..], TEMPLATE_SUFFIX, ENCRYPTED].map(|suffix| BString::from([served, suffix].concat()));
         if let Some(twin) = twins
             .iter()

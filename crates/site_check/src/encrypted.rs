@@ -14,7 +14,7 @@ pub(super) fn is_encrypted(file: &[u8]) -> bool {
         .any(|start| file.trim_start().starts_with(start))
 }
 
-/// Whether it has room for no more than a line end.
+/// Whether the plain text has at most one byte, such as a line end.
 pub(super) fn is_empty(file: &[u8]) -> bool {
     let Some(armored) = file.trim_start().strip_prefix(ARMORED) else {
         return has_no_content(file);
@@ -25,6 +25,7 @@ pub(super) fn is_empty(file: &[u8]) -> bool {
         .is_ok_and(|file| has_no_content(&file))
 }
 
+/// The payload follows the last line of the header, which starts with `---`.
 fn has_no_content(file: &[u8]) -> bool {
     file.split_once_str("\n--- ")
         .and_then(|(_, rest)| rest.split_once_str("\n"))

@@ -27,7 +27,7 @@ const OVERLAPPING: &[&str] = &[
     "made-and-removed",
 ];
 
-/// Equal findings of several hosts are one.
+/// Findings by their place, check and message, so that equal findings of several hosts are merged.
 #[derive(Default)]
 struct Problems(BTreeMap<(Pos, &'static str, String), SiteFinding>);
 
@@ -48,25 +48,27 @@ impl Site {
     /// Errors first, and otherwise in the order of their places.
     pub fn findings(&self, purpose: Purpose<'_>) -> Vec<SiteFinding> {
         let mut all = Problems::default();
-        all.add(
-            self.tree
-                .errors()
-                .into_iter()
-                .chain(self.undecided_strict())
-                .chain(self.download_errors())
-                .map(site_error),
-            &[],
-        );
+        let errors = self
+            .tree
+            .errors()
+            .into_iter()
+            .chain(self.undecided_strict())
+            .chain(self.download_errors());
+        all.add(errors.map(site_error), &[]);
         all.add(self.tree.empty_secrets.clone(), &[]);
         all.add(self.tree.allowances.iter().filter_map(Allowance::unknown_check), &[]);
 
-        // What a broken file defines would seem to be missing everywhere.
-        if self.judge_hosts(&mut all) {
+        // The other checks need readable files: what a broken file defines would seem to be missing everywhere.
+        let is_readable = self.judge_hosts(&mut all);
+        if is_readable {
             self.tree.read_beginnings();
             let mut replaced = None;
             match purpose {
                 Purpose::Check => self.judge_unlisted_master(&mut all),
-                Purpose::Push(former) => self.find_removed_values(replaced.insert(former).values, &mut all),
+                Purpose::Push(former) => {
+                    replaced = Some(former);
+                    self.find_removed_values(former.values, &mut all);
+                }
                 Purpose::Rollback => {}
             }
             for (finding, hosts) in self.unusable_files(replaced) {
@@ -79,9 +81,15 @@ impl Site {
         }
 
         all.add(self.role_findings(), &[]);
-        let mut all = Vec::from_iter(all.0.into_values());
+        self.report(all, purpose)
+    }
+
+    /// Drops the allowed and the repeated findings, settles the severities, and sorts the rest.
+    fn report(&self, problems: Problems, purpose: Purpose<'_>) -> Vec<SiteFinding> {
+        let mut all = Vec::from_iter(problems.0.into_values());
         all.retain(|one| !(one.can_be_allowed() && self.allows(one.finding.check, &one.finding.what.pos)));
         let mut all = without_repeats(all);
+
         let refuses_warnings =
             self.outline.site_rules().refuses_likely_mistakes && !matches!(purpose, Purpose::Rollback);
         for SiteFinding { finding, hosts } in &mut all {
@@ -95,14 +103,15 @@ impl Site {
         all
     }
 
+    /// Whether a warning is not raised to an error on a strict site.
     fn stays_warning(&self, finding: &Finding) -> bool {
         // A site is often written before all its hosts exist.
         if ["empty-group", UNUSED_ROLE].contains(&finding.check) {
             return true;
         }
-        // These checks are younger than strict sites, but not than roles.
-        let is_younger = finding.is_advisory() || unusable::CHECKS.contains(&finding.check);
-        is_younger && self.tree.role_path(finding.what.pos.file.as_bytes()).is_none()
+        // A strict site may predate these checks, and must still be accepted. Roles cannot predate them, and get no such exception.
+        let is_lenient = finding.is_advisory() || unusable::CHECKS.contains(&finding.check);
+        is_lenient && self.tree.role_path(finding.what.pos.file.as_bytes()).is_none()
     }
 
     /// Whether a comment allows the findings of a check at this place.
@@ -131,25 +140,22 @@ impl Site {
         let verdicts = Vec::from_iter(self.representatives().map(|host| host.judge()).zip(self.kinds()));
         let passed: BTreeSet<_> = verdicts.iter().flat_map(|(verdict, _)| &verdict.passed).collect();
         for (verdict, names) in &verdicts {
-            let doubts = verdict.doubts.iter().filter(|(subject, _)| !passed.contains(subject));
-            all.add(
-                verdict
-                    .findings
-                    .iter()
-                    .chain(doubts.map(|(_, finding)| finding))
-                    .cloned(),
-                names,
-            );
+            let doubts = verdict
+                .doubts
+                .iter()
+                .filter(|(subject, _)| !passed.contains(subject))
+                .map(|(_, finding)| finding);
+            all.add(verdict.findings.iter().chain(doubts).cloned(), names);
         }
         verdicts.iter().all(|(verdict, _)| !verdict.is_broken)
     }
 
-    /// Its errors are not certain, because `policyhost` may also be the name of a cluster package.
+    /// Judges the master as a host. Its errors become warnings, because `policyhost` may also be the name of a cluster package.
     fn judge_unlisted_master(&self, all: &mut Problems) {
         let Some(master) = self.unlisted_master.clone() else {
             return;
         };
-        let findings = Host::new(self, &master, true).judge().findings.into_iter();
+        let findings = Host::exact(self, &master).judge().findings.into_iter();
         let softened = |finding: Finding| match finding.severity {
             Severity::Error => possible_error(finding.what),
             _ => finding,
@@ -157,17 +163,21 @@ impl Site {
         all.add(findings.map(softened), &[master]);
     }
 
+    /// Finds the references to values that a host had in the `former` revision, and that the site has dropped or unset.
     fn find_removed_values(&self, former: &ValueNames, all: &mut Problems) {
         let lost = BTreeSet::from_iter(self.tree.lost_values(former).map(|(_, name)| name));
-        let layers = || self.tree.layers.values().flatten().flatten();
-        let is_changed = |name: &&str| lost.contains(name) || layers().any(|layer| layer.unsets(name));
+        let is_changed = |name: &&str| lost.contains(name) || self.tree.valid_layers().any(|layer| layer.unsets(name));
         let mut references: Vec<_> = self.survey().main().flat_map(Program::referenced_names).collect();
         let mut changed: BTreeSet<_> = references.iter().map(|(name, ..)| *name).collect();
         changed.retain(is_changed);
         references.retain(|(name, ..)| changed.contains(name));
-        for name in self.hosts.iter().filter(|_| !references.is_empty()) {
+        if references.is_empty() {
+            return;
+        }
+
+        for name in &self.hosts {
             all.add(
-                Host::new(self, name, false).removed_values(former, &references),
+                Host::shared(self, name).removed_values(former, &references),
                 std::slice::from_ref(name),
             );
         }
@@ -176,12 +186,10 @@ impl Site {
 
 /// Keeps one of the [`OVERLAPPING`] checks for each place. The error of a template takes the hint of the check that knows its cause.
 fn without_repeats(mut all: Vec<SiteFinding>) -> Vec<SiteFinding> {
+    // The lowest rank wins. A check that overlaps with no other has no rank.
     let rank = |one: &SiteFinding| {
-        Some((
-            one.finding.severity,
-            OVERLAPPING.iter().position(|check| *check == one.finding.check)?,
-            one.hosts.is_empty(),
-        ))
+        let position = OVERLAPPING.iter().position(|check| *check == one.finding.check)?;
+        Some((one.finding.severity, position, one.hosts.is_empty()))
     };
     all.sort_by_cached_key(|one| (one.finding.what.pos.clone(), rank(one)));
 

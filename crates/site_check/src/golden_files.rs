@@ -39,12 +39,16 @@ pub fn check_golden_files(
 
 /// `path` is that of the entry below the top of the golden files, and `read` returns its [`beginning`].
 pub(crate) fn golden_file(path: &BStr, entry: &Entry, read: impl FnOnce() -> Vec<u8>) -> Option<GoldenFile> {
-    (matches!(entry.kind, Kind::File | Kind::Dir | Kind::Link) && !path.is_empty()).then(|| GoldenFile {
+    if !matches!(entry.kind, Kind::File | Kind::Dir | Kind::Link) || path.is_empty() {
+        return None;
+    }
+
+    let text = if entry.kind == Kind::File { Some(read()) } else { None };
+    Some(GoldenFile {
         is_dir: entry.kind == Kind::Dir,
         is_link: entry.kind == Kind::Link,
         mode: if entry.kind == Kind::Link { 0 } else { entry.mode },
-        text: (entry.kind == Kind::File)
-            .then(read)
+        text: text
             .filter(|text| policy::may_have_stray_text(text))
             .unwrap_or_default()
             .into(),
@@ -66,7 +70,7 @@ pub fn check_uncopied_golden_files(program: &Program) -> Option<Finding> {
     entries.iter().any(|entry| entry.kind != Kind::Dir).then_some(finding)
 }
 
-/// Empty if the file cannot be read, or no check would find anything in it.
+/// Reads as much of a file as the lints look at. Empty if the file cannot be read, or no check would find anything in it.
 pub(crate) fn beginning(path: &Path) -> Vec<u8> {
     // Without room for all of it, the reads would begin with 32 bytes.
     let mut text = Vec::with_capacity(policy::LINTED_BYTES as usize);

@@ -1,4 +1,7 @@
 //! One host of a site: its classes, its values, and its policy.
+//!
+//! The check knows a host only by its name, which decides its groups. Whether it has any other class, such as `debian_13`, only the
+//! host itself can tell: that is [`Membership::Unknown`], and the values and files of such a class have [`Rank::Possible`].
 
 mod mistakes;
 mod sources;
@@ -17,6 +20,7 @@ use bstr::{BStr, BString, ByteSlice};
 use crate::Site;
 use crate::policy::{Loaded, PolicyKey, UNKNOWN};
 use crate::tree::ClassNames;
+use dsau_agent::ModeChange;
 use dsau_base::hosts::HostName;
 use dsau_base::template::GoldenTemplate;
 use dsau_policy::data::{self, Layer, Member, Precedence, Rank, Subgroups, Values};
@@ -52,6 +56,7 @@ pub(super) fn own_classes(name: &str) -> [BString; 2] {
     HostName::new(name).own_classes().map(BString::from)
 }
 
+/// Whether `pos` is in one of the files that were read for `program`.
 fn has_read(program: &Program, pos: &Pos) -> bool {
     program.files.iter().any(|file| file.as_os_str() == &*pos.file)
 }
@@ -68,7 +73,7 @@ pub(super) struct Host<'s> {
 pub(super) enum Assumed<'c> {
     None,
     One(&'c BStr),
-    /// They fill the gaps that the other classes leave.
+    /// All of them do, but only for the names that have no value from a certain class.
     All,
 }
 
@@ -80,6 +85,7 @@ pub(super) struct Prepared {
     pub rules: Vec<Rule>,
     pub context: Context,
     errors: Vec<PolicyError>,
+    /// A module may set any variable during a run.
     has_modules: bool,
     /// The action sequence has `files`.
     pub has_files: bool,
@@ -88,7 +94,13 @@ pub(super) struct Prepared {
 }
 
 impl Prepared {
-    /// Those whose values fit.
+    /// What the attribute `mode=` of a rule asks for, if it has a valid one.
+    pub fn mode_change(&self, rule: &Rule) -> Option<ModeChange> {
+        let mode = rule.attrs.get("mode")?;
+        ModeChange::of(&self.context.expand(mode.value.as_bstr()))
+    }
+
+    /// The rules except those that could not be made from their values.
     fn valid_rules(&self) -> impl Iterator<Item = &Rule> {
         self.rules
             .iter()
@@ -97,7 +109,7 @@ impl Prepared {
 }
 
 impl Site {
-    /// The members of groups, with placeholders for their addresses.
+    /// Adds the values that list the members of groups, with placeholders for their addresses.
     pub(super) fn add_members(&mut self) {
         let named: Vec<_> = self
             .tree
@@ -114,16 +126,16 @@ impl Site {
         hosts.sort();
         for name in hosts {
             let classes = self.classes_of(name);
-            for (_, members) in members
-                .iter_mut()
-                .filter(|(group, _)| classes.group(group.as_str().into()) != Some(Membership::No))
-            {
-                members.push(Member {
-                    name: name.clone(),
-                    address: format!("<address-of-{name}>"),
-                });
+            for (group, members) in &mut members {
+                if classes.group(group.as_str().into()) != Some(Membership::No) {
+                    members.push(Member {
+                        name: name.clone(),
+                        address: format!("<address-of-{name}>"),
+                    });
+                }
             }
         }
+
         self.tree.needs_staging.get_or_insert((place, "the members of groups"));
         let layer = Layer::parse("(members)", data::members_file(&members).as_bytes());
         self.tree.add_layer("all".into(), layer);
@@ -139,14 +151,23 @@ impl Site {
 }
 
 impl<'s> Host<'s> {
-    /// With `is_exact` the policy is its own, not that of a similar host.
-    pub fn new(site: &'s Site, name: &'s str, is_exact: bool) -> Self {
+    /// A host that may share its policy with similar hosts, which saves loading the policy for each.
+    pub fn shared(site: &'s Site, name: &'s str) -> Self {
+        Host::new(site, name, false)
+    }
+
+    /// A host whose policy is loaded with its own name.
+    pub fn exact(site: &'s Site, name: &'s str) -> Self {
+        Host::new(site, name, true)
+    }
+
+    fn new(site: &'s Site, name: &'s str, is_exact: bool) -> Self {
         let classes = site.classes_of(name);
         let key = PolicyKey {
             groups: classes
                 .groups()
                 .possible()
-                .filter(|(_, is)| *is == Membership::Yes)
+                .filter(|(_, membership)| *membership == Membership::Yes)
                 .map(|(group, _)| group.to_string())
                 .collect(),
             asked: classes
@@ -166,7 +187,7 @@ impl<'s> Host<'s> {
         }
     }
 
-    /// False for an agent before 0.4.0.
+    /// Sets whether the agent of the host supports values, which agents before 0.4.0 do not.
     pub fn knowing_values(mut self, knows_values: bool) -> Self {
         self.key.knows_values = knows_values;
         self
@@ -174,11 +195,11 @@ impl<'s> Host<'s> {
 
     fn profile(&self) -> Profile {
         let groups = self.classes.memberships();
-        let groups = groups.possible().map(|(group, is)| (group.into(), is));
+        let groups = groups.possible().map(|(group, membership)| (group.into(), membership));
         (self.key.clone(), groups.collect(), self.classes.subgroups().clone())
     }
 
-    /// Equal for hosts with the same verdict.
+    /// Hosts with equal keys have the same verdict.
     pub fn key(&self) -> (Profile, Vec<BString>) {
         let mut named: Vec<BString> = self
             .classes
@@ -207,7 +228,8 @@ impl<'s> Host<'s> {
         Membership::of_expression(class, &|name| self.has(name))
     }
 
-    /// That of a name in `values` or `master_files`, or of the defaults or files of a role. `None` if the host does not have the class.
+    /// How specific a class is for this host. `name` is a name in `values` or `master_files`, or the path of the defaults or files of
+    /// a role. `None` if the host does not have the class.
     pub fn rank(&self, name: &[u8]) -> Option<Rank> {
         if let Some(RolePath { role, variant, .. }) = RolePath::of(name) {
             return match self.has(role.into()).min(self.has(variant.unwrap_or("any").into())) {
@@ -254,7 +276,8 @@ impl<'s> Host<'s> {
         self.site.tree.class_names(dir, &is_listed)
     }
 
-    /// Its files of values. One whose name nothing shows to be a class may be misspelled, or that of a host that is not listed.
+    /// The classes whose values the host gets or may get. A file in `values` is left out if nothing shows that its name is a class:
+    /// the name may be misspelled, or that of a host that is not listed.
     fn value_classes(&self) -> Vec<(Rank, BString)> {
         let Site { tree, outline, .. } = self.site;
         let may_be_class = |class: BString| {
@@ -280,6 +303,7 @@ impl<'s> Host<'s> {
             .collect()
     }
 
+    /// Merges the values of the host. A broken file is an error only if the host gets it for certain, or is assumed to.
     pub fn values(&self, assumed: Assumed<'_>) -> Result<Values, Vec<PolicyError>> {
         let mut layers = Vec::new();
         let mut errors = Vec::new();
@@ -325,7 +349,7 @@ impl<'s> Host<'s> {
         program.rules.iter().filter(runs).cloned().collect()
     }
 
-    /// The policy may be that of a similar host.
+    /// Puts the name and the classes of this host into a context that may have been loaded for a similar host.
     fn personalize(&self, context: &mut Context) {
         let other = context.get("fqhost").unwrap_or_default().to_string();
         if other != self.name {
@@ -341,7 +365,7 @@ impl<'s> Host<'s> {
         }
     }
 
-    /// Hosts that differ only in their golden files share the result.
+    /// Makes the rules of the host from its policy and values. Hosts that differ only in their golden files share the result.
     pub fn prepare(&self) -> Result<Rc<Prepared>, Vec<PolicyError>> {
         let prepare = || self.prepare_with(Assumed::All).map(Rc::new);
         let mut own = self.classes.own().chain(self.classes.by_alias());
@@ -356,19 +380,22 @@ impl<'s> Host<'s> {
         })
     }
 
-    /// The rules in the files that it imports under classes that only it can evaluate.
+    /// Prepares the rules in the files that the host imports under classes that only it can evaluate. `None` if there are none.
     fn prepare_undecided(&self, prepared: &Prepared) -> Option<Prepared> {
         let policy = self.policy();
         let whole = self.site.survey().main().next()?;
-        let program = policy
-            .as_ref()
-            .as_ref()
-            .ok()
-            .filter(|_| !self.site.outline.has_variable_imports())?;
+        let Ok(program) = &*policy else { return None };
+        if self.site.outline.has_variable_imports() {
+            return None;
+        }
+
         let is_undecided =
             |rule: &&Rule| self.holds(&rule.class) == Membership::Unknown && !has_read(program, &rule.pos);
         let rules: Vec<_> = whole.rules.iter().filter(is_undecided).cloned().collect();
-        (!rules.is_empty()).then(|| Prepared {
+        if rules.is_empty() {
+            return None;
+        }
+        Some(Prepared {
             rules: data::instantiate(program, rules, &prepared.context).rules,
             context: prepared.context.clone(),
             errors: Vec::new(),
@@ -393,12 +420,12 @@ impl<'s> Host<'s> {
             .rules
             .iter()
             .filter(|rule| self.holds(&rule.class) != Membership::No);
-        let made = data::instantiate(program, rules.cloned().collect(), &context);
+        let instances = data::instantiate(program, rules.cloned().collect(), &context);
         let has_modules = self.site.outline.may_set_any_variable();
         Ok(Prepared {
-            rules: made.rules,
+            rules: instances.rules,
             context,
-            errors: made.errors,
+            errors: instances.errors,
             has_modules,
             mistakes: OnceCell::new(),
             has_files: program.sequence.iter().any(|entry| entry.is_of("files")),

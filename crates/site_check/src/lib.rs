@@ -3,8 +3,9 @@
 //! What only a host can tell is left open. A rule or template under such a class is wrong only if it is wrong for all hosts that may
 //! have the class.
 //!
-//! The check first evaluates the site once for each kind of host. It then lints the policy with the imports of all classes, and compares
-//! the keys of all values with the names that rules and templates use. Its findings play no part in a run of the agent.
+//! The check first evaluates the site once for each *kind* of host: hosts are of one kind if they have the same policy, groups, values
+//! and golden files. It then lints the policy with the imports of all classes, and compares the keys of all values with the names that
+//! rules and templates use. Its findings play no part in a run of the agent.
 //!
 //! | file | owns |
 //! |---|---|
@@ -63,6 +64,7 @@ pub use problem::SiteFinding;
 pub use purpose::{Former, Purpose, Visitor};
 use tree::Tree;
 
+/// A site, and the hosts for which it is checked. The cells are caches, which the check fills as it needs them.
 pub struct Site {
     tree: Tree,
     outline: Outline,
@@ -81,11 +83,11 @@ pub struct Site {
     /// Hosts that differ only in their names may differ in their errors.
     names_matter: bool,
     policies: Policies,
-    /// For the hosts that have no values of their own, unless names matter.
+    /// The prepared policies that hosts share. A host does so if it has no values of its own, and `names_matter` is false.
     prepared: RefCell<HashMap<host::Profile, Rc<host::Prepared>>>,
     renderings: RefCell<host::Renderings>,
     survey: OnceCell<survey::Survey>,
-    /// The hosts that have the same verdict.
+    /// The names of the hosts of each kind.
     kinds: OnceCell<Vec<Vec<String>>>,
     copied: RefCell<host::Copied>,
     /// Golden files of equal rank were compared.
@@ -93,25 +95,27 @@ pub struct Site {
 }
 
 impl Site {
-    /// `dir` has `inputs`. Messages name files by their paths below it.
+    /// Reads the site in `dir`, the directory that contains `inputs`. Messages name files by their paths below it.
     pub fn read(dir: &Path, hosts: Vec<String>) -> io::Result<Site> {
         let mut tree = Tree::read(dir)?;
         let outline = Outline::read("cfagent.conf", &mut tree);
         tree.add_roles(&outline);
+
         let listed = CfrunHosts::read(&dir.join("inputs/cfrun.hosts"))
             .unwrap_or_default()
             .hosts;
         let has_name = |host: &CfrunHost| host.name.parse::<IpAddr>().is_err() || !host.aliases.is_empty();
         let has_all_names = !listed.is_empty() && listed.iter().all(has_name);
-        let known_names = listed
+        let mut seen = HashSet::new();
+        let known_names: Vec<_> = listed
             .iter()
             .flat_map(|host| [&host.name].into_iter().chain(&host.aliases))
             .chain(&hosts)
             .cloned()
-            .chain(outline.constant("policyhost"));
+            .chain(outline.constant("policyhost"))
+            .filter(|name| seen.insert(name.clone()))
+            .collect();
 
-        let mut seen = HashSet::new();
-        let known_names = Vec::from_iter(known_names.filter(|name| seen.insert(name.clone())));
         let mut aliases = HashMap::new();
         let names_from_master = outline.site_rules().names_from_master;
         if names_from_master {
@@ -131,11 +135,14 @@ impl Site {
         }
 
         let groups = outline.groups();
-        let host_classes = names.into_iter().flat_map(host::own_classes);
+        let host_classes = names
+            .into_iter()
+            .flat_map(host::own_classes)
+            .filter(|class| class != "all" && !groups.contains(&*class.to_str_lossy()))
+            .collect();
+
         let mut site = Site {
-            host_classes: host_classes
-                .filter(|class| class != "all" && !groups.contains(&*class.to_str_lossy()))
-                .collect(),
+            host_classes,
             groups,
             aliases,
             known_names,
@@ -153,6 +160,7 @@ impl Site {
             outline,
             hosts,
         };
+
         site.add_members();
         if site.outline.site_rules().is_strict() {
             site.tree
@@ -175,10 +183,9 @@ impl Site {
     /// Whether the findings so far depend on more than the stray text in a file that is neither policy, values, template nor secret.
     /// The policy can reach any file through a link or `..`.
     pub fn depends_on_contents(&self) -> bool {
-        let mut inputs = Tree::below(&self.tree.entries, b"inputs");
         self.has_compared_files.get()
             || self.tree.has_outside_import.get()
-            || inputs.any(|(.., entry)| entry.kind == Kind::Link)
+            || Tree::below(&self.tree.entries, b"inputs").any(|(.., entry)| entry.kind == Kind::Link)
     }
 
     fn classes_of<'s>(&'s self, name: &'s str) -> HostClasses<'s> {
@@ -191,7 +198,7 @@ impl Site {
             let mut by_key = HashMap::<_, Vec<String>>::new();
             for name in &self.hosts {
                 by_key
-                    .entry(Host::new(self, name, false).key())
+                    .entry(Host::shared(self, name).key())
                     .or_default()
                     .push(name.clone());
             }
@@ -201,26 +208,26 @@ impl Site {
 
     /// One host of each kind.
     fn representatives(&self) -> impl Iterator<Item = Host<'_>> {
-        self.kinds().iter().map(|names| Host::new(self, &names[0], false))
+        self.kinds().iter().map(|names| Host::shared(self, &names[0]))
     }
 
     /// Each value of a host at or below a name: its name, its text, and where it comes from. A name that begins with a slash is
     /// a path on the host, and the text is its golden file.
     pub fn explain(&self, name: &str, host: &str) -> Result<Vec<(String, String, String)>, Vec<PolicyError>> {
         if name.starts_with('/') {
-            return Host::new(self, host, true).explain_path(Path::new(name));
+            return Host::exact(self, host).explain_path(Path::new(name));
         }
-        Ok(Host::new(self, host, true).values(host::Assumed::None)?.explain(name))
+        Ok(Host::exact(self, host).values(host::Assumed::None)?.explain(name))
     }
 
     /// The place of the first rule or template of a host that agents without values would misread.
     pub fn first_use_of_values(&self, host: &str) -> Option<Pos> {
-        Host::new(self, host, false).knowing_values(false).first_use_of_values()
+        Host::shared(self, host).knowing_values(false).first_use_of_values()
     }
 
     /// The place of the first value that a host drops, which agents up to 0.4.0 keep.
     pub fn first_unset(&self, host: &str) -> Option<Pos> {
-        let values = Host::new(self, host, false).values(host::Assumed::All).ok()?;
+        let values = Host::shared(self, host).values(host::Assumed::All).ok()?;
         values.unset().next().map(|(_, pos)| pos.clone())
     }
 
@@ -241,7 +248,7 @@ impl Site {
     }
 }
 
-/// An address may be that of any listed host.
+/// Whether the master is certainly none of the hosts `names`. An address may be that of any listed host.
 fn is_unlisted(master: &str, names: &[&str]) -> bool {
     master.parse::<IpAddr>().is_err() && !names.iter().any(|name| HostName::new(master).is_alike(name))
 }

@@ -16,37 +16,48 @@ impl Site {
     pub(super) fn survey(&self) -> &Survey {
         self.survey.get_or_init(|| {
             let mut survey = Survey::default();
-            survey.add(
-                Host::new(self, self.known_names.first().map_or("localhost", String::as_str), true).survey_policies(),
-            );
-            for host in self
-                .representatives()
-                .take_while(|_| self.outline.has_variable_imports())
-            {
-                let is_new = |file: &PathBuf| !survey.files.contains(file) && self.tree.dir.join(file).exists();
-                if host.policy().iter().any(|program| program.files.iter().any(is_new)) {
-                    survey.add(host.survey_policies());
-                }
-            }
-
+            self.add_policies(&mut survey);
             survey.rule_classes.extend(self.tree.layers.keys().map(canonify));
-            for (path, _) in self.tree.golden_files() {
-                let file = GoldenFile {
-                    path,
-                    ..GoldenFile::default()
-                };
-                let classes = file.changed_classes().into_iter();
-                for class in classes.filter(|class| self.outline.asks_for(class.as_bstr())) {
-                    survey.rule_classes.insert(canonify(file.parts().0));
+            self.add_file_triggers(&mut survey);
+            survey
+        })
+    }
+
+    /// One host is enough, unless the names of imports have variables. Then each kind of host that reads a further file is added.
+    fn add_policies(&self, survey: &mut Survey) {
+        let first_name = self.known_names.first().map_or("localhost", String::as_str);
+        survey.add(Host::exact(self, first_name).survey_policies());
+
+        for host in self.representatives() {
+            if !self.outline.has_variable_imports() {
+                break;
+            }
+            let is_new = |file: &PathBuf| !survey.files.contains(file) && self.tree.dir.join(file).exists();
+            if host.policy().iter().any(|program| program.files.iter().any(is_new)) {
+                survey.add(host.survey_policies());
+            }
+        }
+    }
+
+    /// Adds the golden files whose change defines a class that the policy asks for.
+    fn add_file_triggers(&self, survey: &mut Survey) {
+        for (path, _) in self.tree.golden_files() {
+            let file = GoldenFile {
+                path,
+                ..GoldenFile::default()
+            };
+            for class in file.changed_classes() {
+                if self.outline.asks_for(class.as_bstr()) {
+                    let (class_directory, _) = file.parts();
+                    survey.rule_classes.insert(canonify(class_directory));
                     survey
                         .triggers
                         .entry(class)
                         .or_default()
-                        .push(Trigger::File(file.parts().0.into()));
+                        .push(Trigger::File(class_directory.into()));
                 }
             }
-            survey
-        })
+        }
     }
 
     /// Whether the findings cover a file of the policy, which is named by its path below the site.
@@ -100,7 +111,7 @@ impl SiteNames for Site {
 
     fn overlaps(&self, directory: &BStr, classes: &ClassExpr) -> bool {
         let has_both = |host: Host<'_>| host.rank(directory).is_some() && host.holds(classes) != Membership::No;
-        let master = self.unlisted_master.iter().map(|name| Host::new(self, name, false));
+        let master = self.unlisted_master.iter().map(|name| Host::shared(self, name));
         self.hosts.is_empty() || self.representatives().chain(master).any(has_both)
     }
 

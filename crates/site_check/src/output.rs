@@ -10,8 +10,8 @@ use bstr::{BStr, BString, ByteSlice};
 
 use crate::Site;
 use crate::host::{Host, Prepared, Source};
-use crate::tree::{ENCRYPTED, Tree};
-use dsau_agent::{BytesPath, FileRules, ModeChange};
+use crate::tree::{ENCRYPTED, OTHERS_READ, OTHERS_SEARCH, Tree};
+use dsau_agent::{BytesPath, FileRules};
 use dsau_policy::Membership;
 use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_policy::download::served_path;
@@ -20,32 +20,33 @@ use dsau_transfer::fsx::{Entry, Kind};
 
 /// A file of a host.
 pub(super) struct Installed {
-    /// Its source.
+    /// The path of its source in the site.
     pub path: BString,
-    /// `None`: that of the source.
+    /// `None` if the content is that of the source.
     pub content: Option<Vec<u8>>,
-    /// With the mode on the host.
+    /// The entry of the source, but with the mode that the file has on the host.
     pub entry: Entry,
+    /// False if the file depends on a class that only the host can evaluate.
     pub is_certain: bool,
-    /// A rule keeps others out of a directory above it.
+    /// A rule keeps other users out of a directory above the file.
     is_enclosed: bool,
 }
 
 impl Installed {
     pub fn is_readable(&self) -> bool {
-        self.entry.mode & 0o004 != 0 && !self.is_enclosed
+        self.entry.mode & OTHERS_READ != 0 && !self.is_enclosed
     }
 }
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Templates {
     Rendered,
-    /// They get their names, but no content.
+    /// Templates get their installed names, but no content.
     Named,
 }
 
 impl Host<'_> {
-    /// By destination. `wanted` chooses the sources.
+    /// The files of the host, each with its destination. `wanted` selects them by their paths in the site.
     pub(super) fn installed(&self, wanted: &dyn Fn(&BStr) -> bool, templates: Templates) -> Vec<(PathBuf, Installed)> {
         let Ok(prepared) = self.prepare() else {
             return Vec::new();
@@ -56,6 +57,7 @@ impl Host<'_> {
             .iter()
             .filter(|rule| prepared.has_files && self.holds(&rule.class) == Membership::Yes);
         let file_rules = FileRules::of(rules, &prepared.context);
+
         let entries = &self.site.tree.entries;
         let mut all = Vec::new();
         for source in self.sources(&prepared) {
@@ -63,6 +65,7 @@ impl Host<'_> {
             let is_tree = source.is_class_directory || source.rule.attrs.get("recurse").is_some();
             let below = Tree::below(entries, &source.path).filter(|(name, ..)| is_tree && is_selected(name));
             let named = [source.path.clone(), [&source.path, ENCRYPTED].concat().into()];
+            // The source itself has an empty name.
             let files = named
                 .iter()
                 .find_map(|path| entries.get(path))
@@ -70,17 +73,20 @@ impl Host<'_> {
                 .into_iter()
                 .chain(below.map(|(name, _, entry)| (name, entry)));
             for (name, entry) in files.filter(|(_, entry)| entry.kind != Kind::Dir && wanted(entry.path.as_bstr())) {
-                all.extend(self.file(&source, (name, entry), (&prepared, &file_rules), templates));
+                all.extend(self.file(&source, name, entry, &prepared, &file_rules, templates));
             }
         }
         all
     }
 
+    /// Installs the object `name` below a source. `None` if it is a template that cannot be rendered.
     fn file(
         &self,
         source: &Source<'_>,
-        (name, entry): (&BStr, &Entry),
-        (prepared, rules): (&Prepared, &FileRules),
+        name: &BStr,
+        entry: &Entry,
+        prepared: &Prepared,
+        rules: &FileRules,
         templates: Templates,
     ) -> Option<(PathBuf, Installed)> {
         let path = entry.path.clone();
@@ -88,7 +94,7 @@ impl Host<'_> {
         let mut name = name.as_bytes();
         let mut content = None;
         let is_rendered =
-            source.is_class_directory || name.is_empty() && !source.destination.ends_with(TEMPLATE_SUFFIX);
+            source.is_class_directory || (name.is_empty() && !source.destination.ends_with(TEMPLATE_SUFFIX));
         if entry.kind == Kind::File && path.ends_with(ENCRYPTED) && self.site.tree.has_secrets {
             name = name.strip_suffix(ENCRYPTED).unwrap_or(name);
             content = Some(b"<secret>\n".to_vec());
@@ -105,35 +111,31 @@ impl Host<'_> {
             }
         }
 
-        let name = name
-            .strip_suffix(TEMPLATE_SUFFIX)
-            .filter(|_| is_rendered && content.is_some())
-            .unwrap_or(name);
+        if is_rendered && content.is_some() {
+            name = name.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(name);
+        }
         let destination: PathBuf = source
             .destination
             .as_path()
             .join(name.as_bstr().as_path())
             .components()
             .collect();
+
+        // The rules of `files:` set the mode first, and then the `mode=` of the copy rule.
         entry.mode = match served_path(&path) {
             Some(_) => rules.mode_for(&destination.with_extension(""), 0o644, false),
             None => rules.mode_for(&destination, entry.mode, false),
         };
 
-        let mode = source
-            .rule
-            .attrs
-            .get("mode")
-            .map(|attr| prepared.context.expand(attr.value.as_bstr()));
-        entry.mode = mode
-            .and_then(|mode| ModeChange::of(&mode))
-            .map_or(entry.mode, |change| change.apply(entry.mode));
+        if let Some(change) = prepared.mode_change(source.rule) {
+            entry.mode = change.apply(entry.mode);
+        }
 
         let is_certain = source.membership == Membership::Yes;
         let is_enclosed = destination
             .ancestors()
             .skip(1)
-            .any(|dir| rules.mode_for(dir, 0o755, true) & 0o001 == 0);
+            .any(|dir| rules.mode_for(dir, 0o755, true) & OTHERS_SEARCH == 0);
         Some((
             destination,
             Installed {
@@ -150,7 +152,7 @@ impl Host<'_> {
 impl Site {
     /// Writes the files that a host certainly gets below `top`.
     pub fn write_files(&self, host: &str, top: &Path) -> io::Result<()> {
-        let mut files: BTreeMap<PathBuf, Installed> = Host::new(self, host, true)
+        let mut files: BTreeMap<PathBuf, Installed> = Host::exact(self, host)
             .installed(&|_| true, Templates::Rendered)
             .into_iter()
             .filter(|(_, file)| file.is_certain)
@@ -180,10 +182,10 @@ impl Site {
                     .open(&path)?;
                 match file.content {
                     Some(content) => out.write_all(&content)?,
-                    None => drop(io::copy(
-                        &mut fs::File::open(self.tree.dir.join(file.path.as_path()))?,
-                        &mut out,
-                    )?),
+                    None => {
+                        let mut source = fs::File::open(self.tree.dir.join(file.path.as_path()))?;
+                        io::copy(&mut source, &mut out)?;
+                    }
                 }
                 out.set_permissions(fs::Permissions::from_mode(file.entry.mode & 0o777))?;
             }
@@ -197,9 +199,9 @@ impl Site {
         let is_open = |path: &BStr| {
             entries
                 .get(path)
-                .is_some_and(|entry| entry.kind == Kind::File && entry.mode & 0o004 != 0)
+                .is_some_and(|entry| entry.kind == Kind::File && entry.mode & OTHERS_READ != 0)
         };
-        let readable = |wanted: &dyn Fn(&BStr) -> bool, knows_values| {
+        let readability = |wanted: &dyn Fn(&BStr) -> bool, knows_values| {
             let mut readable = BTreeMap::<BString, bool>::new();
             for host in self.representatives().map(|host| host.knowing_values(knows_values)) {
                 let is_undecided = |path: &BStr| readable.get(path) != Some(&true) && wanted(path);
@@ -209,10 +211,11 @@ impl Site {
             }
             readable
         };
-        let mut closed = readable(&|path| is_open(path) && !path.ends_with(ENCRYPTED), true);
+
+        let mut closed = readability(&|path| is_open(path) && !path.ends_with(ENCRYPTED), true);
         closed.retain(|_, is_readable| !*is_readable);
         if !closed.is_empty() {
-            closed.extend(readable(&|path| closed.contains_key(path), false));
+            closed.extend(readability(&|path| closed.contains_key(path), false));
         }
         closed
     }
@@ -228,7 +231,7 @@ impl Site {
         let hosts = self
             .hosts
             .iter()
-            .map(|name| Host::new(self, name, false).knowing_values(knows_values(name)));
+            .map(|name| Host::shared(self, name).knowing_values(knows_values(name)));
         for host in hosts.filter(|host| seen.insert(host.key())) {
             for (_, file) in host
                 .installed(wanted, Templates::Rendered)

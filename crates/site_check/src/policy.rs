@@ -31,9 +31,9 @@ type Reader<'r> = &'r dyn Fn(&BStr, Phase, Context, &mut dyn World) -> Result<Pr
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct PolicyKey {
     pub groups: BTreeSet<String>,
-    /// The classes of its name that the policy asks for.
+    /// The classes that the host has by its name, and that the policy asks for.
     pub asked: BTreeSet<BString>,
-    /// Its name, if that matters otherwise.
+    /// The name of the host, if its policy is not to be shared.
     pub name: Option<String>,
     pub knows_values: bool,
 }
@@ -50,21 +50,19 @@ pub(super) struct Policies {
 impl Site {
     pub(super) fn policy(&self, key: &PolicyKey, name: &str) -> Loaded {
         let mut loaded = self.policies.loaded.borrow_mut();
-        Rc::clone(
-            loaded
-                .entry(key.clone())
-                .or_insert_with(|| Rc::new(self.load(key, name, true).or_else(|_| self.load(key, name, false)))),
-        )
+        // After an error, the files are loaded again as they are, so that the messages quote real lines.
+        let load = || Rc::new(self.load(key, name, true).or_else(|_| self.load(key, name, false)));
+        Rc::clone(loaded.entry(key.clone()).or_insert_with(load))
     }
 
-    /// With `is_shortened`, errors may quote lines that the files do not have.
+    /// With `is_shortened`, the lists of hosts are left out of the files. That is faster, but errors may quote lines that the files do not have.
     fn load(&self, key: &PolicyKey, name: &str, is_shortened: bool) -> Result<Program, Vec<PolicyError>> {
         let read: Reader<'_> = &|file, phase, context, world| load(file, phase, &Options::default(), context, world);
         self.read_policies(key, name, is_shortened, read)
             .map(|[_, main, _]| main)
     }
 
-    /// Those of update.conf, cfagent.conf and cfservd.conf, with the variables of one host and the imports of all.
+    /// The policies of update.conf, cfagent.conf and cfservd.conf, with the variables of one host and the imports of all.
     pub(super) fn survey_policies(&self, key: &PolicyKey, name: &str) -> [Program; 3] {
         let read: Reader<'_> = &|file, phase, context, world| Ok(survey(file, phase, context, world));
         self.read_policies(key, name, false, read).unwrap_or_default()
@@ -82,13 +80,15 @@ impl Site {
             full: name.into(),
             ..self.policies.system.get_or_init(HostFacts::of_system).clone()
         };
-        let mut before = facts::initial_context(&host, &facts::now());
-        key.asked.iter().for_each(|class| before.define(class));
+        let mut initial = facts::initial_context(&host, &facts::now());
+        for class in &key.asked {
+            initial.define(class);
+        }
         if !key.knows_values {
-            before.undefine(facts::VALUES_CLASS);
+            initial.undefine(facts::VALUES_CLASS);
         }
         for name in REQUIRED.into_iter().filter(|name| self.has_value(name)) {
-            before.set(format!("global.{name}"), UNKNOWN);
+            initial.set(format!("global.{name}"), UNKNOWN);
         }
 
         let mut world = Nowhere {
@@ -96,15 +96,17 @@ impl Site {
             is_server: false,
             is_shortened: false,
         };
-        let update = read("update.conf".into(), Phase::Update, before.clone(), &mut world)?;
+        let update = read("update.conf".into(), Phase::Update, initial.clone(), &mut world)?;
+
+        // The main phase inherits the variables of the update phase, but not its classes.
         let mut context = update.context.clone();
-        for class in context.classes().iter().filter(|class| !before.has(class)) {
+        for class in context.classes().iter().filter(|class| !initial.has(class)) {
             context.undefine(class);
         }
 
-        // The outline has decided them.
+        // The outline has already decided which groups the host is in.
         for group in &self.groups {
-            if key.groups.contains(group) || before.has(group) {
+            if key.groups.contains(group) || initial.has(group) {
                 context.define(group);
             } else {
                 context.negate(group);
@@ -113,8 +115,10 @@ impl Site {
 
         world.is_shortened = is_shortened;
         let main = read("cfagent.conf".into(), Phase::Main, context, &mut world)?;
-        (world.is_server, world.is_shortened) = (true, false);
-        let server = read("cfservd.conf".into(), Phase::Server, before, &mut world)?;
+
+        world.is_server = true;
+        world.is_shortened = false;
+        let server = read("cfservd.conf".into(), Phase::Server, initial, &mut world)?;
         Ok([update, main, server])
     }
 }
@@ -122,9 +126,9 @@ impl Site {
 /// A machine on which nothing runs, and about which nothing is known.
 struct Nowhere<'s> {
     site: &'s Site,
-    /// cfservd.conf names programs that must exist.
+    /// Every file is taken to exist, because cfservd.conf names programs that must.
     is_server: bool,
-    /// The groups are decided already.
+    /// Files are read without their lists of hosts, because the groups are decided already.
     is_shortened: bool,
 }
 

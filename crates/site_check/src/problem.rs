@@ -2,7 +2,7 @@
 
 use dsau_policy::{Finding, PolicyError, Severity};
 
-/// A finding, and the hosts that it concerns. None: the site as a whole.
+/// A finding, and the hosts that it concerns. Without hosts, it concerns the site as a whole.
 pub struct SiteFinding {
     pub finding: Finding,
     pub hosts: Vec<String>,

@@ -10,10 +10,10 @@ use dsau_policy::data::ValueNames;
 /// Why a site is checked.
 #[derive(Clone, Copy)]
 pub enum Purpose<'a> {
-    /// The site may be a clone, and its hosts may lack the master.
+    /// A check without a push. The site may be a clone, and the master may be missing from its list of hosts.
     Check,
     Push(Former<'a>),
-    /// It has been pushed before, so a likely mistake must not block the way back.
+    /// The site has been pushed before, so a likely mistake must not block the way back.
     Rollback,
 }
 
@@ -25,7 +25,7 @@ pub struct Former<'a> {
     pub values: &'a ValueNames,
     /// The paths on the hosts of their golden files that the site no longer has.
     pub removed: &'a BTreeSet<BString>,
-    /// Passes the directory of each, or `None` if it cannot be had. It passes none unless the site is new, so a promotion
-    /// introduces nothing.
+    /// Calls the visitor with the directory of each revision, or with `None` if that is not available. It makes no calls unless the
+    /// site is new, so a promotion introduces no findings.
     pub visit: &'a dyn Fn(&mut Visitor<'_>),
 }

@@ -113,6 +113,7 @@ impl Site {
         ))
     }
 
+    /// Finds the directories in `roles` that have the name of a group, but no `role.cf`.
     /// Such a directory is served like any other, so it is a mistake only if nothing is copied from it.
     fn roles_without_rules(&self) -> Vec<Finding> {
         let mut found = Vec::new();
@@ -191,6 +192,7 @@ fn layout_mistake(place: RolePath<'_>, entry: &Entry) -> Option<(String, &'stati
         ));
     }
 
+    // The path is `roles/ROLE/NAME`.
     let name = entry
         .path
         .splitn_str(3, "/")
@@ -198,6 +200,7 @@ fn layout_mistake(place: RolePath<'_>, entry: &Entry) -> Option<(String, &'stati
         .to_str_lossy()
         .to_ascii_lowercase();
     let stem = name.split(['.', '_', '-']).next()?;
+    // Names that suggest a part of a role, here or in Ansible.
     let is_meant = [
         "default", "defaults", "file", "files", "handlers", "tasks", "values", "vars",
     ]

@@ -1,4 +1,4 @@
-//! The policy with the files of all classes.
+//! The survey: the policy with the imports of all classes, as no single host reads it.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::PathBuf;
@@ -9,11 +9,11 @@ use dsau_policy::{ClassExpr, Program};
 
 #[derive(Default)]
 pub(super) struct Survey {
-    /// Several only if the name of an import depends on the host.
+    /// The policies of update.conf, cfagent.conf and cfservd.conf. There are several sets only if the name of an import depends on the host.
     pub policies: Vec<[Program; 3]>,
     pub files: HashSet<PathBuf>,
     pub classes: BTreeSet<BString>,
-    /// By the class that they define during a run.
+    /// For each class, what may define it during a run.
     pub triggers: HashMap<BString, Vec<Trigger>>,
     /// The classes that affect rules without being named in them: they have values, or a golden file that is a trigger.
     pub rule_classes: HashSet<BString>,
@@ -27,7 +27,7 @@ pub(super) enum Trigger {
 }
 
 impl Survey {
-    /// Those of cfagent.conf.
+    /// The policies of cfagent.conf.
     pub fn main(&self) -> impl Iterator<Item = &Program> {
         self.policies.iter().map(|[_, main, _]| main)
     }
@@ -35,9 +35,10 @@ impl Survey {
     pub fn add(&mut self, policies: [Program; 3]) {
         self.files
             .extend(policies.iter().flat_map(|program| program.files.clone()));
-        self.classes.extend(policies[1].defined_classes());
-        for rule in &policies[1].rules {
-            for class in policies[1].classes_of_rule(rule) {
+        let [_, main, _] = &policies;
+        self.classes.extend(main.defined_classes());
+        for rule in &main.rules {
+            for class in main.classes_of_rule(rule) {
                 self.triggers
                     .entry(class)
                     .or_default()

@@ -1,4 +1,4 @@
-//! The files of a site, each read and parsed once.
+//! The files of a site, each read and parsed once. A *layer* holds the values of one file.
 
 mod roles;
 
@@ -26,20 +26,27 @@ use dsau_policy::role_paths::{ROLES, RolePart, RolePath};
 use dsau_policy::{Finding, PolicyError, PolicyFiles, Pos, canonify, has_private_key};
 use dsau_transfer::fsx::{Entry, Kind, Select, WORK_FILES, scan};
 
+/// The directory of the golden files.
 pub(super) const GOLDEN: &str = "master_files";
+/// The suffix of a secret.
 pub(super) const ENCRYPTED: &[u8] = dsau_policy::footprint::SECRET_SUFFIX.as_bytes();
+
+// The permissions of other users in a file mode.
+pub(super) const OTHERS_READ: u32 = 0o004;
+pub(super) const OTHERS_WRITE: u32 = 0o002;
+pub(super) const OTHERS_SEARCH: u32 = 0o001;
 
 pub(super) struct Tree {
     pub dir: PathBuf,
-    /// By their paths below `dir`.
+    /// All objects of the site, by their paths below `dir`.
     pub entries: BTreeMap<BString, Entry>,
-    /// Also those that no host has.
+    /// The names of all roles, including those that no host has.
     pub roles: BTreeSet<String>,
     /// The directories of golden files in the roles that hosts may have.
     pub role_directories: Vec<BString>,
     /// The roles that take the name of a group from a value.
     roles_with_groups: BTreeSet<String>,
-    /// By class; the defaults of a role by their path.
+    /// The layers of each class. The key for the defaults of a role is the path of their file.
     pub layers: BTreeMap<String, Vec<Result<Arc<Layer>, PolicyError>>>,
     /// The names at the top of any layer.
     pub value_names: BTreeSet<String>,
@@ -56,6 +63,7 @@ pub(super) struct Tree {
     pub has_outside_import: Cell<bool>,
     /// The words of the lines of the policy that may define classes during a run.
     pub defined_words: HashSet<BString>,
+    /// See [`crate::Site::needs_staging`].
     pub needs_staging: Option<(String, &'static str)>,
     /// The classes of all names in `values`, and of all directories of golden files.
     pub directory_classes: HashSet<BString>,
@@ -69,7 +77,7 @@ pub(super) struct Tree {
 /// The names in a directory that stand for classes.
 #[derive(Default)]
 pub(super) struct ClassNames {
-    /// Those of hosts and groups. Each host looks up its own.
+    /// The names that stand for hosts and groups, by their class. Each host looks up its own classes.
     pub by_class: HashMap<BString, Vec<BString>>,
     pub others: Vec<BString>,
 }
@@ -82,7 +90,8 @@ fn defined_words(policy: &[u8]) -> impl Iterator<Item = BString> {
         let has = |words: &[&str]| words.iter().any(|word| line.contains_str(word));
         let is_list = is_in_list || has(&["addclasses", "addinstallable"]);
         let count = |byte: &str| line.find_iter(byte).count();
-        is_in_list = is_list && (count(")") == 0 || count("(") + usize::from(is_in_list) > count(")"));
+        let open_parentheses = || count("(") + usize::from(is_in_list);
+        is_in_list = is_list && (count(")") == 0 || open_parentheses() > count(")"));
         is_list || has(&["define", "failover"])
     };
     policy
@@ -158,25 +167,35 @@ impl Tree {
         Ok(tree)
     }
 
+    /// The error for a link in a place where only a plain file works.
+    fn link_error(&self, path: &BStr) -> Option<PolicyError> {
+        let is_golden =
+            path.starts_with(b"master_files/") || self.role_path(path).is_some_and(|path| path.place().is_some());
+        let is_in_values = path
+            .strip_prefix(b"values/")
+            .is_some_and(|name| !name.starts_with(b"."));
+        let (message, hint) = if path.ends_with(ENCRYPTED) && self.has_secrets {
+            ("a secret cannot be a link", "copy the encrypted file")
+        } else if is_golden && path.ends_with(TEMPLATE_SUFFIX) {
+            (
+                "a golden template cannot be a link",
+                "copy it, or name it in a copy rule of its own",
+            )
+        } else if is_in_values {
+            ("values cannot be links", "define a group that has both classes")
+        } else {
+            return None;
+        };
+        Some(self.error(path, message.into()).with_hint(Some(hint.into())))
+    }
+
+    /// Reads a file as values, policy, template or secret, according to its path.
     fn add(&mut self, path: &BStr, kind: Kind) {
         let in_role = self.role_path(path);
-        let is_golden = path.starts_with(b"master_files/") || in_role.is_some_and(|path| path.place().is_some());
-        if kind == Kind::Link && path.ends_with(ENCRYPTED) && self.has_secrets {
-            let error = self.error(path, "a secret cannot be a link".into());
-            self.errors
-                .push(error.with_hint(Some("copy the encrypted file".into())));
-        } else if kind == Kind::Link && is_golden && path.ends_with(TEMPLATE_SUFFIX) {
-            let error = self.error(path, "a golden template cannot be a link".into());
-            self.errors
-                .push(error.with_hint(Some("copy it, or name it in a copy rule of its own".into())));
-        } else if kind == Kind::Link
-            && path
-                .strip_prefix(b"values/")
-                .is_some_and(|name| !name.starts_with(b"."))
+        if kind == Kind::Link
+            && let Some(error) = self.link_error(path)
         {
-            let error = self.error(path, "values cannot be links".into());
-            self.errors
-                .push(error.with_hint(Some("define a group that has both classes".into())));
+            self.errors.push(error);
         } else if let Some(name) = path.strip_prefix(b"values/") {
             self.add_values(path, name);
         } else if let Some(RolePath { role, .. }) = in_role.filter(|path| path.part == RolePart::Defaults) {
@@ -258,6 +277,11 @@ impl Tree {
         self.layers.entry(class).or_default().push(layer.map(Arc::new));
     }
 
+    /// The layers of all classes, except those that cannot be parsed.
+    pub fn valid_layers(&self) -> impl Iterator<Item = &Layer> {
+        self.layers.values().flatten().flatten().map(|layer| &**layer)
+    }
+
     /// The values that a class had and no longer has, each with that class.
     pub fn lost_values<'f>(&self, former: &'f ValueNames) -> impl Iterator<Item = (&'f str, &'f str)> {
         former.iter().flat_map(|(class, names)| {
@@ -276,11 +300,12 @@ impl Tree {
         })
     }
 
-    /// Short names, and those in capitals, are similar to too many.
+    /// A hint at a value with a similar name. Short names and names in capitals get none, because they are similar to too many.
     pub fn similar_value(&self, name: &str) -> Option<String> {
-        let names = self.value_names.iter().map(String::as_str);
-        did_you_mean(name.as_bytes(), names)
-            .filter(|_| name.len() > 4 && name.contains(|c: char| c.is_ascii_lowercase()))
+        if name.len() <= 4 || !name.contains(|c: char| c.is_ascii_lowercase()) {
+            return None;
+        }
+        did_you_mean(name.as_bytes(), self.value_names.iter().map(String::as_str))
     }
 
     fn note_members(&mut self, path: &BStr, text: &[u8], is_template: bool) {
@@ -345,7 +370,7 @@ impl Tree {
             || path.find_iter("/").chain([path.len()]).any(is_download)
     }
 
-    /// That of a rule whose source does not exist.
+    /// The error of a rule whose source does not exist.
     pub fn missing(&self, path: &BStr, rule: &Pos) -> PolicyError {
         let wanted = self.name(path);
         let meant = self
@@ -365,7 +390,7 @@ impl Tree {
             .map_err(|error| self.error(path, format!("cannot read the file: {}", error_text(&error))))
     }
 
-    /// That of a plain file, if a check could find something in it; otherwise empty.
+    /// The beginning of a plain file, if a check could find something in it; otherwise empty.
     pub fn beginning(&self, path: &BStr) -> Vec<u8> {
         let mut known = self.beginnings.borrow_mut();
         let read = || crate::golden_files::beginning(&self.dir.join(path.as_path()));
@@ -393,10 +418,12 @@ impl Tree {
 
     /// Whether a directory within its class directory keeps other users from a golden file.
     pub fn is_enclosed(&self, path: &BStr) -> bool {
+        // A class directory is `roles/ROLE/files` or `master_files/CLASS`.
+        let class_directory_depth = if self.role_path(path).is_some() { 3 } else { 2 };
         path.find_iter("/")
-            .skip(if self.role_path(path).is_some() { 3 } else { 2 })
+            .skip(class_directory_depth)
             .filter_map(|end| self.entries.get(&path[..end]))
-            .any(|directory| directory.mode & 0o001 == 0)
+            .any(|directory| directory.mode & OTHERS_SEARCH == 0)
     }
 
     /// Reads a policy file by its name in `inputs`.
@@ -412,7 +439,7 @@ impl Tree {
         fs::read(self.dir.join("inputs").join(name.as_path()))
     }
 
-    /// For messages.
+    /// A path as messages show it.
     pub fn name(&self, path: &[u8]) -> String {
         path.to_str_lossy().into_owned()
     }
@@ -445,7 +472,8 @@ impl Tree {
         }
     }
 
-    /// Those that do not depend on a host. A template that no rule renders may have any content.
+    /// The errors that do not depend on a host. Those of templates are not among them: a template that no rule renders may have any
+    /// content.
     pub fn errors(&self) -> Vec<PolicyError> {
         let layers = self.layers.values().flatten().filter_map(|layer| layer.as_ref().err());
         self.errors.iter().chain(layers).cloned().collect()
@@ -455,7 +483,7 @@ impl Tree {
         self.templates.values().flatten()
     }
 
-    /// `is_listed`: whether a class is that of a host or group.
+    /// The names in `dir` that stand for classes. `is_listed` says whether a class is that of a host or group.
     pub fn class_names(&self, dir: &[u8], is_listed: &dyn Fn(&BString) -> bool) -> Rc<ClassNames> {
         let list = || {
             let names: Vec<BString> = if dir == b"values" {
@@ -479,7 +507,7 @@ impl Tree {
         Rc::clone(self.class_names.borrow_mut().entry(dir.into()).or_insert_with(list))
     }
 
-    /// The entries below a directory, with their paths below it.
+    /// The items of `all` below a directory, each as its path below `dir`, its whole path, and its value.
     pub fn below<'t, T>(
         all: &'t BTreeMap<BString, T>,
         dir: &[u8],

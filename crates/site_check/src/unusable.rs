@@ -1,5 +1,5 @@
-//! The files that hosts would get, but that cannot work there or expose a key. Sites that have such files were pushed before these
-//! checks existed, so a finding is an error only in the push that introduces it.
+//! The files that hosts would get, but that cannot work there or expose a key. A site may have been pushed with such files
+//! already, so a finding is an error only in the push that introduces it.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -12,8 +12,8 @@ use crate::dead_links::{Links, target_on_host};
 use crate::host::{Host, Source};
 use crate::output::{Installed, Templates};
 use crate::purpose::Former;
-use crate::tree::{ENCRYPTED, Tree};
-use dsau_agent::{BytesPath, FileRules, ModeChange};
+use crate::tree::{ENCRYPTED, OTHERS_READ, OTHERS_SEARCH, Tree};
+use dsau_agent::{BytesPath, FileRules};
 use dsau_policy::{ClassExpr, Finding, Flaw, Membership, Rule, Section, Severity, has_private_key};
 use dsau_transfer::fsx::{Entry, Kind};
 
@@ -31,8 +31,9 @@ impl Site {
     pub(super) fn unusable_files(&self, former: Option<Former<'_>>) -> Vec<(Finding, &[String])> {
         let none = BTreeSet::new();
         let mut found = self.find_unusable(former.map_or(&none, |former| former.removed));
-        let is_open = |(finding, _): &(Finding, _)| !self.allows(finding.check, &finding.what.pos);
-        found.retain(is_open);
+        found.retain(|(finding, _)| !self.allows(finding.check, &finding.what.pos));
+
+        // A finding becomes an error if one of the former revisions does not have it.
         if let Some(former) = former
             && self.outline.site_rules().refuses_likely_mistakes
             && !found.is_empty()
@@ -53,7 +54,7 @@ impl Site {
         found
     }
 
-    /// Most sites have no suspect, and their hosts then need not list their files.
+    /// First looks for suspect files in each source. Most sites have none, and their hosts then need not list their files.
     fn find_unusable(&self, removed: &BTreeSet<BString>) -> Vec<(Finding, &[String])> {
         let links = Links::new(&self.tree, removed);
         let mut by_source = BTreeMap::new();
@@ -114,8 +115,11 @@ impl Host<'_> {
         let judge = |(destination, file): (PathBuf, Installed)| {
             let (check, message) = if file.entry.kind == Kind::Link {
                 let target = target_on_host(&destination, file.entry.target.as_bstr());
+                if provided.has(&target) {
+                    return None;
+                }
                 let message = format!("the link leads to {}, which no rule puts on the host", target.display());
-                (!provided.has(&target)).then_some(("dead-link", message))?
+                ("dead-link", message)
             } else {
                 let text = file
                     .content
@@ -124,7 +128,8 @@ impl Host<'_> {
                 let is_readable = file.is_readable()
                     && !tree.is_enclosed(file.path.as_bstr())
                     && !closed_directories.iter().any(|dir| destination.starts_with(dir))
-                    && (file.is_certain || possible_rules.mode_for(&destination, file.entry.mode, false) & 0o004 != 0);
+                    && (file.is_certain
+                        || possible_rules.mode_for(&destination, file.entry.mode, false) & OTHERS_READ != 0);
                 judge_content(&destination, &text, is_readable)?
             };
             Some(Finding::warning(check, &tree.pos(&file.path, 1), message, None))
@@ -133,21 +138,17 @@ impl Host<'_> {
         installed.into_iter().filter_map(judge).collect()
     }
 
-    /// Those that a rule of `directories:` keeps other users out of.
+    /// The directories that a rule of `directories:` keeps other users out of.
     fn closed_directories(&self) -> Vec<PathBuf> {
         let Ok(prepared) = self.prepare() else {
             return Vec::new();
         };
 
         let closes = |rule: &&Rule| {
-            let mode = rule
-                .attrs
-                .get("mode")
-                .map(|attr| prepared.context.expand(attr.value.as_bstr()));
-            let mode = mode.and_then(|mode| ModeChange::of(&mode));
+            let mode = prepared.mode_change(rule);
             rule.section == Section::Directories
                 && self.holds(&rule.class) != Membership::No
-                && mode.is_some_and(|mode| mode.apply_to_dir(0o755, true) & 0o001 == 0)
+                && mode.is_some_and(|mode| mode.apply_to_dir(0o755, true) & OTHERS_SEARCH == 0)
         };
         prepared
             .rules
@@ -158,6 +159,7 @@ impl Host<'_> {
             .collect()
     }
 
+    /// The rules for modes that the host may have, as if it had them all.
     /// A file under a class that only the host can evaluate usually has its mode from a rule under the same class.
     fn possible_file_rules(&self) -> FileRules {
         let Ok(prepared) = self.prepare() else {

@@ -18,7 +18,7 @@ use dsau_policy::{
 const MEASUREMENTS: [&str; 3] = ["value_", "average_", "stddev_"];
 
 impl Host<'_> {
-    /// They are the same for all hosts that share `prepared`.
+    /// Adds the mistakes to `verdict`. They are computed once for all hosts that share `prepared`.
     pub(super) fn find_mistakes(&self, prepared: &Prepared, verdict: &mut Verdict) {
         let mistakes = prepared.mistakes.get_or_init(|| self.mistakes(prepared));
         verdict.findings.extend_from_slice(&mistakes.findings);
@@ -55,20 +55,22 @@ impl Host<'_> {
 
             // An action may be limited to some hosts on purpose, so one host that runs the rule is enough.
             if let Some(runs) = self.has_turn(rule, program) {
-                let message = || {
-                    format!(
+                let finding = if runs {
+                    None
+                } else {
+                    let message = format!(
                         "no host of this rule has {} in its action sequence",
                         rule.section.name()
-                    )
+                    );
+                    Some(Finding::warning("no-turn", &rule.pos, message, None))
                 };
-                let finding = (!runs).then(|| Finding::warning("no-turn", &rule.pos, message(), None));
                 verdict.add(subject("no-turn"), Membership::Unknown, finding);
             }
         }
         verdict
     }
 
-    /// As [`Host::holds`], but whether it holds in some run: at its time, or after a change.
+    /// As [`Host::holds`], but asks whether the expression holds in some run: at a certain time, or after a change.
     fn holds_at_times(&self, class: &ClassExpr) -> Membership {
         let possible = |name: &BStr| match self.has(name) {
             Membership::Unknown => self.gets_at_times(name).min(Membership::Unknown),
@@ -82,24 +84,24 @@ impl Host<'_> {
         }
     }
 
-    /// For a class that the name of the host does not decide.
+    /// Whether the host gets a class in some run, by the time or by a trigger. For a class that its name does not decide.
     fn gets_at_times(&self, class: &BStr) -> Membership {
         let fires = |trigger: &Trigger| match trigger {
             Trigger::Rule(classes) => self.holds(classes).min(Membership::Unknown),
             Trigger::File(directory) if directory == "all" => Membership::Yes,
             Trigger::File(directory) => self.has(canonify(directory).as_bstr()),
         };
-        let triggers = self
-            .site
-            .survey()
-            .triggers
-            .get(class)
-            .filter(|_| self.classes.group(class).is_none());
+        let triggers = self.site.survey().triggers.get(class);
 
-        let by_time = is_time_class(class).then_some(Membership::Yes);
-        by_time
-            .or_else(|| triggers?.iter().map(fires).max())
-            .unwrap_or(Membership::Unknown)
+        if is_time_class(class) {
+            Membership::Yes
+        } else if let Some(triggers) = triggers
+            && self.classes.group(class).is_none()
+        {
+            triggers.iter().map(fires).max().unwrap_or(Membership::Unknown)
+        } else {
+            Membership::Unknown
+        }
     }
 
     /// Whether the host may know a name that the check does not.
@@ -109,7 +111,7 @@ impl Host<'_> {
             || MEASUREMENTS.iter().any(|start| name.starts_with(start))
     }
 
-    /// `None` if all hosts have the action of a rule, or none has.
+    /// Whether the action sequence of this host may have the action of a rule. `None` if all hosts have that action, or none has.
     fn has_turn(&self, rule: &Rule, program: &Program) -> Option<bool> {
         let classes = |program: &Program| {
             Vec::from_iter(
@@ -119,13 +121,18 @@ impl Host<'_> {
                     .map(|entry| entry.class.clone()),
             )
         };
-        let all = classes(self.site.survey().main().next()?);
-        let differs = !all.is_empty() && !all.iter().any(ClassExpr::is_any);
-        differs.then(|| {
-            all.iter()
-                .chain(&classes(program))
-                .any(|class| self.holds(class) != Membership::No)
-        })
+        let of_site = classes(self.site.survey().main().next()?);
+        if of_site.is_empty() || of_site.iter().any(ClassExpr::is_any) {
+            return None;
+        }
+
+        let of_host = classes(program);
+        Some(
+            of_site
+                .iter()
+                .chain(&of_host)
+                .any(|class| self.holds(class) != Membership::No),
+        )
     }
 
     fn unset_name(&self, rule: &Rule, prepared: &Prepared) -> Option<Finding> {
@@ -134,13 +141,17 @@ impl Host<'_> {
             let name = unknown.name.as_str();
             let is_open = self.may_know(name, prepared) || unknown.written.contains_str(UNKNOWN);
             let is_foreign = may_be_in_environment(name, context)
-                || unknown.looks_foreign && !context.site_rules().refuses_unknown_names;
+                || (unknown.looks_foreign && !context.site_rules().refuses_unknown_names);
             !is_open && (!is_foreign || self.site.has_value(name))
         };
         let unknown = unknown_references(rule, context).into_iter().find(is_mistake)?;
-        let similar = self
-            .hint_in_rule(&unknown)
-            .filter(|_| !unknown.looks_foreign && !context.values().has(&unknown.name));
+
+        let may_be_misspelled = !unknown.looks_foreign && !context.values().has(&unknown.name);
+        let similar = if may_be_misspelled {
+            self.hint_in_rule(&unknown)
+        } else {
+            None
+        };
         Some(Finding::warning(
             "unset-variable",
             unknown.pos,
@@ -152,6 +163,7 @@ impl Host<'_> {
     fn missing_source(&self, rule: &Rule, prepared: &Prepared) -> Option<Finding> {
         let tree = &self.site.tree;
         let promiser = rule.promiser.as_bstr();
+        // A reference has the form `$(name)` or `${name}`.
         let is_fact = |reference: &&BStr| FACTS.iter().any(|fact| reference[2..reference.len() - 1] == **fact);
         if rule.attrs.get("server").is_none()
             || rule.attrs.get("failover").is_some()
@@ -175,7 +187,7 @@ impl Host<'_> {
         ))
     }
 
-    /// Those of `references` that had a value on this host, and now have none or mean a special variable.
+    /// Reports the `references` that had a value on this host, and now have none or mean a special variable.
     pub fn removed_values(&self, former: &ValueNames, references: &[(&str, &ClassExpr, &Pos)]) -> Vec<Finding> {
         let (Ok(values), Ok(program)) = (self.values(Assumed::All), &*self.policy()) else {
             return Vec::new();
@@ -183,23 +195,23 @@ impl Host<'_> {
 
         let outline = &self.site.outline;
         // The hosts are taken to run the system of this machine.
-        let mut likely = self.possible_classes();
-        likely
+        let mut likely_classes = self.possible_classes();
+        likely_classes
             .retain(|class| program.context.has(canonify(class)) || !Outline::is_hard_class(canonify(class).as_bstr()));
-
-        let likely: Vec<_> = likely
+        let likely_values: Vec<_> = likely_classes
             .iter()
             .map(|class| Assumed::One(class.as_bstr()))
             .chain([Assumed::None])
             .filter_map(|assumed| self.values(assumed).ok())
             .collect();
+
         let removed = |&(name, class, pos): &(&str, &ClassExpr, &Pos)| {
             let membership = self.holds_at_times(class);
             let applies = membership != Membership::No && (has_read(program, pos) || !outline.has_variable_imports());
             let is_kept = match membership {
                 Membership::Yes => {
-                    likely.iter().any(|values| values.has(name))
-                        || outline.assigns(name) && program.context.is_set(name)
+                    likely_values.iter().any(|values| values.has(name))
+                        || (outline.assigns(name) && program.context.is_set(name))
                 }
                 _ => values.has(name) || outline.may_set(name, &self.classes),
             };

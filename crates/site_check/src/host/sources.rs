@@ -35,6 +35,7 @@ pub struct Copied {
 }
 
 impl Host<'_> {
+    /// Records a source in [`Copied`], unless it is a class directory.
     pub(super) fn note_copied(&self, source: &Source<'_>, context: &Context) {
         if source.is_class_directory {
             return;

@@ -1,4 +1,4 @@
-//! Renders the templates of a host.
+//! Renders the templates of a host, and remembers the results, so that hosts with similar values need no rendering of their own.
 
 use std::collections::{HashMap, HashSet};
 
@@ -10,16 +10,16 @@ use dsau_policy::{PolicyError, Rule, SiteNames};
 
 use super::{Host, Prepared, Source};
 
-/// By the path of a template.
+/// The results of each template, by its path.
 pub type Renderings = HashMap<BString, Results>;
 
 /// What the hosts so far have shown of one template, by the summaries of their values.
 #[derive(Default)]
 pub struct Results {
     digests: ValueDigests,
-    /// It renders with all values of these shapes.
+    /// The template renders with all values of these shapes.
     fitting: HashSet<Data>,
-    /// Its errors with exactly these values.
+    /// For all other values: the error of the template, if any, with exactly these values.
     others: HashMap<Data, Option<PolicyError>>,
 }
 
@@ -63,13 +63,14 @@ impl<'s> Host<'s> {
             .map_err(|error| self.site.tree.template_error(path, error))
     }
 
+    /// The error that the host would get from rendering the template at `path`.
     pub(super) fn template_error(&self, path: &BStr, source: &Source<'_>, prepared: &Prepared) -> Option<PolicyError> {
         let tree = &self.site.tree;
-        let template = self.template(path, source.rule).transpose()?;
-        let template = match template {
-            Ok(template) => template,
+        let template = match self.template(path, source.rule) {
+            Ok(template) => template?,
             Err(error) => return Some(error),
         };
+
         let mut renderings = self.site.renderings.borrow_mut();
         let results = renderings.entry(path.into()).or_default();
         let judged = self.with_input(source.origin(), prepared, |input| {
@@ -95,17 +96,18 @@ impl<'s> Host<'s> {
 
             let error = rendered
                 .err()
-                .and_then(|error| self.certain_error((path, template), source, &data, error));
+                .and_then(|error| self.certain_error(path, template, source, &data, error));
             results.others.insert(exact, error.clone());
             Ok(error)
         });
         judged.unwrap_or_else(|error| Some(tree.template_error(path, error)))
     }
 
-    /// The error of a rendering with its hint, unless the host may not have it.
+    /// The error of a rendering with its hint. `None` if the error may be due to something that only the host knows.
     fn certain_error(
         &self,
-        (path, template): (&BStr, &GoldenTemplate),
+        path: &BStr,
+        template: &GoldenTemplate,
         source: &Source<'_>,
         data: &Data,
         error: TemplateError,

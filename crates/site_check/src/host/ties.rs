@@ -1,4 +1,5 @@
-//! The paths of a host that several class directories have.
+//! The paths on a host for which several class directories have a file. The most specific class wins. In a *tie*, the files differ and
+//! neither class takes precedence.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -46,10 +47,10 @@ impl Host<'_> {
             };
             let is_selected = selection(source.rule, &prepared.context);
             for (name, _, entry) in Tree::below(&tree.entries, &source.path).filter(|(name, ..)| is_selected(name)) {
-                let name = name
-                    .strip_suffix(ENCRYPTED)
-                    .filter(|_| tree.has_secrets)
-                    .unwrap_or(name);
+                let name = match name.strip_suffix(ENCRYPTED) {
+                    Some(plain) if tree.has_secrets => plain,
+                    _ => name.as_bytes(),
+                };
                 let name = name.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(name);
                 let name = BStr::new(name.strip_suffix(DOWNLOAD_SUFFIX.as_bytes()).unwrap_or(name));
                 let candidates = by_path
@@ -68,7 +69,7 @@ impl Host<'_> {
         by_path
     }
 
-    /// The golden files that differ from that of a class over which they take no precedence.
+    /// Returns an error for each path with a tie.
     pub fn ties(&self, prepared: &Prepared) -> Vec<PolicyError> {
         let precedence = self.precedence();
         let mut errors = Vec::new();
@@ -89,22 +90,28 @@ impl Host<'_> {
 
                 let one = rival.class.as_bstr();
                 let other = winner.class.as_bstr();
-                errors.push(PolicyError {
-                    pos: self.site.tree.pos(&winner.entry.path, 1),
-                    message: format!("{} differs between {one} and {other}, and neither takes precedence", path.display()),
-                    hint: Some(if winner.rank == Rank::Role {
-                        "give the host only one of the roles, or put your own version of the file into master_files".into()
-                    } else if self.site.outline.site_rules().subgroups_win {
-                        "make one group a member of the other, remove one file, or give the host its own".into()
-                    } else {
-                        format!("{other} wins by the alphabet; after 'csync_wizard --enable strict' a subgroup wins over its parent")
-                    }),
-                    excerpt: None,
-                    kind: None,
-                });
+                let message = format!(
+                    "{} differs between {one} and {other}, and neither takes precedence",
+                    path.display()
+                );
+                let hint = self.hint_for_tie(winner);
+                errors.push(self.site.tree.error(&winner.entry.path, message).with_hint(Some(hint)));
             }
         }
         errors
+    }
+
+    fn hint_for_tie(&self, winner: &Candidate<'_>) -> String {
+        if winner.rank == Rank::Role {
+            "give the host only one of the roles, or put your own version of the file into master_files".into()
+        } else if self.site.outline.site_rules().subgroups_win {
+            "make one group a member of the other, remove one file, or give the host its own".into()
+        } else {
+            let class = winner.class.as_bstr();
+            format!(
+                "{class} wins by the alphabet; after 'csync_wizard --enable strict' a subgroup wins over its parent"
+            )
+        }
     }
 
     /// Finds the templates and downloads of roles that the site replaces. If no host gets one, its values or its pin only seem to apply.
@@ -160,15 +167,22 @@ impl Host<'_> {
         sources.iter().filter(is_in_role).filter_map(finding).collect()
     }
 
+    /// Whether two objects would be installed alike. Any two directories are.
     fn is_same(&self, one: &Entry, other: &Entry) -> bool {
-        self.site
-            .has_compared_files
-            .set(self.site.has_compared_files.get() || one.kind == Kind::File);
+        if one.kind == Kind::File {
+            self.site.has_compared_files.set(true);
+        }
+        if one.kind != other.kind {
+            return false;
+        }
+
         let content = |entry: &Entry| fs::read(self.site.tree.dir.join(entry.path.as_path())).ok();
-        one.kind == other.kind
-            && (one.kind == Kind::Dir
-                || (one.mode, one.size, &one.target) == (other.mode, other.size, &other.target)
-                    && (one.kind != Kind::File || content(one) == content(other)))
+        let has_same_metadata = (one.mode, one.size, &one.target) == (other.mode, other.size, &other.target);
+        match one.kind {
+            Kind::Dir => true,
+            Kind::File => has_same_metadata && content(one) == content(other),
+            _ => has_same_metadata,
+        }
     }
 
     /// As [`crate::Site::explain`], for the golden files at or below a path.
@@ -187,7 +201,7 @@ impl Host<'_> {
             for (path, mut candidates) in self.candidates_by_path(sources, &prepared) {
                 let possible = Vec::from_iter(candidates.extract_if(.., |one| one.rank == Rank::Possible));
                 let is_meant =
-                    |one: &Candidate<'_>| path.starts_with(top) || one.is_download() && top.starts_with(&path);
+                    |one: &Candidate<'_>| path.starts_with(top) || (one.is_download() && top.starts_with(&path));
                 let Some(winner) = candidates
                     .pop()
                     .filter(|winner| winner.entry.kind != Kind::Dir && is_meant(winner))
@@ -212,6 +226,7 @@ impl Host<'_> {
     }
 }
 
+/// Whether two sources are class directories that one rule copies to one destination.
 fn is_same_copy(one: &Source<'_>, other: &Source<'_>) -> bool {
     one.is_class_directory && std::ptr::eq(one.rule, other.rule) && one.destination == other.destination
 }

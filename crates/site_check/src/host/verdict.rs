@@ -10,7 +10,7 @@ use dsau_base::text::did_you_mean;
 use dsau_policy::role_paths::required_value;
 use dsau_policy::{Finding, Membership, PolicyError, Pos, Rule, Severity, SiteNames, UnknownReference};
 
-use super::{Assumed, FACTS, Host, Prepared};
+use super::{Assumed, FACTS, Host, Prepared, Source};
 
 /// A rule or template, and the name of a check of it.
 pub type Subject = (Pos, &'static str);
@@ -26,7 +26,16 @@ pub struct Verdict {
     pub passed: Vec<Subject>,
 }
 
+/// A rule or template, and the error that it has with the values of a host.
+struct Examined {
+    pos: Pos,
+    /// Whether the host has the rule or template.
+    membership: Membership,
+    error: Option<PolicyError>,
+}
+
 impl Verdict {
+    /// Records the result of a check of `subject`. `membership` says whether the host has that rule or template.
     pub(super) fn add(&mut self, subject: Subject, membership: Membership, finding: Option<Finding>) {
         match (membership, finding) {
             (Membership::No, _) => {}
@@ -38,22 +47,26 @@ impl Verdict {
 }
 
 impl Host<'_> {
-    /// Each rule and template, whether the host has it, and its error.
-    fn examine(&self, prepared: &Prepared) -> Vec<(Pos, Membership, Option<PolicyError>)> {
-        let rules = prepared.rules.iter().filter(|_| !self.site.tree.layers.is_empty());
-        let examined = |rule: &Rule| {
-            (
-                rule.pos.clone(),
-                self.holds(&rule.class),
-                self.rule_error(rule, prepared),
-            )
-        };
-        let mut all = Vec::from_iter(rules.map(examined));
+    /// Examines each rule and template of the host. Rules are examined only if the site has values.
+    fn examine(&self, prepared: &Prepared) -> Vec<Examined> {
+        let mut all = Vec::new();
+        if !self.site.tree.layers.is_empty() {
+            all.extend(prepared.rules.iter().map(|rule| Examined {
+                pos: rule.pos.clone(),
+                membership: self.holds(&rule.class),
+                error: self.rule_error(rule, prepared),
+            }));
+        }
+
         for source in self.sources(prepared) {
             self.note_copied(&source, &prepared.context);
             for path in self.templates_of(&source, &prepared.context) {
                 let error = self.template_error(path.as_bstr(), &source, prepared);
-                all.push((self.site.tree.pos(&path, 1), source.membership, error));
+                all.push(Examined {
+                    pos: self.site.tree.pos(&path, 1),
+                    membership: source.membership,
+                    error,
+                });
             }
         }
         all
@@ -87,47 +100,49 @@ impl Host<'_> {
         verdict.findings.extend(prepared.errors.iter().cloned().map(site_error));
         verdict.findings.extend(prepared.context.values().ignored_tables());
 
-        // An error is none if the values of one class that the host may have remove it.
-        for class in self.possible_classes() {
-            if examined.iter().any(|(.., error)| error.is_some())
-                && let Ok(other) = self.prepare_with(Assumed::One(class.as_bstr()))
-            {
-                let mut failing = self.examine(&other);
-                failing.retain(|(.., error)| error.is_some());
-                for (subject, _, error) in &mut examined {
-                    error.take_if(|_| failing.iter().all(|(other, ..)| other != subject));
-                }
-            }
-        }
-
-        for (subject, membership, error) in examined {
-            verdict.add((subject, "site-error"), membership, error.map(site_error));
+        self.drop_uncertain_errors(&mut examined);
+        for Examined { pos, membership, error } in examined {
+            verdict.add((pos, "site-error"), membership, error.map(site_error));
         }
         self.find_mistakes(&prepared, &mut verdict);
+
         if let Some(undecided) = self.prepare_undecided(&prepared) {
-            for (subject, membership, error) in self.examine(&undecided) {
-                verdict.add((subject, "possible-error"), membership, error.map(possible_error));
+            for Examined { pos, membership, error } in self.examine(&undecided) {
+                verdict.add((pos, "possible-error"), membership, error.map(possible_error));
             }
             self.find_mistakes(&undecided, &mut verdict);
         }
         verdict
     }
 
+    /// Drops each error that goes away with the values of one class that the host may have.
+    fn drop_uncertain_errors(&self, examined: &mut [Examined]) {
+        for class in self.possible_classes() {
+            if examined.iter().any(|item| item.error.is_some())
+                && let Ok(with_class) = self.prepare_with(Assumed::One(class.as_bstr()))
+            {
+                let mut still_failing = self.examine(&with_class);
+                still_failing.retain(|item| item.error.is_some());
+                for item in examined.iter_mut() {
+                    if item.error.is_some() && still_failing.iter().all(|other| other.pos != item.pos) {
+                        item.error = None;
+                    }
+                }
+            }
+        }
+    }
+
     fn rule_error(&self, rule: &Rule, prepared: &Prepared) -> Option<PolicyError> {
         if let Some(error) = rule.origin.as_ref().and_then(|origin| origin.error.clone()) {
-            return Some(error).filter(|error| !error.message.contains(UNKNOWN));
+            // An error that quotes the placeholder is about something that only the host knows.
+            return if error.message.contains(UNKNOWN) {
+                None
+            } else {
+                Some(error)
+            };
         }
         if let Some(message) = dsau_agent::account_error(rule, &prepared.context) {
-            let pos = rule.pos.clone();
-            let hint = None;
-            let excerpt = None;
-            return Some(PolicyError {
-                pos,
-                message,
-                hint,
-                excerpt,
-                kind: None,
-            });
+            return Some(PolicyError::new(&rule.pos, message));
         }
 
         let unknown = dsau_policy::unknown_references(rule, &prepared.context)
@@ -141,21 +156,20 @@ impl Host<'_> {
                     && !self.is_unknown(&unknown.name, prepared)
                     && !unknown.written.contains_str(UNKNOWN)
             })?;
-        Some(PolicyError {
-            pos: unknown.pos.clone(),
-            message: unknown.message(),
-            hint: self.hint_in_rule(&unknown).or(Some(unknown.hint())),
-            excerpt: None,
-            kind: None,
-        })
+        let hint = self.hint_in_rule(&unknown).or(Some(unknown.hint()));
+        Some(PolicyError::new(unknown.pos, unknown.message()).with_hint(hint))
     }
 
     pub(super) fn hint_in_rule(&self, unknown: &UnknownReference<'_>) -> Option<String> {
         let written = unknown.written.to_str_lossy();
         if let Some(path) = self.site.tree.role_path(unknown.pos.file.as_bytes()) {
             let meant = format!("{}.{}", path.role, unknown.name);
-            let mut layers = self.site.tree.layers.values().flatten().flatten();
-            if layers.any(|layer| layer.dotted_names().contains(&meant)) {
+            if self
+                .site
+                .tree
+                .valid_layers()
+                .any(|layer| layer.dotted_names().contains(&meant))
+            {
                 return Some(format!("did you mean $({meant})?"));
             }
         }
@@ -177,8 +191,7 @@ impl Host<'_> {
             return Some(required_value(dotted));
         }
 
-        let mut layers = self.site.tree.layers.values().flatten().flatten();
-        if layers.any(|layer| layer.has_secret(name)) {
+        if self.site.tree.valid_layers().any(|layer| layer.has_secret(name)) {
             return Some(format!(
                 "only other classes have {name}, which has a secret; encrypt one for a class of these hosts"
             ));
@@ -195,50 +208,52 @@ impl Host<'_> {
     pub(super) fn is_unknown(&self, name: &str, prepared: &Prepared) -> bool {
         let is_environment = !name.is_empty() && !name.contains(|c: char| c.is_ascii_lowercase());
         self.is_undecided(name, prepared)
-            || is_environment && prepared.context.get(name).is_none() && !prepared.context.has(name)
+            || (is_environment && prepared.context.get(name).is_none() && !prepared.context.has(name))
     }
 
     /// Whether only the host knows a variable: it comes from the machine, a module, or a line under such a class.
     pub(super) fn is_undecided(&self, name: &str, prepared: &Prepared) -> bool {
         let is_unknown = |text: BString| prepared.context.expand(text.as_bstr()).contains_str(UNKNOWN);
         let may_be_set = || {
-            prepared.has_modules && !self.site.has_value(name) && !prepared.context.has(name)
+            (prepared.has_modules && !self.site.has_value(name) && !prepared.context.has(name))
                 || self.site.outline.may_set(name, &self.classes)
         };
         FACTS.contains(&name) || prepared.context.get(name).map_or_else(may_be_set, is_unknown)
     }
 
+    /// See [`crate::Site::first_use_of_values`].
     pub fn first_use_of_values(&self) -> Option<Pos> {
         let prepared = self.prepare().ok()?;
-        let is_new = |rule: &&Rule| rule.origin.is_some() || rule.attrs.get("unless").is_some();
-        let in_template = || {
-            self.sources(&prepared).iter().find_map(|source| {
-                let uses_values = |path: &BString| {
-                    let template = self.template(path.as_bstr(), source.rule).ok().flatten();
-                    let has_value =
-                        |template: &GoldenTemplate| template.names().any(|name| prepared.context.values().has(name));
-                    !source.is_class_directory || template.is_some_and(has_value)
-                };
-                let tree = &self.site.tree;
-                let own = BString::from([&source.path, ENCRYPTED].concat());
-                let secret = Tree::below(&tree.entries, &source.path)
-                    .map(|(_, path, _)| path)
-                    .chain(tree.entries.get_key_value(&own).map(|(path, _)| path))
-                    .find(|path| tree.has_secrets && path.ends_with(ENCRYPTED))
-                    .cloned();
-                let path = self
-                    .templates_of(source, &prepared.context)
-                    .into_iter()
-                    .find(uses_values)
-                    .or(secret)?;
-                Some(self.site.tree.pos(&path, 1))
-            })
-        };
-        prepared
-            .rules
+        let needs_values = |rule: &&Rule| rule.origin.is_some() || rule.attrs.get("unless").is_some();
+        if let Some(rule) = prepared.rules.iter().find(needs_values) {
+            return Some(rule.pos.clone());
+        }
+
+        let path = self
+            .sources(&prepared)
             .iter()
-            .find(is_new)
-            .map(|rule| rule.pos.clone())
-            .or_else(in_template)
+            .find_map(|source| self.first_file_with_values(source, &prepared))?;
+        Some(self.site.tree.pos(&path, 1))
+    }
+
+    /// The first template of a source that needs an agent with values, or else its first secret.
+    fn first_file_with_values(&self, source: &Source<'_>, prepared: &Prepared) -> Option<BString> {
+        let tree = &self.site.tree;
+        let encrypted_source = BString::from([&source.path, ENCRYPTED].concat());
+        let secret = Tree::below(&tree.entries, &source.path)
+            .map(|(_, path, _)| path)
+            .chain(tree.entries.get_key_value(&encrypted_source).map(|(path, _)| path))
+            .find(|path| tree.has_secrets && path.ends_with(ENCRYPTED))
+            .cloned();
+
+        let has_value = |template: &GoldenTemplate| template.names().any(|name| prepared.context.values().has(name));
+        let uses_values = |path: &BString| {
+            let template = self.template(path.as_bstr(), source.rule).ok().flatten();
+            !source.is_class_directory || template.is_some_and(has_value)
+        };
+        self.templates_of(source, &prepared.context)
+            .into_iter()
+            .find(uses_values)
+            .or(secret)
     }
 }
