@@ -55,7 +55,8 @@ impl Site {
         Rc::clone(loaded.entry(key.clone()).or_insert_with(load))
     }
 
-    /// With `is_shortened`, the lists of hosts are left out of the files. That is faster, but errors may quote lines that the files do not have.
+    /// With `is_shortened`, the lists of hosts are left out of the files. That is faster, but errors may quote lines that the files do
+    /// not have.
     fn load(&self, key: &PolicyKey, name: &str, is_shortened: bool) -> Result<Program, Vec<PolicyError>> {
         let read: Reader<'_> = &|file, phase, context, world| load(file, phase, &Options::default(), context, world);
         self.read_policies(key, name, is_shortened, read)

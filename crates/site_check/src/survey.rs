@@ -9,7 +9,8 @@ use dsau_policy::{ClassExpr, Program};
 
 #[derive(Default)]
 pub(super) struct Survey {
-    /// The policies of update.conf, cfagent.conf and cfservd.conf. There are several sets only if the name of an import depends on the host.
+    /// The policies of update.conf, cfagent.conf and cfservd.conf. There are several sets only if the name of an import depends on the
+    /// host.
     pub policies: Vec<[Program; 3]>,
     pub files: HashSet<PathBuf>,
     pub classes: BTreeSet<BString>,
