@@ -1,4 +1,4 @@
-//! What the database of a package manager says. Only this decides whether a rule is met.
+//! What the database of a package system says. Only this decides whether a rule is met.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use bstr::{BStr, BString, ByteSlice};
 
 use super::error::PackageError;
-use super::manager::Manager;
 use super::plan::Step;
-use super::program::{capture, words};
+use super::subprocess::{capture, words};
+use super::system::PackageSystem;
 use crate::Query;
 use crate::reporting::event::ChangeKind;
 use dsau_base::sys::process;
@@ -20,9 +20,9 @@ pub(super) const DPKG_QUERY: &str = "/usr/bin/dpkg-query";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Installed {
     pub versions: Vec<BString>,
-    /// dpkg has not finished installing it.
+    /// dpkg has not finished installing the package.
     pub is_partial: bool,
-    /// It is not installed itself, and an installed package provides its name (`mail-transport-agent`).
+    /// The package is not installed itself, and an installed package provides its name (`mail-transport-agent`).
     pub is_provided: bool,
 }
 
@@ -54,7 +54,7 @@ impl Snapshot {
 }
 
 pub(super) struct Database {
-    pub manager: Manager,
+    pub system: PackageSystem,
     /// `RPMcommand`
     rpm: Vec<BString>,
 }
@@ -75,18 +75,18 @@ pub(super) fn bare_name(name: &[u8]) -> &[u8] {
 }
 
 impl Database {
-    pub fn new(query: &Query<'_>, manager: Manager) -> Database {
+    pub fn new(query: &Query<'_>, system: PackageSystem) -> Database {
         let rpm = query.get("RPMcommand").unwrap_or_else(|| "/bin/rpm".into());
         let rpm = process::split(&rpm);
-        Database { manager, rpm }
+        Database { system, rpm }
     }
 
     /// The lines of a query; none if it finds nothing.
     fn query(&self, arguments: &[&str], name: Option<&[u8]>) -> Result<Vec<BString>, PackageError> {
-        let mut line = match self.manager {
-            Manager::Dpkg => words(&[DPKG_QUERY]),
-            Manager::Rpm => self.rpm.clone(),
-            Manager::Portage => words(&["/usr/bin/qlist"]),
+        let mut line = match self.system {
+            PackageSystem::Dpkg => words(&[DPKG_QUERY]),
+            PackageSystem::Rpm => self.rpm.clone(),
+            PackageSystem::Portage => words(&["/usr/bin/qlist"]),
         };
         line.extend(words(arguments));
         line.extend(name.map(BString::from));
@@ -94,10 +94,10 @@ impl Database {
         let mut output = capture(line)?;
         // rpm calls a package "not installed" also when it cannot open its database.
         let is_damaged = output.lines.iter().any(|line| line.starts_with(b"error:"));
-        let is_unknown = match self.manager {
-            Manager::Dpkg => output.status == 1,
-            Manager::Rpm => output.contains(" is not installed") || output.contains("no package provides"),
-            Manager::Portage => true,
+        let is_unknown = match self.system {
+            PackageSystem::Dpkg => output.status == 1,
+            PackageSystem::Rpm => output.contains(" is not installed") || output.contains("no package provides"),
+            PackageSystem::Portage => true,
         };
         match output.status {
             0 => {
@@ -111,11 +111,11 @@ impl Database {
         }
     }
 
-    /// `by_provider`: a package that provides the name is enough.
+    /// The state of a package. With `by_provider`, it also looks for other packages that provide the name.
     pub fn installed(&self, name: &BStr, by_provider: bool) -> Result<Installed, PackageError> {
         let mut found = Installed::default();
-        match self.manager {
-            Manager::Dpkg => {
+        match self.system {
+            PackageSystem::Dpkg => {
                 let format = "-f=${db:Status-Status} ${Version}\\n";
                 for line in self.query(&["-W", format, "--"], Some(without_release(name)))? {
                     let (state, version) = line.split_once_str(" ").unwrap_or_default();
@@ -126,7 +126,7 @@ impl Database {
                     }
                 }
             }
-            Manager::Rpm => {
+            PackageSystem::Rpm => {
                 let arguments = ["-q", "--queryformat", "%{EPOCH}:%{VERSION}-%{RELEASE}\\n", "--"];
                 found.versions = self
                     .query(&arguments, Some(name))?
@@ -134,7 +134,7 @@ impl Database {
                     .map(|line| line.replace("(none):", "0:").into())
                     .collect();
             }
-            Manager::Portage => {
+            PackageSystem::Portage => {
                 // `category/name-1.2-r3`
                 for line in self.query(&["-ICve"], Some(name))? {
                     let dash = line
@@ -149,8 +149,8 @@ impl Database {
     }
 
     fn providers(&self, name: &BStr) -> Result<Vec<BString>, PackageError> {
-        Ok(match self.manager {
-            Manager::Dpkg => {
+        Ok(match self.system {
+            PackageSystem::Dpkg => {
                 // `installed postfix default-mta, mail-transport-agent (= 1.0)`
                 let lines = self.query(&["-W", "-f=${db:Status-Status} ${Package} ${Provides}\\n"], None)?;
                 let packages = lines
@@ -165,21 +165,21 @@ impl Database {
                     .map(|(package, _)| package.into())
                     .collect()
             }
-            Manager::Rpm => self.query(
+            PackageSystem::Rpm => self.query(
                 &["-q", "--queryformat", "%{NAME}\\n", "--whatprovides", "--"],
                 Some(name),
             )?,
-            Manager::Portage => Vec::new(),
+            PackageSystem::Portage => Vec::new(),
         })
     }
 
     /// The bare names of the installed packages that a name stands for: the package itself, or else its providers.
     pub fn packages_for(&self, name: &BStr) -> Result<Vec<BString>, PackageError> {
-        let mut packages = match self.manager {
-            Manager::Rpm => self.query(&["-q", "--queryformat", "%{NAME}\\n", "--"], Some(name))?,
+        let mut packages = match self.system {
+            PackageSystem::Rpm => self.query(&["-q", "--queryformat", "%{NAME}\\n", "--"], Some(name))?,
             _ if self.installed(name, false)?.versions.is_empty() => Vec::new(),
-            Manager::Dpkg => vec![bare_name(name).into()],
-            Manager::Portage => vec![name.into()],
+            PackageSystem::Dpkg => vec![bare_name(name).into()],
+            PackageSystem::Portage => vec![name.into()],
         };
         if packages.is_empty() {
             packages = self.providers(name)?;
@@ -188,12 +188,12 @@ impl Database {
         Ok(packages)
     }
 
-    /// Only for reports, so `None` is no failure.
+    /// Lists all installed packages. The list is only needed for reports, so `None` is not a failure.
     pub fn snapshot(&self) -> Option<Snapshot> {
-        let arguments: &[&str] = match self.manager {
-            Manager::Dpkg => &["-W", "-f=${db:Status-Status} ${Package} ${Version}\\n"],
-            Manager::Rpm => &["-qa", "--queryformat", "installed %{NAME} %{EVR}\\n"],
-            Manager::Portage => return None,
+        let arguments: &[&str] = match self.system {
+            PackageSystem::Dpkg => &["-W", "-f=${db:Status-Status} ${Package} ${Version}\\n"],
+            PackageSystem::Rpm => &["-qa", "--queryformat", "installed %{NAME} %{EVR}\\n"],
+            PackageSystem::Portage => return None,
         };
         let lines = self.query(arguments, None).ok()?;
         let packages = lines
@@ -205,8 +205,9 @@ impl Database {
         Some(Snapshot(packages.collect()))
     }
 
+    /// Compares two versions by the rules of the package system.
     pub fn order(&self, installed: &BStr, wanted: &BStr) -> Result<Ordering, PackageError> {
-        if self.manager != Manager::Dpkg {
+        if self.system != PackageSystem::Dpkg {
             return Ok(versions::rpm(installed, wanted));
         }
         for (relation, order) in [("eq", Ordering::Equal), ("lt", Ordering::Less)] {
@@ -231,7 +232,7 @@ mod tests {
     fn dpkg_compares_versions() {
         testkit::needs!("dpkg");
         let database = Database {
-            manager: Manager::Dpkg,
+            system: PackageSystem::Dpkg,
             rpm: Vec::new(),
         };
         let order = |a: &str, b: &str| database.order(a.into(), b.into()).unwrap();

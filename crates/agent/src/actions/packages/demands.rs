@@ -6,9 +6,9 @@ use bstr::{BString, ByteSlice};
 
 use super::database::Database;
 use super::error::PackageError;
-use super::manager::Manager;
 use super::plan::Step;
 use super::rule::{PackageAction, PackageRule};
+use super::system::PackageSystem;
 use crate::reporting::event::ChangeKind;
 use crate::{Job, Run};
 use dsau_policy::Section;
@@ -17,30 +17,28 @@ pub(super) struct Demands(Vec<PackageRule>);
 
 impl Demands {
     /// Invalid rules demand nothing. Neither do those whose classes a dry run cannot decide.
-    pub fn of(run: &Run<'_>, manager: Manager) -> Demands {
+    pub fn of(run: &Run<'_>, system: PackageSystem) -> Demands {
         let query = &run.query;
-        Demands(
-            query
-                .all_rules()
-                .iter()
-                .enumerate()
-                .filter(|(_, rule)| rule.section == Section::Packages && rule.class.eval(&|name| query.has(name)))
-                .map(|(number, rule)| Job {
-                    rule: Rc::clone(rule),
-                    id: (number, 0),
-                    object: query.expand(rule.promiser.as_bstr()),
-                    other: BString::default(),
-                })
-                .filter(|job| Manager::of(query, job).is_ok_and(|own| own == manager))
-                .filter_map(|job| PackageRule::of(query, &job).ok())
-                .collect(),
-        )
+        let rules = query
+            .all_rules()
+            .iter()
+            .enumerate()
+            .filter(|(_, rule)| rule.section == Section::Packages && rule.class.eval(&|name| query.has(name)))
+            .map(|(number, rule)| Job {
+                rule: Rc::clone(rule),
+                id: (number, 0),
+                object: query.expand(rule.promiser.as_bstr()),
+                other: BString::default(),
+            })
+            .filter(|job| PackageSystem::of(query, job).is_ok_and(|own| own == system))
+            .filter_map(|job| PackageRule::of(query, &job).ok());
+        Demands(rules.collect())
     }
 
     /// Fails if a rule releases a package that another one holds.
     pub fn check_release(&self, rule: &PackageRule) -> Result<(), PackageError> {
-        let mut holders = self.0.iter().filter(|other| other.hold == Some(true));
-        match holders.find(|other| other.name == rule.name) {
+        let is_holder = |other: &&PackageRule| other.hold == Some(true) && other.name == rule.name;
+        match self.0.iter().find(is_holder) {
             Some(other) => Err(other.contradicted_by("release")),
             None => Ok(()),
         }

@@ -8,16 +8,16 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::database::DPKG_QUERY;
 use super::error::{Output, PackageError};
+use super::frontend::Frontend;
 use super::lock::LockWait;
-use super::program::{capture, words};
-use super::tool::Tool;
+use super::subprocess::{capture, words};
 use crate::Run;
 use dsau_transfer::fsx::{FileAttributes, Place, StagedFile};
 
 const APT_MARK: &str = "/usr/bin/apt-mark";
-/// It is read directly, because apt-mark(8) would load all package lists in every run.
+/// This file is read directly, because apt-mark(8) would load all package lists in every run.
 const APT_STATES: &str = "/var/lib/apt/extended_states";
-/// zypper has no command that changes it.
+/// zypper has no command that changes this file.
 const ZYPP_AUTOMATIC: &str = "/var/lib/zypp/AutoInstalled";
 /// See locks(5).
 const ZYPP_LOCKS: &str = "/etc/zypp/locks";
@@ -27,7 +27,7 @@ const OFFLINE: &str = "--disablerepo=*";
 pub(super) struct Marks<'a, 'r> {
     pub run: &'a mut Run<'r>,
     pub lock: &'a LockWait,
-    pub tool: Tool,
+    pub frontend: Frontend,
 }
 
 impl Marks<'_, '_> {
@@ -49,24 +49,18 @@ impl Marks<'_, '_> {
 
     /// The packages that were installed only as dependencies. Those of apt have the form `NAME:ARCHITECTURE`.
     pub fn automatic(&mut self) -> Result<Vec<BString>, PackageError> {
-        Ok(match self.tool {
-            Tool::Apt => self
+        Ok(match self.frontend {
+            Frontend::Apt => self
                 .read(APT_STATES)?
                 .split_str("\n\n")
                 .filter_map(automatic_of_apt)
                 .collect(),
-            Tool::Zypper => self.read(ZYPP_AUTOMATIC)?.lines().map(BString::from).collect(),
-            Tool::Dnf => {
+            Frontend::Zypper => self.read(ZYPP_AUTOMATIC)?.lines().map(BString::from).collect(),
+            Frontend::Dnf => {
                 let format = "--queryformat=%{name} %{reason}\\n";
+                let program = self.frontend.program();
                 let output = self.call(
-                    &[
-                        self.tool.program(),
-                        "-q",
-                        "--noplugins",
-                        "repoquery",
-                        "--installed",
-                        format,
-                    ],
+                    &[program, "-q", "--noplugins", "repoquery", "--installed", format],
                     None,
                 )?;
                 output
@@ -77,20 +71,20 @@ impl Marks<'_, '_> {
                     .map(|(name, _)| name.into())
                     .collect()
             }
-            Tool::Yum | Tool::Microdnf => Vec::new(),
+            Frontend::Yum | Frontend::Microdnf => Vec::new(),
         })
     }
 
     /// Takes a name that [`Marks::automatic`] has returned.
     pub fn set_manual(&mut self, name: &BStr) -> Result<(), PackageError> {
-        match self.tool {
-            Tool::Apt => self.call(&[APT_MARK, "manual"], Some(name)).map(drop),
-            Tool::Zypper => {
+        match self.frontend {
+            Frontend::Apt => self.call(&[APT_MARK, "manual"], Some(name)).map(drop),
+            Frontend::Zypper => {
                 let path = ZYPP_AUTOMATIC;
                 remove_line(&self.run.query.paths.at(path), name).map_err(|source| PackageError::File { path, source })
             }
-            tool => {
-                let mut mark = |word| self.call(&[tool.program(), "-y", OFFLINE, "mark", word], Some(name));
+            frontend => {
+                let mut mark = |word| self.call(&[frontend.program(), "-y", OFFLINE, "mark", word], Some(name));
                 // dnf5 has renamed the subcommand.
                 mark("install")
                     .or_else(|error| mark("user").map_err(|_| error))
@@ -101,35 +95,35 @@ impl Marks<'_, '_> {
 
     pub fn held(&mut self) -> Result<Vec<BString>, PackageError> {
         let after = |prefix: &str, line: &[u8]| line.strip_prefix(prefix.as_bytes()).map(|name| name.trim().into());
-        Ok(match self.tool {
-            Tool::Apt => {
+        Ok(match self.frontend {
+            Frontend::Apt => {
                 let output = self.call(&[DPKG_QUERY, "-W", "-f=${db:Status-Want} ${Package}\\n"], None)?;
                 output.lines.iter().filter_map(|line| after("hold ", line)).collect()
             }
-            Tool::Zypper => self
+            Frontend::Zypper => self
                 .read(ZYPP_LOCKS)?
                 .lines()
                 .filter_map(|line| after("solvable_name:", line))
                 .collect(),
-            Tool::Dnf | Tool::Yum => {
-                match self.call(&[self.tool.program(), "-q", OFFLINE, "versionlock", "list"], None) {
+            Frontend::Dnf | Frontend::Yum => {
+                match self.call(&[self.frontend.program(), "-q", OFFLINE, "versionlock", "list"], None) {
                     Err(PackageError::Command(output)) if output.contains("No such command") => {
                         return Err(PackageError::NoHolds);
                     }
                     result => result?.lines.iter().filter_map(|line| locked_name(line)).collect(),
                 }
             }
-            Tool::Microdnf => return Err(PackageError::NoHolds),
+            Frontend::Microdnf => return Err(PackageError::NoHolds),
         })
     }
 
     pub fn set_held(&mut self, name: &BStr, is_held: bool) -> Result<(), PackageError> {
-        let program = self.tool.program();
-        let command: &[&str] = match (self.tool, is_held) {
-            (Tool::Apt, true) => &[APT_MARK, "hold"],
-            (Tool::Apt, false) => &[APT_MARK, "unhold"],
-            (Tool::Zypper, true) => &[program, "--non-interactive", "addlock"],
-            (Tool::Zypper, false) => &[program, "--non-interactive", "removelock"],
+        let program = self.frontend.program();
+        let command: &[&str] = match (self.frontend, is_held) {
+            (Frontend::Apt, true) => &[APT_MARK, "hold"],
+            (Frontend::Apt, false) => &[APT_MARK, "unhold"],
+            (Frontend::Zypper, true) => &[program, "--non-interactive", "addlock"],
+            (Frontend::Zypper, false) => &[program, "--non-interactive", "removelock"],
             (_, true) => &[program, OFFLINE, "versionlock", "add"],
             (_, false) => &[program, OFFLINE, "versionlock", "delete"],
         };
@@ -143,7 +137,7 @@ fn automatic_of_apt(stanza: &[u8]) -> Option<BString> {
     (field("Auto-Installed: ")? == b"1").then(|| name.into())
 }
 
-/// Parses a line of `versionlock list`.
+/// Parses a line of `versionlock list`: `Package name: NAME`, `NAME-EPOCH:VERSION-RELEASE` or `EPOCH:NAME-VERSION-RELEASE`.
 fn locked_name(line: &[u8]) -> Option<BString> {
     if let Some(name) = line.strip_prefix(b"Package name: ") {
         return Some(name.into());

@@ -2,20 +2,30 @@
 //!
 //! The commands run at the end, one for all packages of a package manager. The outcome of a rule is what the package database
 //! says afterwards: package managers succeed without having done what was asked, and fail after having done it.
+//!
+//! | file | owns |
+//! |---|---|
+//! | `rule`, `demands` | what one rule asks for; what all rules of the host ask for |
+//! | `system`, `database` | the package systems dpkg, rpm and Portage; what their databases say |
+//! | `frontend`, `plan` | the command lines of apt, dnf, yum and zypper; the output of their simulations |
+//! | `package_command` | the choice between a front end and a command of the policy |
+//! | `planner`, `transaction` | simulating and checking a command; running it |
+//! | `protection`, `marks` | holds, and the marks of manually installed packages |
+//! | `subprocess`, `lock` | starting any of these programs; waiting for another package manager |
 
 mod database;
 mod demands;
 mod error;
-mod installer;
+mod frontend;
 mod lock;
-mod manager;
 mod marks;
+mod package_command;
 mod plan;
 mod planner;
-mod program;
 mod protection;
 mod rule;
-mod tool;
+mod subprocess;
+mod system;
 mod transaction;
 
 use std::collections::BTreeMap;
@@ -29,12 +39,12 @@ use database::{Database, Installed};
 use demands::Demands;
 use dsau_policy::Section;
 use error::PackageError;
-use installer::Installer;
 use lock::LockWait;
-use manager::{Manager, Operation};
+use package_command::PackageCommand;
 use plan::Step;
 use protection::Protection;
 use rule::PackageRule;
+use system::{Operation, PackageSystem};
 use transaction::{History, Transaction};
 
 pub static ACTION: Action = Action {
@@ -48,14 +58,14 @@ pub static ACTION: Action = Action {
 
 /// `None` if the package database of this system cannot tell.
 pub(super) fn is_installed(query: &crate::Query<'_>, name: &str) -> Option<bool> {
-    let database = Database::new(query, Manager::of_system(std::path::Path::new("/"))?);
+    let database = Database::new(query, PackageSystem::of_host(std::path::Path::new("/"))?);
     Some(!database.installed(name.into(), false).ok()?.versions.is_empty())
 }
 
 /// Rules with the same key share a command.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct BatchKey {
-    manager: Manager,
+    system: PackageSystem,
     operation: Operation,
     allows_removal: bool,
 }
@@ -64,7 +74,7 @@ struct BatchKey {
 struct Pending {
     job: Job,
     rule: PackageRule,
-    manager: Manager,
+    system: PackageSystem,
     before: Installed,
 }
 
@@ -90,7 +100,7 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
                 }
                 batches.entry(key).or_default().push(pending);
             }
-            // These come last, because another rule may install the plugin that dnf needs for them.
+            // Holds come last, because another rule may install the plugin that dnf needs for them.
             Ok((None, pending)) if pending.rule.hold == Some(true) => {
                 run.effects.park(&job);
                 holds.push(pending);
@@ -110,7 +120,7 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
     }
     for (key, batch) in batches.into_iter().filter(|(_, batch)| !batch.is_empty()) {
         run.effects.report.forget_heard();
-        let database = Database::new(&run.query, key.manager);
+        let database = Database::new(&run.query, key.system);
         let transaction = Transaction {
             run,
             history: &mut history,
@@ -127,10 +137,11 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
     }
 }
 
-/// `define=` and `elsedefine=` depend on the state before any command. A rule that needs no command gets no key.
+/// Compares a rule with the database, and defines its classes: `define=` and `elsedefine=` depend on the state before any command.
+/// A rule that needs no command gets no key.
 fn compare(run: &mut Run<'_>, job: &Job) -> Result<(Option<BatchKey>, Pending), PackageError> {
     let rule = PackageRule::of(&run.query, job)?;
-    let database = Database::new(&run.query, Manager::of(&run.query, job)?);
+    let database = Database::new(&run.query, PackageSystem::of(&run.query, job)?);
     let before = rule.state(&database)?;
     let matches = rule.matches(&database, &before)?;
     run.effects
@@ -138,26 +149,23 @@ fn compare(run: &mut Run<'_>, job: &Job) -> Result<(Option<BatchKey>, Pending), 
         .verbose(format_args!("Package {} is {before}", rule.name));
     run.record_match(job, if matches { Outcome::Repaired } else { Outcome::Kept });
 
-    let manager = database.manager;
+    let system = database.system;
     if rule.hold == Some(false) {
-        Demands::of(run, manager).check_release(&rule)?;
+        Demands::of(run, system).check_release(&rule)?;
     }
 
     let key = rule.operation(matches).map(|operation| BatchKey {
-        manager,
+        system,
         operation,
         allows_removal: rule.allows_removal,
     });
-    let job = job.clone();
-    Ok((
-        key,
-        Pending {
-            job,
-            rule,
-            manager,
-            before,
-        },
-    ))
+    let pending = Pending {
+        job: job.clone(),
+        rule,
+        system,
+        before,
+    };
+    Ok((key, pending))
 }
 
 fn fail(run: &mut Run<'_>, job: &Job, error: &PackageError) {
@@ -170,7 +178,7 @@ fn fail(run: &mut Run<'_>, job: &Job, error: &PackageError) {
     run.record(job, Outcome::Failed);
 }
 
-/// One call for all rules. One unknown name makes a package manager refuse all, so after a failure each rule that is not met
+/// Makes one call for all rules. One unknown name makes a package manager refuse all, so after a failure each rule that is not met
 /// gets a call of its own.
 fn run_batch(
     mut transaction: Transaction<'_, '_>,
@@ -203,10 +211,16 @@ fn run_batch(
             transaction.apply(&rules).map(|()| None)
         }
     };
-    let (steps, mut failure, succeeded) = match call(&mut transaction, batch) {
-        Ok(steps) => (steps, None, true),
-        Err(error) => (None, Some(error).filter(|_| batch.len() == 1), false),
-    };
+    let mut steps = None;
+    let mut failure = None;
+    let result = call(&mut transaction, batch);
+    let succeeded = result.is_ok();
+    match result {
+        Ok(planned) => steps = planned,
+        // A single rule has had its own call already.
+        Err(error) if batch.len() == 1 => failure = Some(error),
+        Err(_) => {}
+    }
 
     protection.invalidate();
     for pending in batch {
@@ -234,9 +248,9 @@ fn run_batch(
 }
 
 impl Pending {
-    /// Returns false if that has failed, which ends the promise.
+    /// Lifts the hold on the package for the time of the command. Returns false if that has failed, which ends the promise.
     fn lift_hold(&self, run: &mut Run<'_>, promises: &mut dyn Promises, protection: &mut Protection<'_>) -> bool {
-        let database = Database::new(&run.query, self.manager);
+        let database = Database::new(&run.query, self.system);
         let Err(error) = protection.lift(run, &database, &self.rule) else {
             return true;
         };
@@ -252,7 +266,7 @@ impl Pending {
         protection: &mut Protection<'_>,
         outcome: Result<Outcome, PackageError>,
     ) {
-        let database = Database::new(&run.query, self.manager);
+        let database = Database::new(&run.query, self.system);
         let outcome = outcome.and_then(|outcome| {
             let may_be_virtual = self.before.versions.is_empty();
             let has_changed = protection.apply(run, &database, &self.rule, may_be_virtual)?;
@@ -280,10 +294,10 @@ impl Pending {
 
     /// Whether the exit status decides: a site's script was to install a package, in any version.
     fn relies_on_status(&self, run: &Run<'_>, database: &Database) -> bool {
-        let installer = Installer::of(database.manager, &run.query, Operation::Install);
+        let package_command = PackageCommand::of(database.system, &run.query, Operation::Install);
         self.rule.action == rule::PackageAction::Install
             && self.rule.target().is_none()
-            && installer.is_ok_and(|installer| installer.is_site_script())
+            && package_command.is_ok_and(|package_command| package_command.is_site_script())
     }
 
     /// The outcome after a call that may have failed.
@@ -322,6 +336,8 @@ impl Pending {
     ) -> Result<Outcome, PackageError> {
         let object = format!("package {}", self.rule.name);
         let is_removal = self.rule.action == rule::PackageAction::Remove;
+
+        // The reason why the result cannot be predicted, if there is one.
         let doubt = match steps {
             Ok(None) => None,
             Ok(Some(steps)) => {

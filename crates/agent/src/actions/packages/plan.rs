@@ -5,6 +5,9 @@ use bstr::{BString, ByteSlice};
 use super::error::Output;
 use crate::reporting::event::ChangeKind;
 
+/// The exit status of zypper(8) if one of the names is unknown.
+const ZYPPER_UNKNOWN_NAME: i32 = 104;
+
 /// One package that is installed, upgraded or removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Step {
@@ -72,7 +75,7 @@ pub(super) fn of_dnf(output: &Output) -> Option<Vec<Step>> {
     for line in &output.lines {
         let mut fields: Vec<&[u8]> = line.fields().collect();
         if !line.starts_with(b" ") {
-            let word = fields.first().filter(|_| line.ends_with(b":"));
+            let word = if line.ends_with(b":") { fields.first() } else { None };
             heading = match word.map(|word| word.strip_suffix(b":").unwrap_or(word)) {
                 Some(b"Installing") => Some(ChangeKind::Installed),
                 Some(b"Upgrading" | b"Updating" | b"Downgrading") => Some(ChangeKind::Upgraded),
@@ -83,8 +86,11 @@ pub(super) fn of_dnf(output: &Output) -> Option<Vec<Step>> {
             match (&fields[..], rows.last_mut()) {
                 // `replacing NAME.ARCHITECTURE VERSION`; dnf5 has columns here, too.
                 ([b"replacing", name, rest @ ..], _) => {
-                    let joined = name.rsplit_once_str(".").filter(|_| rest.len() == 1);
-                    rows.push((ChangeKind::Removed, vec![joined.map_or(*name, |(name, _)| name)]));
+                    let name = match name.rsplit_once_str(".") {
+                        Some((name, _architecture)) if rest.len() == 1 => name,
+                        _ => *name,
+                    };
+                    rows.push((ChangeKind::Removed, vec![name]));
                 }
                 (_, Some((_, row))) if line.starts_with(b"  ") => row.append(&mut fields),
                 _ => rows.push((kind, fields)),
@@ -92,14 +98,11 @@ pub(super) fn of_dnf(output: &Output) -> Option<Vec<Step>> {
         }
     }
 
-    Some(
-        rows.iter()
-            .filter_map(|(kind, row)| {
-                let version = row.get(2).filter(|_| *kind != ChangeKind::Removed);
-                Some(Step::new(*kind, row.first()?, version.copied().unwrap_or_default()))
-            })
-            .collect(),
-    )
+    let step = |(kind, row): &(ChangeKind, Vec<&[u8]>)| {
+        let version = if *kind == ChangeKind::Removed { None } else { row.get(2) };
+        Some(Step::new(*kind, row.first()?, version.copied().unwrap_or_default()))
+    };
+    Some(rows.iter().filter_map(step).collect())
 }
 
 /// `<to-install><solvable type="package" name="NAME" edition="VERSION"/>...` of `zypper --xmlout`.
@@ -119,15 +122,18 @@ pub(super) fn of_zypper(output: &Output) -> Option<Vec<Step>> {
             Some(tag) if tag.starts_with(b"/to-") => kind = None,
             Some(b"solvable") => {
                 if let (Some(kind), Some(name)) = (kind, attribute("name")) {
-                    let version = attribute("edition").filter(|_| kind != ChangeKind::Removed);
+                    let version = if kind == ChangeKind::Removed {
+                        None
+                    } else {
+                        attribute("edition")
+                    };
                     steps.push(Step::new(kind, name, version.unwrap_or_default()));
                 }
             }
             _ => {}
         }
     }
-    // 104: one of the names is unknown.
-    (output.status != 104 && output.contains("<install-summary")).then_some(steps)
+    (output.status != ZYPPER_UNKNOWN_NAME && output.contains("<install-summary")).then_some(steps)
 }
 
 /// Replaces the XML of a failed zypper by its error messages.

@@ -5,13 +5,13 @@ use bstr::{BString, ByteSlice};
 use super::database::Database;
 use super::demands::Demands;
 use super::error::PackageError;
-use super::installer::{Installer, fill};
+use super::frontend::{Frontend, Request};
 use super::lock::LockWait;
-use super::manager::Operation;
+use super::package_command::{PackageCommand, fill};
 use super::plan::Step;
-use super::program;
 use super::rule::{Comparison, PackageRule};
-use super::tool::{Request, Tool};
+use super::subprocess;
+use super::system::Operation;
 use crate::Run;
 use crate::reporting::event::ChangeKind;
 use dsau_base::sys::procfs;
@@ -52,13 +52,13 @@ impl Planner<'_, '_> {
             });
         }
 
-        let manager = self.database.manager;
-        let installer = Installer::of(manager, &self.run.query, self.operation)?;
-        let demands = Demands::of(self.run, manager);
+        let system = self.database.system;
+        let package_command = PackageCommand::of(system, &self.run.query, self.operation)?;
+        let demands = Demands::of(self.run, system);
         let mut names = Vec::new();
         for rule in &rules {
-            let name = match (&installer, self.operation) {
-                (Installer::BuiltIn(tool), Operation::Install) => tool.argument(self.database, rule)?,
+            let name = match (&package_command, self.operation) {
+                (PackageCommand::BuiltIn(frontend), Operation::Install) => frontend.argument(self.database, rule)?,
                 _ => rule.name.clone(),
             };
             if !names.contains(&name) {
@@ -66,16 +66,20 @@ impl Planner<'_, '_> {
             }
         }
 
-        let prepared = match &installer {
-            Installer::Policy(command) => Prepared {
+        let prepared = match &package_command {
+            PackageCommand::Policy(command) => Prepared {
                 words: fill(command, &names),
                 steps: None,
             },
-            Installer::BuiltIn(tool) => self.resolve(*tool, &demands, &rules, &names)?,
+            PackageCommand::BuiltIn(frontend) => self.resolve(*frontend, &demands, &rules, &names)?,
         };
         if prepared.steps.is_none() {
-            let tool = Tool::find(manager).filter(|_| !installer.is_site_script());
-            demands.check(self.database, &self.estimate(tool, &rules, &names))?;
+            let frontend = if package_command.is_site_script() {
+                None
+            } else {
+                Frontend::find(system)
+            };
+            demands.check(self.database, &self.estimate(frontend, &rules, &names))?;
         }
         Ok(prepared)
     }
@@ -106,60 +110,76 @@ impl Planner<'_, '_> {
         self.operation == Operation::Remove || rules.iter().all(|rule| rule.allows_removal)
     }
 
-    /// Returns `None` if the tool cannot simulate.
-    fn simulate(&mut self, tool: Tool, request: Request, names: &[BString]) -> Result<Option<Vec<Step>>, PackageError> {
-        let Some(words) = tool.simulation(request, names) else {
+    /// Returns `None` if the front end cannot simulate.
+    fn simulate(
+        &mut self,
+        frontend: Frontend,
+        request: Request,
+        names: &[BString],
+    ) -> Result<Option<Vec<Step>>, PackageError> {
+        let Some(words) = frontend.simulation(request, names) else {
             return Ok(None);
         };
-        let output = self.lock.retry(self.run, |_| program::capture(words.clone()))?;
-        tool.read_simulation(output).map(Some)
+        let output = self.lock.retry(self.run, |_| subprocess::capture(words.clone()))?;
+        frontend.read_simulation(output).map(Some)
     }
 
     /// The likely steps of a command that cannot be simulated itself.
-    fn estimate(&mut self, tool: Option<Tool>, rules: &[&PackageRule], names: &[BString]) -> Vec<Step> {
+    fn estimate(&mut self, frontend: Option<Frontend>, rules: &[&PackageRule], names: &[BString]) -> Vec<Step> {
         let request = Request {
             keeps_unused: true,
             ..self.request(rules)
         };
-        let steps = tool.and_then(|tool| self.simulate(tool, request, names).ok()?);
-        let removed = names.iter().filter(|_| self.operation == Operation::Remove);
-        steps.unwrap_or_else(|| removed.map(|name| Step::new(ChangeKind::Removed, name, b"")).collect())
+        if let Some(frontend) = frontend
+            && let Ok(Some(steps)) = self.simulate(frontend, request, names)
+        {
+            return steps;
+        }
+        match self.operation {
+            Operation::Remove => names
+                .iter()
+                .map(|name| Step::new(ChangeKind::Removed, name, b""))
+                .collect(),
+            Operation::Install => Vec::new(),
+        }
     }
 
+    /// Simulates the command of a front end, and adjusts its arguments until it contradicts no other rule. Fails if that is impossible.
     fn resolve(
         &mut self,
-        tool: Tool,
+        frontend: Frontend,
         demands: &Demands,
         rules: &[&PackageRule],
         names: &[BString],
     ) -> Result<Prepared, PackageError> {
         let mut request = self.request(rules);
         let mut arguments = names.to_vec();
-        let mut steps = match self.simulate(tool, request, names) {
+        let mut steps = match self.simulate(frontend, request, names) {
             Ok(Some(steps)) => steps,
             Ok(None) => {
                 return Ok(Prepared {
-                    words: tool.command(request, names),
+                    words: frontend.command(request, names),
                     steps: None,
                 });
             }
-            Err(error @ PackageError::Command(_)) if tool != Tool::Apt && !request.may_remove => {
+            Err(error @ PackageError::Command(_)) if frontend != Frontend::Apt && !request.may_remove => {
                 // dnf and zypper list the packages that are in the way only if they may remove them.
                 request.may_remove = true;
-                let steps = self.simulate(tool, request, names).ok().flatten();
-                return demands.check(self.database, &steps.unwrap_or_default()).and(Err(error));
+                let steps = self.simulate(frontend, request, names).ok().flatten();
+                demands.check(self.database, &steps.unwrap_or_default())?;
+                return Err(error);
             }
             Err(error) => return Err(error),
         };
 
         // An unwanted package may only be recommended, or be one of several alternatives.
         while let Some(remover) = demands.remover(self.database, &steps)? {
-            let exclusion = tool.exclusion(&remover.name);
+            let exclusion = frontend.exclusion(&remover.name);
             if arguments.contains(&exclusion) || rules.iter().any(|rule| rule.package() == remover.name) {
                 return Err(remover.contradicted_by("install"));
             }
             arguments.insert(0, exclusion);
-            steps = match self.simulate(tool, request, &arguments) {
+            steps = match self.simulate(frontend, request, &arguments) {
                 Err(PackageError::Command(_)) => return Err(remover.contradicted_by("install")),
                 result => result?.unwrap_or_default(),
             };
@@ -168,12 +188,12 @@ impl Planner<'_, '_> {
         if demands.check(self.database, &steps).is_err() {
             // A wanted package may be among the steps only because nothing depends on it any more.
             request.keeps_unused = true;
-            steps = self.simulate(tool, request, &arguments)?.unwrap_or_default();
+            steps = self.simulate(frontend, request, &arguments)?.unwrap_or_default();
             // An installation that a dry run has planned may provide what the wanted package needs.
             let planned = &self.forecast.installations;
             if !planned.is_empty()
-                && matches!(tool, Tool::Apt | Tool::Zypper)
-                && let Ok(Some(joint)) = self.simulate_with(tool, planned, names)
+                && matches!(frontend, Frontend::Apt | Frontend::Zypper)
+                && let Ok(Some(joint)) = self.simulate_with(frontend, planned, names)
             {
                 steps = joint;
                 steps.retain(|step| !(step.is_removal() && self.forecast.steps.contains(step)));
@@ -181,11 +201,11 @@ impl Planner<'_, '_> {
             demands.check(self.database, &steps)?;
         }
 
-        self.check_forecast(tool, names)?;
+        self.check_forecast(frontend, names)?;
         self.check_side_effects(rules, &steps)?;
         request.may_remove = self.allows_removal(rules) || steps.iter().any(Step::is_removal);
         Ok(Prepared {
-            words: tool.command(request, &arguments),
+            words: frontend.command(request, &arguments),
             steps: Some(steps),
         })
     }
@@ -193,7 +213,7 @@ impl Planner<'_, '_> {
     /// Simulates this change in one command with the installations of other rules.
     fn simulate_with(
         &mut self,
-        tool: Tool,
+        frontend: Frontend,
         others: &[PackageRule],
         names: &[BString],
     ) -> Result<Option<Vec<Step>>, PackageError> {
@@ -203,27 +223,36 @@ impl Planner<'_, '_> {
             may_downgrade: true,
             ..self.request(&[])
         };
-        let others = others.iter().filter_map(|rule| tool.argument(self.database, rule).ok());
+        let others = others
+            .iter()
+            .filter_map(|rule| frontend.argument(self.database, rule).ok());
         let own = names.iter().map(|name| match self.operation {
             Operation::Install => name.clone(),
-            Operation::Remove => tool.removal_argument(name),
+            Operation::Remove => frontend.removal_argument(name),
         });
         let arguments: Vec<_> = others.chain(own).collect();
-        self.simulate(tool, request, &arguments)
+        self.simulate(frontend, request, &arguments)
     }
 
     /// Fails if a package that a dry run would have installed by now cannot be installed together with this change.
-    fn check_forecast(&mut self, tool: Tool, names: &[BString]) -> Result<(), PackageError> {
+    fn check_forecast(&mut self, frontend: Frontend, names: &[BString]) -> Result<(), PackageError> {
         let installations = &self.forecast.installations;
-        let mut conflicts =
-            |rules: &[PackageRule]| matches!(self.simulate_with(tool, rules, names), Err(PackageError::Command(_)));
+        let mut conflicts = |rules: &[PackageRule]| {
+            matches!(
+                self.simulate_with(frontend, rules, names),
+                Err(PackageError::Command(_))
+            )
+        };
         if installations.is_empty() || !conflicts(installations) {
             return Ok(());
         }
-        let rule = installations.iter().find(|rule| conflicts(std::slice::from_ref(rule)));
-        rule.map_or(Ok(()), |rule| Err(rule.contradicted_by("remove")))
+        match installations.iter().find(|rule| conflicts(std::slice::from_ref(rule))) {
+            Some(rule) => Err(rule.contradicted_by("remove")),
+            None => Ok(()),
+        }
     }
 
+    /// Fails if the steps remove a package without permission, or would restart a running cluster.
     fn check_side_effects(&self, rules: &[&PackageRule], steps: &[Step]) -> Result<(), PackageError> {
         let refused: Vec<&BString> = steps
             .iter()

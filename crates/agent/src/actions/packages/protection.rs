@@ -7,19 +7,19 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::database::{Database, without_release};
 use super::error::PackageError;
+use super::frontend::Frontend;
 use super::lock::LockWait;
-use super::manager::Manager;
 use super::marks::Marks;
 use super::rule::{PackageAction, PackageRule};
-use super::tool::Tool;
+use super::system::PackageSystem;
 use crate::reporting::event::ChangeKind;
 use crate::{Level, Run};
 
 /// Caches the marks, so that a run without changes reads each kind once.
 pub(super) struct Protection<'a> {
     lock: &'a LockWait,
-    automatic: BTreeMap<Manager, Vec<BString>>,
-    held: BTreeMap<Manager, Vec<BString>>,
+    automatic: BTreeMap<PackageSystem, Vec<BString>>,
+    held: BTreeMap<PackageSystem, Vec<BString>>,
     /// The names of the rules whose holds are lifted while the package manager runs.
     lifted: Vec<BString>,
 }
@@ -58,7 +58,8 @@ impl<'a> Protection<'a> {
         }
     }
 
-    /// Sets the marks of a rule that is met, and returns whether any has changed.
+    /// Sets the marks of a rule that is met, and returns whether any has changed. With `may_be_virtual`, another package may provide the
+    /// name of the rule.
     pub fn apply(
         &mut self,
         run: &mut Run<'_>,
@@ -87,6 +88,7 @@ impl<'a> Protection<'a> {
             {
                 return Ok(true);
             }
+            // Putting back a lifted hold is no change, but leaving it lifted is one.
             result => result? != self.lifted.contains(name),
         };
 
@@ -103,6 +105,7 @@ impl<'a> Protection<'a> {
         Ok(is_marked || has_changed)
     }
 
+    /// Marks the package of a rule that installs it as manually installed. Returns whether the mark has changed.
     fn set_manual(
         &mut self,
         run: &mut Run<'_>,
@@ -110,19 +113,22 @@ impl<'a> Protection<'a> {
         rule: &PackageRule,
         may_be_virtual: bool,
     ) -> Result<bool, PackageError> {
-        let Some(tool) = Tool::find(database.manager).filter(|_| rule.action == PackageAction::Install) else {
+        if rule.action != PackageAction::Install {
+            return Ok(false);
+        }
+        let Some(frontend) = Frontend::find(database.system) else {
             return Ok(false);
         };
 
         let mut marks = Marks {
             run,
             lock: self.lock,
-            tool,
+            frontend,
         };
-        let automatic = cached(&mut self.automatic, database.manager, || marks.automatic())?;
+        let automatic = cached(&mut self.automatic, database.system, || marks.automatic())?;
 
         // Only in these cases may the name of the rule differ from that of the package.
-        let names = if may_be_virtual || (database.manager == Manager::Rpm && rule.name.contains(&b'.')) {
+        let names = if may_be_virtual || (database.system == PackageSystem::Rpm && rule.name.contains(&b'.')) {
             database.packages_for(rule.name.as_bstr())?
         } else {
             vec![without_release(&rule.name).into()]
@@ -132,7 +138,10 @@ impl<'a> Protection<'a> {
         let is_exposed = names
             .iter()
             .all(|name| automatic.iter().any(|entry| is_of(entry, name)));
-        let Some(name) = names.first().filter(|_| is_exposed) else {
+        if !is_exposed {
+            return Ok(false);
+        }
+        let Some(name) = names.first() else {
             return Ok(false);
         };
 
@@ -163,9 +172,9 @@ impl<'a> Protection<'a> {
     ) -> Result<bool, PackageError> {
         let lock = self.lock;
         let is_dry = run.effects.dry;
-        let mut marks = Tool::find(database.manager).map(|tool| Marks { run, lock, tool });
+        let mut marks = Frontend::find(database.system).map(|frontend| Marks { run, lock, frontend });
         let read = || marks.as_mut().ok_or(PackageError::NoHolds)?.held();
-        let held = match cached(&mut self.held, database.manager, read) {
+        let held = match cached(&mut self.held, database.system, read) {
             Err(PackageError::NoHolds) if !hold => return Ok(false),
             result => result?,
         };
@@ -182,7 +191,9 @@ impl<'a> Protection<'a> {
                 marks.set_held(with_architecture(package, rule), hold)?;
             }
             held.retain(|other| other != package);
-            held.extend(hold.then(|| package.clone()));
+            if hold {
+                held.push(package.clone());
+            }
         }
         Ok(!packages.is_empty())
     }
@@ -198,11 +209,11 @@ fn with_architecture<'n>(package: &'n BString, rule: &'n PackageRule) -> &'n BSt
 }
 
 fn cached(
-    cache: &mut BTreeMap<Manager, Vec<BString>>,
-    manager: Manager,
+    cache: &mut BTreeMap<PackageSystem, Vec<BString>>,
+    system: PackageSystem,
     read: impl FnOnce() -> Result<Vec<BString>, PackageError>,
 ) -> Result<&mut Vec<BString>, PackageError> {
-    Ok(match cache.entry(manager) {
+    Ok(match cache.entry(system) {
         Entry::Occupied(entry) => entry.into_mut(),
         Entry::Vacant(entry) => entry.insert(read()?),
     })

@@ -6,7 +6,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::database::{Database, Installed, bare_name};
 use super::error::PackageError;
-use super::manager::Operation;
+use super::system::Operation;
 use crate::rules::promise::boolean;
 use crate::{Job, Query};
 use dsau_policy::Pos;
@@ -81,10 +81,12 @@ impl Constraint {
     }
 
     fn accepts_any(&self, database: &Database, versions: &[BString]) -> Result<bool, PackageError> {
-        let mut versions = versions.iter();
-        versions.try_fold(false, |any, version| {
-            Ok(any || self.accepts(database, version.as_bstr())?)
-        })
+        for version in versions {
+            if self.accepts(database, version.as_bstr())? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }
 
@@ -207,6 +209,7 @@ impl PackageRule {
             .is_ok()
     }
 
+    /// What has to be done, if anything, for a result of [`PackageRule::matches`].
     pub fn operation(&self, matches: bool) -> Option<Operation> {
         match (self.action, matches) {
             (PackageAction::Install, false) | (PackageAction::Upgrade, true) => Some(Operation::Install),

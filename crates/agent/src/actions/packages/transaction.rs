@@ -6,28 +6,33 @@ use bstr::{BString, ByteSlice};
 
 use super::database::Database;
 use super::error::PackageError;
-use super::installer::Installer;
+use super::frontend::Frontend;
 use super::lock::LockWait;
-use super::manager::{Manager, Operation};
+use super::package_command::PackageCommand;
 use super::plan::Step;
 use super::planner::{Forecast, Planner, Prepared};
-use super::program;
 use super::rule::{PackageAction, PackageRule};
-use super::tool::Tool;
+use super::subprocess;
+use super::system::{Operation, PackageSystem};
 use crate::changes::undo::PackageOwners;
 use crate::commands::launch::label;
 use crate::reporting::event::ChangeKind;
 use crate::{Level, Run};
+
+/// The exit statuses with which zypper(8) succeeds, but recommends updates or a reboot.
+const ZYPPER_ADVICE: std::ops::RangeInclusive<i32> = 100..=103;
 
 /// What the transactions of one run share.
 #[derive(Default)]
 pub(super) struct History {
     /// See [`Planner::unwanted`].
     pub unwanted: Vec<BString>,
-    /// The commands that have repaired or refreshed, each with the number of changes up to its end.
+    /// The remedies that have run: commands that repair the database or refresh the package lists. Each has the length that `reported`
+    /// had when it ended.
     remedies: BTreeMap<Vec<BString>, usize>,
+    /// The changes that have been reported so far.
     reported: Vec<Step>,
-    forecasts: BTreeMap<Manager, Forecast>,
+    forecasts: BTreeMap<PackageSystem, Forecast>,
 }
 
 pub(super) struct Transaction<'a, 'r> {
@@ -49,20 +54,18 @@ impl Transaction<'_, '_> {
         if let Some(steps) = &steps {
             self.drain_services(steps)?;
             self.report(steps);
-            let forecast = self.history.forecasts.entry(self.database.manager).or_default();
-            forecast.installations.extend(
-                rules
-                    .iter()
-                    .copied()
-                    .filter(|rule| rule.action == PackageAction::Install)
-                    .cloned(),
-            );
+            let forecast = self.history.forecasts.entry(self.database.system).or_default();
+            let installations = rules
+                .iter()
+                .copied()
+                .filter(|rule| rule.action == PackageAction::Install);
+            forecast.installations.extend(installations.cloned());
             forecast.steps.extend_from_slice(steps);
         }
         Ok(steps)
     }
 
-    /// Success means only that the command has succeeded.
+    /// Runs the command for these rules. Success means only that the command has succeeded, not that the rules are met.
     pub fn apply(&mut self, rules: &[&PackageRule]) -> Result<(), PackageError> {
         let paths = self.run.query.paths;
         let absent = self.run.effects.state.trial.absent_services(paths);
@@ -74,12 +77,14 @@ impl Transaction<'_, '_> {
     }
 
     fn apply_with_remedies(&mut self, rules: &[&PackageRule]) -> Result<(), PackageError> {
-        let tool = self.installer()?.tool(self.database.manager);
-        let refresh = tool.filter(|_| self.operation == Operation::Install).map(Tool::refresh);
+        let frontend = self.package_command()?.frontend(self.database.system);
+        let refresh = match self.operation {
+            Operation::Install => frontend.map(Frontend::refresh),
+            Operation::Remove => None,
+        };
         // Old lists can succeed with the wrong version, and anything may have changed a repository since they were fetched.
-        if refresh
-            .as_ref()
-            .is_some_and(|words| !self.history.remedies.contains_key(words))
+        if let Some(words) = &refresh
+            && !self.history.remedies.contains_key(words)
         {
             self.try_remedy(refresh.clone())?;
         }
@@ -89,9 +94,9 @@ impl Transaction<'_, '_> {
             let remedy = match &result {
                 _ if rules.iter().all(|rule| rule.is_met(self.database)) => None,
                 Ok(()) => refresh.clone(),
-                Err(error) if error.may_be_stale() => tool
+                Err(error) if error.may_be_stale() => frontend
                     .zip(error.output())
-                    .and_then(|(tool, output)| tool.remedy(output))
+                    .and_then(|(frontend, output)| frontend.remedy(output))
                     .or_else(|| refresh.clone()),
                 Err(_) => None,
             };
@@ -101,17 +106,17 @@ impl Transaction<'_, '_> {
         }
     }
 
-    fn installer(&self) -> Result<Installer, PackageError> {
-        Installer::of(self.database.manager, &self.run.query, self.operation)
+    fn package_command(&self) -> Result<PackageCommand, PackageError> {
+        PackageCommand::of(self.database.system, &self.run.query, self.operation)
     }
 
-    /// Returns false if there is none, or no package has changed since it last ran: a new package may add a repository. Its own
-    /// failure is reported, and the next attempt shows whether it matters.
+    /// Runs a remedy, and returns whether it did. A remedy runs again only if a package has changed since its last run: a new package may
+    /// add a repository. If the remedy fails, that is reported, and the next attempt shows whether it matters.
     fn try_remedy(&mut self, remedy: Option<Vec<BString>>) -> Result<bool, PackageError> {
-        let Some(words) = remedy.filter(|words| self.history.remedies.get(words) != Some(&self.history.reported.len()))
-        else {
+        let Some(words) = remedy else { return Ok(false) };
+        if self.history.remedies.get(&words) == Some(&self.history.reported.len()) {
             return Ok(false);
-        };
+        }
 
         let result = self.execute(Prepared {
             words: words.clone(),
@@ -132,7 +137,7 @@ impl Transaction<'_, '_> {
             database: self.database,
             operation: self.operation,
             unwanted: &self.history.unwanted,
-            forecast: self.history.forecasts.entry(self.database.manager).or_default(),
+            forecast: self.history.forecasts.entry(self.database.system).or_default(),
         };
         planner.prepare(rules)
     }
@@ -150,7 +155,7 @@ impl Transaction<'_, '_> {
             // Taken for each attempt, so that it has what another package manager did meanwhile.
             before = self.database.snapshot();
             let report = &mut run.effects.report;
-            program::run(words.clone(), &mut |line| {
+            subprocess::run(words.clone(), &mut |line| {
                 if report.shows(Level::Inform) && !line.trim().is_empty() && !self.lock.is_repetition(line) {
                     report.labelled(label(&shown), line);
                 }
@@ -161,20 +166,24 @@ impl Transaction<'_, '_> {
             self.report(&before.changes_to(&after));
         }
 
-        // With 100 to 103, zypper(8) recommends updates or a reboot.
-        let is_advice = self.database.manager == Manager::Rpm && (100..=103).contains(&output.status);
-        if output.status == 0 || (is_advice && output.program.ends_with(b"/zypper")) {
+        let is_advice = self.database.system == PackageSystem::Rpm
+            && output.program.ends_with(b"/zypper")
+            && ZYPPER_ADVICE.contains(&output.status);
+        if output.status == 0 || is_advice {
             Ok(())
         } else {
             Err(PackageError::Command(output))
         }
     }
 
-    /// The scripts of a package restart or stop its services.
+    /// Drains the services whose programs the steps replace or remove, because the scripts of a package restart or stop its services.
     fn drain_services(&mut self, steps: &[Step]) -> Result<(), PackageError> {
-        let replaced = steps.iter().filter(|step| step.kind != ChangeKind::Installed);
-        // The name may have an architecture.
-        let replaced: Vec<_> = replaced.filter_map(|step| step.name.split_str(":").next()).collect();
+        // A name may end in an architecture.
+        let replaced: Vec<_> = steps
+            .iter()
+            .filter(|step| step.kind != ChangeKind::Installed)
+            .filter_map(|step| step.name.split_str(":").next())
+            .collect();
         if replaced.is_empty() {
             return Ok(());
         }

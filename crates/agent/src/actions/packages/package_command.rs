@@ -1,37 +1,37 @@
-//! The command that installs or removes packages.
+//! Chooses what installs or removes packages: a command that the policy names, or else the front end of this system.
 
 use bstr::{BString, ByteSlice};
 
 use super::error::PackageError;
-use super::manager::{Manager, Operation};
-use super::tool::Tool;
+use super::frontend::Frontend;
+use super::system::{Operation, PackageSystem};
 use crate::Query;
 use dsau_base::sys::process;
 
-pub(super) enum Installer {
+pub(super) enum PackageCommand {
     /// A command of `control:`. It is run as it is written.
     Policy(BString),
-    BuiltIn(Tool),
+    BuiltIn(Frontend),
 }
 
-impl Installer {
+impl PackageCommand {
     /// The command of `control:`, or that of this system.
-    pub fn of(manager: Manager, query: &Query<'_>, operation: Operation) -> Result<Installer, PackageError> {
-        let variable = match (manager, operation) {
-            (Manager::Dpkg, Operation::Install) => "DPKGInstallCommand",
-            (Manager::Dpkg, Operation::Remove) => "DPKGRemoveCommand",
-            (Manager::Rpm, Operation::Install) => "RPMInstallCommand",
-            (Manager::Rpm, Operation::Remove) => "RPMRemoveCommand",
-            (Manager::Portage, Operation::Install) => "PortageInstallCommand",
-            (Manager::Portage, Operation::Remove) => "PortageRemoveCommand",
+    pub fn of(system: PackageSystem, query: &Query<'_>, operation: Operation) -> Result<PackageCommand, PackageError> {
+        let variable = match (system, operation) {
+            (PackageSystem::Dpkg, Operation::Install) => "DPKGInstallCommand",
+            (PackageSystem::Dpkg, Operation::Remove) => "DPKGRemoveCommand",
+            (PackageSystem::Rpm, Operation::Install) => "RPMInstallCommand",
+            (PackageSystem::Rpm, Operation::Remove) => "RPMRemoveCommand",
+            (PackageSystem::Portage, Operation::Install) => "PortageInstallCommand",
+            (PackageSystem::Portage, Operation::Remove) => "PortageRemoveCommand",
         };
         let Some(text) = query.get(variable).filter(|text| !text.is_empty()) else {
             let operation = match operation {
                 Operation::Install => "Installation",
                 Operation::Remove => "Removal",
             };
-            return Tool::find(manager)
-                .map(Installer::BuiltIn)
+            return Frontend::find(system)
+                .map(PackageCommand::BuiltIn)
                 .ok_or(PackageError::NoCommand { variable, operation });
         };
 
@@ -39,31 +39,34 @@ impl Installer {
         if !text.contains_str("%s") && process::split(&text).iter().any(|word| word == "-c") {
             return Err(PackageError::NoPlaceholder(variable));
         }
-        Ok(Installer::Policy(text))
+        Ok(PackageCommand::Policy(text))
     }
 
-    /// Whether it is a site's own program, which may install software without the package database.
+    /// Whether the command is a site's own program, which may install software without the package database.
     pub fn is_site_script(&self) -> bool {
         const MANAGERS: [&str; 7] = ["apt", "dpkg", "dnf", "yum", "zypper", "rpm", "emerge"];
-        let Installer::Policy(command) = self else { return false };
+        let PackageCommand::Policy(command) = self else {
+            return false;
+        };
         !command
             .split(|byte| b"/ \t'\";&|".contains(byte))
             .any(|name| MANAGERS.iter().any(|manager| name.starts_with_str(manager)))
     }
 
-    /// The program whose package lists and interrupted work are repaired for this command.
-    pub fn tool(&self, manager: Manager) -> Option<Tool> {
+    /// The front end whose package lists and interrupted work are repaired for this command.
+    pub fn frontend(&self, system: PackageSystem) -> Option<Frontend> {
         match self {
-            Installer::BuiltIn(tool) => Some(*tool),
-            Installer::Policy(command) => {
-                let uses_apt = manager == Manager::Dpkg && command.contains_str("/apt-get");
-                uses_apt.then_some(Tool::Apt)
+            PackageCommand::BuiltIn(frontend) => Some(*frontend),
+            PackageCommand::Policy(command) => {
+                let uses_apt = system == PackageSystem::Dpkg && command.contains_str("/apt-get");
+                uses_apt.then_some(Frontend::Apt)
             }
         }
     }
 }
 
-/// Replaces `%s`. As a word of its own it becomes one word for each name. Without it the names come last.
+/// Splits a command into words, and replaces `%s` by the names. A `%s` that is a word of its own becomes one word for each name.
+/// Without `%s`, the names come last.
 pub(super) fn fill(command: &[u8], names: &[BString]) -> Vec<BString> {
     if !command.contains_str("%s") {
         return process::split(command)

@@ -1,4 +1,4 @@
-//! The package managers, and which one a rule means.
+//! The package systems, and which one a rule means. A package system is a format of packages, with its database of the installed ones.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use super::error::PackageError;
 use crate::{Job, Query};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Manager {
+pub(super) enum PackageSystem {
     Dpkg,
     Rpm,
     Portage,
@@ -18,26 +18,26 @@ pub(super) enum Operation {
     Remove,
 }
 
-/// Databases of installed packages, by package manager. rpm(8) is on some Debian systems too, without packages.
-static DATABASES: &[(&str, Manager)] = &[
-    ("/var/lib/dpkg/status", Manager::Dpkg),
-    ("/var/lib/rpm", Manager::Rpm),
-    ("/usr/lib/sysimage/rpm", Manager::Rpm),
-    ("/var/db/pkg", Manager::Portage),
+/// The database of each package system. rpm(8) is on some Debian systems too, without packages.
+static DATABASES: &[(&str, PackageSystem)] = &[
+    ("/var/lib/dpkg/status", PackageSystem::Dpkg),
+    ("/var/lib/rpm", PackageSystem::Rpm),
+    ("/usr/lib/sysimage/rpm", PackageSystem::Rpm),
+    ("/var/db/pkg", PackageSystem::Portage),
 ];
 
-impl Manager {
-    /// That of `pkgmgr=`, of `DefaultPkgMgr`, or of this system.
-    pub fn of(query: &Query<'_>, job: &Job) -> Result<Manager, PackageError> {
+impl PackageSystem {
+    /// The package system that `pkgmgr=` or `DefaultPkgMgr` names, or else that of this host.
+    pub fn of(query: &Query<'_>, job: &Job) -> Result<PackageSystem, PackageError> {
         let name = query.value(job, "pkgmgr").or_else(|| query.get("DefaultPkgMgr"));
         let Some(name) = name.filter(|name| !name.is_empty()) else {
-            return Manager::of_system(Path::new("/")).ok_or(PackageError::NoManager);
+            return PackageSystem::of_host(Path::new("/")).ok_or(PackageError::NoManager);
         };
 
         match name.to_ascii_lowercase().as_slice() {
-            b"dpkg" => Ok(Manager::Dpkg),
-            b"rpm" => Ok(Manager::Rpm),
-            b"portage" => Ok(Manager::Portage),
+            b"dpkg" => Ok(PackageSystem::Dpkg),
+            b"rpm" => Ok(PackageSystem::Rpm),
+            b"portage" => Ok(PackageSystem::Portage),
             b"sun" | b"aix" | b"freebsd" => Err(PackageError::ForeignManager(name)),
             _ => Err(PackageError::Attribute {
                 attribute: "pkgmgr",
@@ -46,7 +46,8 @@ impl Manager {
         }
     }
 
-    pub fn of_system(root: &Path) -> Option<Manager> {
+    /// The first package system whose database below `root` is not empty.
+    pub fn of_host(root: &Path) -> Option<PackageSystem> {
         let is_used = |path: &str| {
             let path = root.join(path.trim_start_matches('/'));
             match std::fs::read_dir(&path) {
@@ -57,7 +58,7 @@ impl Manager {
         DATABASES
             .iter()
             .find(|(path, _)| is_used(path))
-            .map(|(_, manager)| *manager)
+            .map(|(_, system)| *system)
     }
 }
 
@@ -68,14 +69,14 @@ mod tests {
     #[test]
     fn system_is_known_by_its_packages() {
         let top = tempfile::tempdir().unwrap();
-        let manager = || Manager::of_system(top.path());
-        assert_eq!(manager(), None);
+        let system = || PackageSystem::of_host(top.path());
+        assert_eq!(system(), None);
         std::fs::create_dir_all(top.path().join("var/lib/rpm")).unwrap();
-        assert_eq!(manager(), None, "rpm without packages, as on Debian");
+        assert_eq!(system(), None, "rpm without packages, as on Debian");
         std::fs::write(top.path().join("var/lib/rpm/rpmdb.sqlite"), "x").unwrap();
-        assert_eq!(manager(), Some(Manager::Rpm));
+        assert_eq!(system(), Some(PackageSystem::Rpm));
         std::fs::create_dir_all(top.path().join("var/lib/dpkg")).unwrap();
         std::fs::write(top.path().join("var/lib/dpkg/status"), "Package: a\n").unwrap();
-        assert_eq!(manager(), Some(Manager::Dpkg));
+        assert_eq!(system(), Some(PackageSystem::Dpkg));
     }
 }

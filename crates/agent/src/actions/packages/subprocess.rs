@@ -1,4 +1,4 @@
-//! Runs the programs of package managers.
+//! Runs any program that deals with packages, without prompts, and collects its output.
 
 use bstr::BString;
 
@@ -14,7 +14,7 @@ const UNATTENDED: &[(&str, &str)] = &[
     ("NEEDRESTART_SUSPEND", "1"),
 ];
 
-/// Lines of output that are kept.
+/// The most lines of output that are kept.
 const MAX_LINES: usize = 100_000;
 
 pub(super) fn words(words: &[&str]) -> Vec<BString> {

@@ -1,4 +1,4 @@
-//! The built-in commands: programs that install packages with everything they depend on.
+//! The front ends of the package systems: programs that fetch and install packages with everything they depend on.
 
 use std::path::Path;
 
@@ -6,16 +6,16 @@ use bstr::{BString, ByteSlice};
 
 use super::database::{Database, without_release};
 use super::error::{Output, PackageError};
-use super::manager::{Manager, Operation};
 use super::plan::{self, Step};
-use super::program::{capture, words};
 use super::rule::{Comparison, PackageRule};
+use super::subprocess::{capture, words};
+use super::system::{Operation, PackageSystem};
 
 const APT_GET: &str = "/usr/bin/apt-get";
 const APT_CACHE: &str = "/usr/bin/apt-cache";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Tool {
+pub(super) enum Frontend {
     Apt,
     Zypper,
     Dnf,
@@ -30,39 +30,42 @@ pub(super) struct Request {
     pub may_remove: bool,
     pub may_downgrade: bool,
     pub wants_newest: bool,
-    /// Dependencies that nothing needs any more stay, whatever the tool's configuration says.
+    /// Dependencies that nothing needs any more stay, whatever the configuration of the front end says.
     pub keeps_unused: bool,
 }
 
-impl Tool {
-    /// The preferred one among those of this system.
-    pub fn find(manager: Manager) -> Option<Tool> {
-        let tools: &[Tool] = match manager {
-            Manager::Dpkg => &[Tool::Apt],
-            Manager::Rpm => &[Tool::Zypper, Tool::Dnf, Tool::Microdnf, Tool::Yum],
-            Manager::Portage => &[],
+impl Frontend {
+    /// The preferred front end among those that are installed.
+    pub fn find(system: PackageSystem) -> Option<Frontend> {
+        let frontends: &[Frontend] = match system {
+            PackageSystem::Dpkg => &[Frontend::Apt],
+            PackageSystem::Rpm => &[Frontend::Zypper, Frontend::Dnf, Frontend::Microdnf, Frontend::Yum],
+            PackageSystem::Portage => &[],
         };
-        tools.iter().copied().find(|tool| Path::new(tool.program()).exists())
+        frontends
+            .iter()
+            .copied()
+            .find(|frontend| Path::new(frontend.program()).exists())
     }
 
     pub fn program(self) -> &'static str {
         match self {
-            Tool::Apt => APT_GET,
-            Tool::Zypper => "/usr/bin/zypper",
-            Tool::Dnf => "/usr/bin/dnf",
-            Tool::Microdnf => "/usr/bin/microdnf",
-            Tool::Yum => "/usr/bin/yum",
+            Frontend::Apt => APT_GET,
+            Frontend::Zypper => "/usr/bin/zypper",
+            Frontend::Dnf => "/usr/bin/dnf",
+            Frontend::Microdnf => "/usr/bin/microdnf",
+            Frontend::Yum => "/usr/bin/yum",
         }
     }
 
-    /// The command that makes it fetch the package lists again.
+    /// The command that makes the front end fetch the package lists again.
     pub fn refresh(self) -> Vec<BString> {
         let arguments: &[&str] = match self {
             // Without the option, an unreachable repository is only a warning. An apt that lacks the option ignores it.
-            Tool::Apt => &["update", "-o", "APT::Update::Error-Mode=any"],
-            Tool::Zypper => &["--non-interactive", "refresh"],
-            Tool::Dnf | Tool::Yum => &["clean", "expire-cache"],
-            Tool::Microdnf => &["clean", "all"],
+            Frontend::Apt => &["update", "-o", "APT::Update::Error-Mode=any"],
+            Frontend::Zypper => &["--non-interactive", "refresh"],
+            Frontend::Dnf | Frontend::Yum => &["clean", "expire-cache"],
+            Frontend::Microdnf => &["clean", "all"],
         };
         words(&[&[self.program()], arguments].concat())
     }
@@ -70,47 +73,45 @@ impl Tool {
     /// A command that repairs what a failure complains about: the remains of an installation that was interrupted.
     pub fn remedy(self, failure: &Output) -> Option<Vec<BString>> {
         match self {
-            Tool::Apt if failure.contains("dpkg --configure -a") => {
+            Frontend::Apt if failure.contains("dpkg --configure -a") => {
                 Some(words(&["/usr/bin/dpkg", "--configure", "-a"]))
             }
-            Tool::Apt if failure.contains("--fix-broken install") => {
+            Frontend::Apt if failure.contains("--fix-broken install") => {
                 Some(words(&[APT_GET, "-y", "--no-remove", "--fix-broken", "install"]))
             }
             _ => None,
         }
     }
 
+    /// Builds a command line. `before` and `after` are options that go before and after the subcommand.
     fn line(self, before: &[&str], request: Request, after: &[&str], names: &[BString]) -> Vec<BString> {
         let mut line = words(&[&[self.program()], before].concat());
-        let (verb, options): (&str, &[(bool, &str)]) = match (request.operation, self) {
-            (Operation::Remove, Tool::Apt) => ("remove", &[(request.keeps_unused, "--no-auto-remove")]),
-            (Operation::Remove, Tool::Zypper) => ("remove", &[(request.keeps_unused, "--no-clean-deps")]),
-            (Operation::Remove, _) => (
-                "remove",
-                &[(request.keeps_unused, "--setopt=clean_requirements_on_remove=0")],
-            ),
-            (_, Tool::Apt) => ("install", &[(request.may_downgrade, "--allow-downgrades")]),
-            (_, Tool::Zypper) => (
-                "install",
-                &[
-                    (request.may_remove, "--force-resolution"),
-                    (request.may_downgrade, "--oldpackage"),
-                ],
-            ),
-            (_, Tool::Dnf) => (
-                "install",
-                &[(request.may_remove, "--allowerasing"), (request.wants_newest, "--best")],
-            ),
-            (_, Tool::Microdnf | Tool::Yum) => ("install", &[]),
-        };
-        line.push(verb.into());
+        line.push(match request.operation {
+            Operation::Install => "install".into(),
+            Operation::Remove => "remove".into(),
+        });
 
-        line.extend(
-            options
-                .iter()
-                .filter(|(is_set, _)| *is_set)
-                .map(|(_, option)| BString::from(*option)),
-        );
+        let mut add_if = |is_set: bool, option: &str| {
+            if is_set {
+                line.push(option.into());
+            }
+        };
+        match (request.operation, self) {
+            (Operation::Remove, Frontend::Apt) => add_if(request.keeps_unused, "--no-auto-remove"),
+            (Operation::Remove, Frontend::Zypper) => add_if(request.keeps_unused, "--no-clean-deps"),
+            (Operation::Remove, _) => add_if(request.keeps_unused, "--setopt=clean_requirements_on_remove=0"),
+            (Operation::Install, Frontend::Apt) => add_if(request.may_downgrade, "--allow-downgrades"),
+            (Operation::Install, Frontend::Zypper) => {
+                add_if(request.may_remove, "--force-resolution");
+                add_if(request.may_downgrade, "--oldpackage");
+            }
+            (Operation::Install, Frontend::Dnf) => {
+                add_if(request.may_remove, "--allowerasing");
+                add_if(request.wants_newest, "--best");
+            }
+            (Operation::Install, Frontend::Microdnf | Frontend::Yum) => {}
+        }
+
         line.extend(words(after));
         line.extend_from_slice(names);
         line
@@ -119,33 +120,35 @@ impl Tool {
     pub fn command(self, request: Request, names: &[BString]) -> Vec<BString> {
         match self {
             // The simulation has shown no removal, but other programs may have changed packages since.
-            Tool::Apt if request.operation == Operation::Install && !request.may_remove => {
+            Frontend::Apt if request.operation == Operation::Install && !request.may_remove => {
                 self.line(&["-y"], request, &["--no-remove"], names)
             }
-            Tool::Zypper => self.line(&["--non-interactive"], request, &[], names),
+            Frontend::Zypper => self.line(&["--non-interactive"], request, &[], names),
             _ => self.line(&["-y"], request, &[], names),
         }
     }
 
-    /// The command that shows what [`Tool::command`] would do.
+    /// The command that shows what [`Frontend::command`] would do.
     pub fn simulation(self, request: Request, names: &[BString]) -> Option<Vec<BString>> {
         match self {
-            Tool::Apt => Some(self.line(&["--simulate"], request, &[], names)),
-            Tool::Zypper => Some(self.line(&["--non-interactive", "--xmlout"], request, &["--dry-run"], names)),
+            Frontend::Apt => Some(self.line(&["--simulate"], request, &[], names)),
+            Frontend::Zypper => Some(self.line(&["--non-interactive", "--xmlout"], request, &["--dry-run"], names)),
             // dnf5 before 5.2.13 has no --color.
-            Tool::Dnf | Tool::Yum => Some(self.line(&["--assumeno", "--setopt=color=never"], request, &[], names)),
-            Tool::Microdnf => None,
+            Frontend::Dnf | Frontend::Yum => {
+                Some(self.line(&["--assumeno", "--setopt=color=never"], request, &[], names))
+            }
+            Frontend::Microdnf => None,
         }
     }
 
     pub fn read_simulation(self, mut output: Output) -> Result<Vec<Step>, PackageError> {
         let steps = match self {
-            Tool::Apt => plan::of_apt(&output),
-            Tool::Zypper => plan::of_zypper(&output),
+            Frontend::Apt => plan::of_apt(&output),
+            Frontend::Zypper => plan::of_zypper(&output),
             _ => plan::of_dnf(&output),
         };
         let Some(steps) = steps else {
-            if self == Tool::Zypper {
+            if self == Frontend::Zypper {
                 plan::zypper_errors(&mut output);
             }
             return Err(PackageError::Command(output));
@@ -163,8 +166,8 @@ impl Tool {
     /// The argument that keeps a package out of an installation. zypper can only leave out all recommended packages.
     pub fn exclusion(self, name: &BString) -> BString {
         match self {
-            Tool::Apt => format!("{name}-").into(),
-            Tool::Zypper => "--no-recommends".into(),
+            Frontend::Apt => format!("{name}-").into(),
+            Frontend::Zypper => "--no-recommends".into(),
             _ => format!("--exclude={name}").into(),
         }
     }
@@ -172,7 +175,7 @@ impl Tool {
     /// The argument that makes an installation do without an installed package. dnf and yum may still count on it.
     pub fn removal_argument(self, name: &BString) -> BString {
         match self {
-            Tool::Zypper => format!("!{name}").into(),
+            Frontend::Zypper => format!("!{name}").into(),
             _ => self.exclusion(name),
         }
     }
@@ -180,11 +183,11 @@ impl Tool {
     /// The argument that installs what a rule requires.
     pub fn argument(self, database: &Database, rule: &PackageRule) -> Result<BString, PackageError> {
         let name = &rule.name;
-        if self == Tool::Apt {
+        if self == Frontend::Apt {
             return apt_argument(database, rule);
         }
         Ok(match rule.target() {
-            Some(target) if self != Tool::Microdnf && target.comparison != Comparison::Ne => {
+            Some(target) if self != Frontend::Microdnf && target.comparison != Comparison::Ne => {
                 format!("{name} {target}").into()
             }
             _ => name.clone(),
