@@ -11,17 +11,24 @@ use super::{Expected, UserError};
 use crate::rules::promise::Job;
 use dsau_base::digest::Digest;
 
-/// Inode and change time of a file, and mode, owner and group of each directory above it.
-type FileVersion = ((u64, i64, i64), Vec<[u32; 3]>);
+/// The metadata by which a change of a file is noticed.
+#[derive(PartialEq)]
+struct FileVersion {
+    inode: u64,
+    /// Seconds and nanoseconds.
+    change_time: (i64, i64),
+    /// The mode, owner and group of each directory above the file.
+    directories: Vec<[u32; 3]>,
+}
 
 /// What `users:` keeps until the end of a phase.
 #[derive(Default)]
 pub struct Accounts {
     /// The open promises, by [`Job::id`].
     pub applied: BTreeMap<(usize, usize), Applied>,
-    /// Only the rules with changed inputs are due in this pass, whatever their locks say.
+    /// This pass is a repetition: exactly the rules whose inputs have changed are due, whatever their locks say.
     pub is_repeated: bool,
-    /// Accounts that were changed, each with the address of the rule.
+    /// Accounts that were changed, each with the rule that did it. A rule is identified by its address in memory.
     pub changed: HashSet<(BString, usize)>,
     /// The key files of the rules, and the files from which they take keys and passwords.
     pub files: BTreeSet<PathBuf>,
@@ -29,7 +36,7 @@ pub struct Accounts {
     pub hashes: HashMap<BString, (PathBuf, BString)>,
     /// The lists of revoked keys that sshd's configuration has named during the run.
     pub revocations: BTreeSet<PathBuf>,
-    /// With the answers that it has given so far.
+    /// The sshd of this host, with the answers that it has given so far.
     pub sshd: Option<Sshd>,
 }
 
@@ -38,12 +45,12 @@ pub struct Applied {
     pub job: Job,
     /// The account differed from the rule.
     pub differs: bool,
-    /// In this run it has changed at most the content of key files.
+    /// In this run, the rule has changed at most the content of key files.
     pub is_reversible: bool,
     pub errors: Vec<UserError>,
     pub expected: Expected,
     pub inputs: Inputs,
-    /// Its inputs have changed.
+    /// The inputs have changed since the rule was applied.
     pub is_outdated: bool,
 }
 
@@ -51,12 +58,13 @@ pub struct Applied {
 #[derive(Default)]
 pub struct Inputs {
     files: BTreeMap<PathBuf, Option<FileVersion>>,
-    /// Its removal is no change.
+    /// The file of `passwordfile=`. It may be removed after its use, so its removal does not count as a change.
     pub password_file: Option<PathBuf>,
+    /// See [`super::database::Database::version_of`].
     pub account: Option<Digest>,
     /// The digest of the settings of sshd, if the rule has used them.
     pub sshd: Option<String>,
-    /// If it lacks something that any later rule may provide: how many promises had changed something or failed.
+    /// Set if the rule lacks something that any later rule may provide: the number of promises that had changed something or failed.
     pub activity: Option<u64>,
 }
 
@@ -71,6 +79,7 @@ impl Inputs {
 
     /// Records the present versions, and returns whether one has changed.
     pub fn refresh(&mut self, account: Option<Digest>, sshd: Option<&str>, activity: u64) -> bool {
+        // With `|` instead of `||`, all four are recorded.
         update(&mut self.account, account)
             | update(&mut self.sshd, sshd.map(String::from))
             | update(&mut self.activity, Some(activity))
@@ -88,11 +97,15 @@ impl Inputs {
     }
 }
 
-/// A value that the rule does not rely on, or that is unknown now, has not changed.
+/// Stores `current` in `seen`, and returns whether that is a change. A value that the rule does not rely on, or that is unknown at
+/// present, has not changed.
 fn update<T: PartialEq>(seen: &mut Option<T>, current: Option<T>) -> bool {
-    seen.as_mut()
-        .zip(current)
-        .is_some_and(|(seen, current)| std::mem::replace(seen, current) != *seen)
+    let (Some(seen), Some(current)) = (seen, current) else {
+        return false;
+    };
+    let has_changed = *seen != current;
+    *seen = current;
+    has_changed
 }
 
 /// The directories count because a rule corrects the mode of `~/.ssh`.
@@ -104,7 +117,11 @@ fn version(path: &Path) -> Option<FileVersion> {
         .skip(1)
         .flat_map(Path::metadata)
         .map(|meta| [meta.mode(), meta.uid(), meta.gid()]);
-    Some(((meta.ino(), meta.ctime(), meta.ctime_nsec()), permissions.collect()))
+    Some(FileVersion {
+        inode: meta.ino(),
+        change_time: (meta.ctime(), meta.ctime_nsec()),
+        directories: permissions.collect(),
+    })
 }
 
 #[cfg(test)]

@@ -18,6 +18,8 @@ use dsau_base::digest::{self, Digest};
 use dsau_base::sys::Paths;
 
 /// The expiry date of a locked account in days since 1970, as usermod(8) recommends it.
+pub const LOCKED_DAY: i64 = 1;
+/// [`LOCKED_DAY`] as an argument of the tools.
 pub const LOCKED_EXPIRY: &str = "1";
 
 /// The directory of `DSAU_ROOT`, if it is set. Accounts are then those below it, and the machine's own are not changed.
@@ -60,10 +62,10 @@ pub struct Login {
 
 impl Login {
     pub fn is_locked(&self) -> bool {
-        self.password.starts_with(b"!") && self.expiry == Some(1)
+        self.password.starts_with(b"!") && self.expiry == Some(LOCKED_DAY)
     }
 
-    /// Any other date is one that an administrator has chosen.
+    /// Whether the expiry date is one that stands for a lock. Any other date is one that an administrator has chosen.
     pub fn has_locked_expiry(&self) -> bool {
         matches!(self.expiry, Some(0 | 1))
     }
@@ -131,10 +133,12 @@ pub struct Identity {
     pub groups: Vec<BString>,
 }
 
+/// The contents of the three local files.
 pub struct Database {
     passwd: Vec<u8>,
     group: Vec<u8>,
     shadow: io::Result<Vec<u8>>,
+    /// False below `DSAU_ROOT`, where only the files count.
     asks_name_service: bool,
 }
 
@@ -152,7 +156,8 @@ fn number(text: &[u8]) -> Option<u32> {
     text.to_str().ok()?.parse().ok()
 }
 
-/// getpwnam(3) may also report a missing name with these two errors; `directory` decides whether to believe them.
+/// Converts an answer of the name service. getpwnam(3) may also report a missing name as `ENOENT` or `ESRCH`;
+/// `actions/users/directory` decides whether to believe that.
 fn answer<T>(name: &str, result: nix::Result<Option<T>>) -> Result<Option<T>, UserError> {
     match result {
         Err(Errno::ENOENT | Errno::ESRCH) => Ok(None),
@@ -188,11 +193,14 @@ impl Database {
     }
 
     pub fn account(&self, name: &[u8]) -> Result<Option<Account>, UserError> {
-        let mut local = named(&self.passwd, name);
-        if let Some(account) = local.find_map(|fields| self.local_account(&fields)) {
+        if let Some(account) = named(&self.passwd, name).find_map(|fields| self.local_account(&fields)) {
             return Ok(Some(account));
         }
-        let Some(name) = name.to_str().ok().filter(|_| self.asks_name_service) else {
+        if !self.asks_name_service {
+            return Ok(None);
+        }
+
+        let Ok(name) = name.to_str() else {
             return Ok(None);
         };
         Ok(answer(name, nix::unistd::User::from_name(name))?.map(Account::of_directory))
@@ -282,9 +290,11 @@ impl Database {
         let local = self
             .local_groups()
             .find(|group| group.name == name || Some(group.gid) == number(name));
-        let Some(name) = name.to_str().ok().filter(|_| self.asks_name_service && local.is_none()) else {
+        if local.is_some() || !self.asks_name_service {
             return Ok(local);
-        };
+        }
+
+        let Ok(name) = name.to_str() else { return Ok(None) };
         Ok(answer(name, nix::unistd::Group::from_name(name))?.map(|group| Group {
             name: group.name.into(),
             gid: group.gid.as_raw(),
@@ -323,10 +333,10 @@ impl Database {
 
     /// All groups of an account.
     pub fn gids(&self, account: &Account) -> Vec<u32> {
-        let name = CString::new(account.name.to_vec())
-            .ok()
-            .filter(|_| self.asks_name_service);
-        if let Some(gids) = name.and_then(|name| nix::unistd::getgrouplist(&name, Gid::from_raw(account.gid)).ok()) {
+        if self.asks_name_service
+            && let Ok(name) = CString::new(account.name.to_vec())
+            && let Ok(gids) = nix::unistd::getgrouplist(&name, Gid::from_raw(account.gid))
+        {
             return gids.into_iter().map(Gid::as_raw).collect();
         }
         self.local_groups()
@@ -351,6 +361,7 @@ impl Database {
         }
     }
 
+    /// Whether `gid` is the primary group of the account, and no other local account is in that group.
     pub fn is_only_member(&self, account: &Account, gid: u32) -> bool {
         let members = self
             .local_groups()

@@ -27,7 +27,8 @@ pub struct Access {
     pub names_shell: bool,
 }
 
-/// `sshd` may be `None` if the rule has no keys.
+/// Returns the ways in which the logins of the account `name` differ from `expected`. `sshd` may be `None` if the rule has no
+/// keys.
 pub fn diagnose(
     host: Host<'_>,
     database: &Database,
@@ -51,12 +52,8 @@ pub fn diagnose(
     if let Some(sshd) = sshd.as_mut()
         && expected.uses_sshd
     {
-        errors.extend(
-            sshd.settings(&database.identity(&account))
-                .failure
-                .clone()
-                .map(UserError::Sshd),
-        );
+        let settings = sshd.settings(&database.identity(&account));
+        errors.extend(settings.failure.clone().map(UserError::Sshd));
     }
 
     if let Some(sshd) = sshd.as_mut()
@@ -70,6 +67,7 @@ pub fn diagnose(
     errors
 }
 
+/// The reasons why the keys of `access` cannot log in, each with a hint.
 fn obstacles(
     host: Host<'_>,
     database: &Database,
@@ -77,7 +75,8 @@ fn obstacles(
     account: &Account,
     access: &Access,
 ) -> impl Iterator<Item = String> + use<> {
-    let today = host.now.timestamp().as_second() / 86_400;
+    const SECONDS_PER_DAY: i64 = 86_400;
+    let today = host.now.timestamp().as_second() / SECONDS_PER_DAY;
     let shadow = account.login().ok();
     let mut checks = Vec::from_iter(shadow.map(|shadow| login::check_expiry(shadow, today)));
     if let Some(sshd) = sshd

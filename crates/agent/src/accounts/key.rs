@@ -6,7 +6,7 @@ use jiff::tz::TimeZone;
 
 use dsau_base::digest;
 
-/// No message quotes the line, which may be a private key.
+/// Why a line is not a key. No message quotes the line, which may be a private key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     #[error("invalid public key: expected '[OPTIONS] TYPE KEY [COMMENT]' on one line")]
@@ -48,7 +48,7 @@ impl Key {
         })
     }
 
-    /// For a line of a rule, which sshd must also accept.
+    /// Parses a key that a rule names. This is stricter than [`Key::parse`], because sshd must accept the line.
     pub fn parse_named(line: &[u8]) -> Result<Key, KeyError> {
         let key = Key::parse(line)?;
         let (options, rest) = key.parts();
@@ -56,12 +56,10 @@ impl Key {
             return Err(KeyError::Options);
         }
 
-        // The data of every key begins with these letters.
-        if rest
-            .fields()
-            .skip(2)
-            .any(|word| word.starts_with(b"AAAA") && word.len() >= 68)
-        {
+        // The data of every key begins with `AAAA`. The shortest, that of an Ed25519 key, has 68 characters.
+        let is_key_data = |word: &[u8]| word.starts_with(b"AAAA") && word.len() >= 68;
+        let has_key_in_comment = rest.fields().skip(2).any(is_key_data);
+        if has_key_in_comment {
             return Err(KeyError::Joined);
         }
 
@@ -95,7 +93,10 @@ impl Key {
 
     /// The size of the modulus of an RSA key, which is the third string of the data.
     pub fn rsa_bits(&self) -> Option<usize> {
-        let strings = strings(&self.data).filter(|_| self.kind() == b"ssh-rsa")?;
+        if self.kind() != b"ssh-rsa" {
+            return None;
+        }
+        let strings = strings(&self.data)?;
         let modulus = strings.get(2)?;
         let zeros = modulus.iter().take_while(|byte| **byte == 0).count();
         Some((modulus.len() - zeros) * 8 - modulus.get(zeros)?.leading_zeros() as usize)
@@ -111,14 +112,18 @@ impl Key {
 
     /// The point of an ECDSA key, also of one on a security key, as a plain key. Older versions of OpenSSH know only those.
     pub fn plain_ecdsa(&self) -> Option<BString> {
-        let strings = strings(&self.data).filter(|_| self.kind().contains_str("ecdsa-sha2-"))?;
+        if !self.kind().contains_str("ecdsa-sha2-") || self.kind().contains_str("-cert-") {
+            return None;
+        }
+
+        let strings = strings(&self.data)?;
         let [_, curve, point, ..] = strings[..] else {
             return None;
         };
         let kind = [b"ecdsa-sha2-", curve].concat();
         let framed = [&kind[..], curve, point].map(|string| [&(string.len() as u32).to_be_bytes(), string].concat());
         let line = format!("{} {}", kind.as_bstr(), digest::base64(&framed.concat(), true));
-        (!self.kind().contains_str("-cert-")).then(|| line.into())
+        Some(line.into())
     }
 
     /// As `ssh-keygen -l` prints it.
@@ -166,7 +171,8 @@ fn is_value(option: &[u8], value: &[u8]) -> bool {
     let is_number = |text: &[u8]| !text.is_empty() && text.iter().all(u8::is_ascii_digit);
     let is_endpoint = || {
         value.rsplit_once_str(":").is_some_and(|(host, port)| {
-            (host.starts_with(b"[") && host.ends_with(b"]") || !host.contains(&b':')) && is_port(port)
+            let is_bracketed = host.starts_with(b"[") && host.ends_with(b"]");
+            (is_bracketed || !host.contains(&b':')) && is_port(port)
         })
     };
     let is_variable =
@@ -184,12 +190,8 @@ fn is_value(option: &[u8], value: &[u8]) -> bool {
 /// `*`, a number, or the name of a TCP service.
 fn is_port(text: &[u8]) -> bool {
     let is_named = |line: &[u8]| {
-        let words = Vec::from_iter(
-            line.split_str("#")
-                .next()
-                .unwrap_or_default()
-                .fields_with(char::is_whitespace),
-        );
+        let entry = line.split_str("#").next().unwrap_or_default();
+        let words: Vec<_> = entry.fields_with(char::is_whitespace).collect();
         words.get(1).is_some_and(|port| port.ends_with(b"/tcp"))
             && words.iter().any(|word| word.eq_ignore_ascii_case(text))
     };
@@ -198,7 +200,7 @@ fn is_port(text: &[u8]) -> bool {
         || std::fs::read("/etc/services").is_ok_and(|services| services.lines().any(is_named))
 }
 
-/// The options in lower case.
+/// Splits the options at the commas outside of double quotes, and converts them to lower case.
 fn split_options(text: &[u8]) -> Vec<Vec<u8>> {
     let mut quoted = false;
     let mut previous = 0;
@@ -221,10 +223,11 @@ fn expiry(text: &[u8], local: TimeZone) -> Option<Zoned> {
         .ok()
         .filter(|digits| [8, 12, 14].contains(&digits.len()))?;
     let time = jiff::civil::DateTime::strptime("%Y%m%d%H%M%S", format!("{digits:0<14}")).ok()?;
-    time.to_zoned(utc.map_or(local, |_| TimeZone::UTC)).ok()
+    let zone = if utc.is_some() { TimeZone::UTC } else { local };
+    time.to_zoned(zone).ok()
 }
 
-/// The options end at the first blank outside of double quotes.
+/// The rest of a line after its options, which end at the first blank outside of double quotes.
 fn after_options(line: &[u8]) -> &[u8] {
     let mut quoted = false;
     let mut previous = 0;

@@ -1,5 +1,5 @@
-//! SELinux labels of authorized keys. The policy knows homes only in the usual places, so sshd cannot read a key file with the
-//! configured label in a home such as /u01/app.
+//! SELinux labels of authorized keys. The SELinux policy knows homes only in the usual places, so sshd cannot read a key file with
+//! the configured label in a home such as /u01/app.
 
 use std::fs;
 use std::io;
@@ -26,7 +26,10 @@ pub fn needed(object: &Object) -> io::Result<Option<Label>> {
 
 /// The first label on the way to a key file that stops sshd, with a hint.
 pub(super) fn check_path(file: &Path) -> Result<(), String> {
-    let Some(Ok(file)) = selinux::is_enabled().then(|| fs::canonicalize(file)) else {
+    if !selinux::is_enabled() {
+        return Ok(());
+    }
+    let Ok(file) = fs::canonicalize(file) else {
         return Ok(());
     };
 

@@ -26,18 +26,25 @@ pub struct Files {
     unknown: Vec<BString>,
 }
 
+/// Expands the patterns of `AuthorizedKeysFile` for an account.
 pub fn files(sshd: &mut Sshd, paths: &Paths, database: &Database, account: &Account) -> Files {
     let settings = sshd.settings(&database.identity(account));
     let mut files = Files::default();
     for pattern in settings.variants("authorizedkeysfile").concat() {
         let expanded = sshd::expand(pattern.strip_prefix(b"~/").unwrap_or(&pattern), account);
-        let Some(name) = expanded.filter(|_| pattern.find_byteset("*?[").is_none()) else {
-            files.unknown.push(pattern);
-            continue;
+        let has_wildcard = pattern.find_byteset("*?[").is_some();
+        let name = match expanded {
+            Some(name) if !has_wildcard => name,
+            _ => {
+                files.unknown.push(pattern);
+                continue;
+            }
         };
 
         let base: &[u8] = if name.starts_with(b"/") { b"" } else { &account.home };
         let path = below(paths, &[base, name.as_slice()].join(&b'/').into());
+
+        // A fixed path that sshd reads for another account too.
         let is_shared = pattern.starts_with(b"/")
             && name == pattern
             && database.others(account).any(|other| {
@@ -45,6 +52,7 @@ pub fn files(sshd: &mut Sshd, paths: &Paths, database: &Database, account: &Acco
                 settings.variants("authorizedkeysfile").concat().contains(&pattern)
             });
 
+        // A file in a home directory that belongs to another account.
         let is_borrowed = pattern.find("%u").is_none()
             && path.starts_with(account.home_below(paths))
             && (!pattern.starts_with(b"/") || pattern.contains_str("%h"))
@@ -59,6 +67,7 @@ pub fn files(sshd: &mut Sshd, paths: &Paths, database: &Database, account: &Acco
         }
     }
 
+    // New keys go to `.ssh/authorized_keys` if sshd reads that file.
     let usual = account.home_below(paths).join(USUAL_FILE);
     if settings
         .words("authorizedkeysfile")
@@ -140,7 +149,9 @@ fn command_keys(
         .and_then(|name| database.account(&name).ok()?)
         .ok_or("AuthorizedKeysCommandUser does not exist")?;
     let mut command = Command::new(Argv::Direct(words));
-    (command.uid, command.gid, command.timeout) = (Some(runner.uid), Some(runner.gid), Some(sshd::TIMEOUT));
+    command.uid = Some(runner.uid);
+    command.gid = Some(runner.gid);
+    command.timeout = Some(sshd::TIMEOUT);
 
     // Status 1 without a message is how grep and many such commands say "no keys".
     match sshd::output(&command)? {

@@ -22,6 +22,7 @@ pub(super) fn is_damaged_ecdsa(line: BString) -> bool {
     ask(words).is_some_and(|found| found.is_empty())
 }
 
+/// Runs ssh-keygen, and returns the fingerprints that it prints. `None` if it is missing, or fails for another reason than bad keys.
 fn ask(words: Vec<BString>) -> Option<Vec<BString>> {
     if !Path::new(PROGRAM).is_file() {
         return None;

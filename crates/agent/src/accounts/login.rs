@@ -13,7 +13,7 @@ use super::sshd::{self, Settings};
 use crate::BytesPath;
 use dsau_base::text::wildcard;
 
-/// An obstacle with a hint.
+/// The error describes what keeps the keys from logging in, and gives a hint.
 type Checked = Result<(), String>;
 
 fn refuse_if(is_blocked: bool, why: impl FnOnce() -> String) -> Checked {
@@ -111,13 +111,15 @@ pub(super) fn check_shell(account: &Account, is_named: bool, settings: &Settings
 
     let is_closed =
         |path: &&Path| fs::metadata(path).is_ok_and(|meta| meta.uid() != account.uid && meta.mode() & 0o011 == 0);
-    let closed = shell.as_path().ancestors().find(is_closed).filter(|_| account.uid != 0);
-    refuse_if(closed.is_some(), || {
-        format!(
-            "shell {shell} cannot be run: only its owner has access to {}",
-            closed.unwrap_or(shell.as_path()).display()
-        )
-    })?;
+    if let Some(closed) = shell.as_path().ancestors().find(is_closed)
+        && account.uid != 0
+    {
+        let closed = closed.display();
+        return Err(format!(
+            "shell {shell} cannot be run: only its owner has access to {closed}"
+        ));
+    }
+
     refuse_if(
         runs_nothing(shell) && !is_named && !settings.is("forcecommand", "internal-sftp"),
         || format!("shell {shell} runs no commands; set shell=, to the same value if that is intended"),
@@ -129,22 +131,21 @@ pub(super) fn check_settings(settings: &Settings, identity: &Identity, account: 
         refuse_if(is_blocked, || format!("sshd refuses it; see {keyword} in sshd_config"))
     };
     let is = |keyword: &str, value: &str| settings.fixed(keyword).first().is_some_and(|word| word == value);
+    // Whether a keyword is set, but none of its arguments passes the test.
     let lacks = |keyword: &str, test: &dyn Fn(&BString) -> bool| {
         let words = settings.fixed(keyword);
         !words.is_empty() && !words.iter().any(test)
     };
 
-    // USER@HOST allows some connections, or denies some.
-    let names = |pattern: &[u8]| wildcard::matches(pattern, &identity.user);
+    // `USER@HOST` concerns only some connections. It is enough to allow the user, but denies the user only with the host `*`.
+    let matches_user = |pattern: &[u8]| wildcard::matches(pattern, &identity.user);
     let allows = |pattern: &BString| {
-        names(
-            pattern
-                .rsplit_once_str("@")
-                .map_or(pattern.as_slice(), |(user, _)| user),
-        )
+        let user = pattern
+            .rsplit_once_str("@")
+            .map_or(pattern.as_slice(), |(user, _)| user);
+        matches_user(user)
     };
-
-    let denies = |pattern: &BString| names(pattern.strip_suffix(b"@*").unwrap_or(pattern));
+    let denies = |pattern: &BString| matches_user(pattern.strip_suffix(b"@*").unwrap_or(pattern));
     let has_group = |pattern: &BString| identity.groups.iter().any(|group| wildcard::matches(pattern, group));
     refuse("PubkeyAuthentication", is("pubkeyauthentication", "no"))?;
     refuse("DenyUsers", settings.fixed("denyusers").iter().any(denies))?;
@@ -156,11 +157,12 @@ pub(super) fn check_settings(settings: &Settings, identity: &Identity, account: 
     let takes_keys =
         |list: &BString| list == "any" || (1..=keys.len().max(1)).contains(&list.find_iter("publickey").count());
     refuse("AuthenticationMethods", lacks("authenticationmethods", &takes_keys))?;
+
     let is_unforced = || {
         keys.iter()
             .any(|key| !key.line.to_ascii_lowercase().contains_str("command=\""))
     };
-    let refuses_root = is("permitrootlogin", "no") || is("permitrootlogin", "forced-commands-only") && is_unforced();
+    let refuses_root = is("permitrootlogin", "no") || (is("permitrootlogin", "forced-commands-only") && is_unforced());
     refuse("PermitRootLogin", account.uid == 0 && refuses_root)?;
 
     for key in keys {
@@ -168,12 +170,11 @@ pub(super) fn check_settings(settings: &Settings, identity: &Identity, account: 
             .fixed("requiredrsasize")
             .first()
             .and_then(|bits| bits.to_str().ok()?.parse::<usize>().ok());
-        refuse(
-            "RequiredRSASize",
-            key.rsa_bits().zip(least).is_some_and(|(bits, least)| bits < least),
-        )?;
+        let is_too_short = matches!((key.rsa_bits(), least), (Some(bits), Some(least)) if bits < least);
+        refuse("RequiredRSASize", is_too_short)?;
+
         let kind = key.kind();
-        let signs = |name: &[u8]| name == kind || kind == b"ssh-rsa" && name.starts_with(b"rsa-sha2-");
+        let signs = |name: &[u8]| name == kind || (kind == b"ssh-rsa" && name.starts_with(b"rsa-sha2-"));
         let accepts = |list: &BString| list.split_str(",").any(signs);
         refuse("PubkeyAcceptedAlgorithms", lacks("pubkeyacceptedalgorithms", &accepts))?;
         refuse("PubkeyAcceptedKeyTypes", lacks("pubkeyacceptedkeytypes", &accepts))?;
@@ -182,14 +183,14 @@ pub(super) fn check_settings(settings: &Settings, identity: &Identity, account: 
     refuse_if(account.uid != 0 && Path::new("/etc/nologin").exists(), || {
         "/etc/nologin exists; remove it".into()
     })?;
-    settings
-        .fixed("revokedkeys")
-        .first()
-        .filter(|file| *file != "none")
-        .map_or(Ok(()), |file| check_revocations(file, keys))
+    match settings.fixed("revokedkeys").first() {
+        Some(file) if file != "none" => check_revocations(file, keys),
+        _ => Ok(()),
+    }
 }
 
-/// Only a list in text form is read. sshd refuses all keys if it cannot read the file, or one of its lines.
+/// Checks the file of `RevokedKeys`. Only a list in text form is read. sshd refuses all keys if it cannot read the file, or one of its
+/// lines.
 fn check_revocations(file: &BString, keys: &[Key]) -> Checked {
     let refuse = |is_blocked| refuse_if(is_blocked, || "sshd refuses it; see RevokedKeys in sshd_config".into());
     let text = fs::read(file.as_path());
@@ -204,6 +205,7 @@ fn check_revocations(file: &BString, keys: &[Key]) -> Checked {
             && fields.next().and_then(dsau_base::digest::from_base64).is_some()
     };
 
+    // The number of keys that ssh-keygen has to list.
     let mut count = 0;
     // For sshd, a line with only a carriage return is not empty.
     for (at, line) in text.split_str("\n").enumerate() {
@@ -215,7 +217,9 @@ fn check_revocations(file: &BString, keys: &[Key]) -> Checked {
         let parsed = Key::parse(line);
         // sshd skips short RSA keys, which ssh-keygen omits.
         let bits = parsed.as_ref().ok().and_then(Key::rsa_bits);
-        count += usize::from(bits.is_none_or(|bits| bits >= 1024));
+        if bits.is_none_or(|bits| bits >= 1024) {
+            count += 1;
+        }
         match parsed {
             _ if is_certificate(line) => {}
             Ok(listed) if !listed.has_options() => refuse(keys.iter().any(|key| key.is_same(&listed)))?,
@@ -228,7 +232,10 @@ fn check_revocations(file: &BString, keys: &[Key]) -> Checked {
         }
     }
 
-    let Some(listed) = (count > 0).then(|| keygen::fingerprints(file)).flatten() else {
+    if count == 0 {
+        return Ok(());
+    }
+    let Some(listed) = keygen::fingerprints(file) else {
         return Ok(());
     };
 
@@ -240,38 +247,62 @@ fn check_revocations(file: &BString, keys: &[Key]) -> Checked {
     refuse(keys.iter().any(|key| listed.contains(&key.fingerprint())))
 }
 
-/// The access check of acl(5), for one permission bit.
-fn is_permitted(path: &Path, meta: &fs::Metadata, (uid, gids): (u32, &[u32]), needed: u32) -> bool {
+/// An entry of an access control list, see acl(5).
+struct AclEntry {
+    tag: u8,
+    id: u32,
+    permissions: u32,
+}
+
+impl AclEntry {
     const USER: u8 = 2;
     const OWNING_GROUP: u8 = 4;
     const GROUP: u8 = 8;
+
+    /// The attribute has a version of 4 bytes, and then entries of tag (2 bytes), permissions (2) and ID (4), in little endian.
+    fn read_all(path: &Path) -> Vec<AclEntry> {
+        let acl = xattr::get(path, "system.posix_acl_access")
+            .ok()
+            .flatten()
+            .unwrap_or_default();
+        let parse = |bytes: &[u8]| AclEntry {
+            tag: bytes[0],
+            permissions: bytes[2].into(),
+            id: u32::from_le_bytes([bytes[4], bytes[5], bytes[6], bytes[7]]),
+        };
+        acl.get(4..).unwrap_or_default().chunks_exact(8).map(parse).collect()
+    }
+}
+
+/// The access check of acl(5). `needed` is one permission bit: 4 to read, 1 to search.
+fn is_permitted(path: &Path, meta: &fs::Metadata, uid: u32, gids: &[u32], needed: u32) -> bool {
     let mode_allows = |shift: u32| (meta.mode() >> shift) & needed != 0;
+    let [owner_allows, group_allows, others_allow] = [6, 3, 0].map(mode_allows);
     if meta.uid() == uid {
-        return mode_allows(6);
+        return owner_allows;
     }
 
-    // A version, then entries of tag, permissions and ID. The group bits of the mode are the mask.
-    let acl = xattr::get(path, "system.posix_acl_access")
-        .ok()
-        .flatten()
-        .unwrap_or_default();
-    let entries = acl.get(4..).unwrap_or_default().chunks_exact(8);
-    let entries = Vec::from_iter(entries.map(|entry| {
-        let id = u32::from_le_bytes([entry[4], entry[5], entry[6], entry[7]]);
-        (entry[0], id, u32::from(entry[2]) & needed != 0)
-    }));
-
+    // The entries of the user take precedence over those of groups.
+    let entries = AclEntry::read_all(path);
     let is_member = gids.contains(&meta.gid());
-    let of_user = entries.iter().filter(|(tag, id, _)| *tag == USER && *id == uid);
-    let of_groups = entries
-        .iter()
-        .filter(|(tag, id, _)| *tag == GROUP && gids.contains(id) || *tag == OWNING_GROUP && is_member);
-    match [Vec::from_iter(of_user), Vec::from_iter(of_groups)]
-        .iter()
-        .find(|class| !class.is_empty())
-    {
-        Some(class) => class.iter().any(|(.., allows)| *allows) && mode_allows(3),
-        None => mode_allows(if is_member { 3 } else { 0 }),
+    let is_for_user = |entry: &&AclEntry| entry.tag == AclEntry::USER && entry.id == uid;
+    let is_for_group = |entry: &&AclEntry| match entry.tag {
+        AclEntry::GROUP => gids.contains(&entry.id),
+        AclEntry::OWNING_GROUP => is_member,
+        _ => false,
+    };
+    let mut matching: Vec<_> = entries.iter().filter(is_for_user).collect();
+    if matching.is_empty() {
+        matching.extend(entries.iter().filter(is_for_group));
+    }
+
+    if !matching.is_empty() {
+        // With an ACL, the group bits of the mode are its mask.
+        group_allows && matching.iter().any(|entry| entry.permissions & needed != 0)
+    } else if is_member {
+        group_allows
+    } else {
+        others_allow
     }
 }
 
@@ -292,7 +323,7 @@ pub(super) fn check_path(named: &Path, database: &Database, account: &Account, s
         let meta = meta_of(path)?;
         let needed = if meta.is_dir() { 1 } else { 4 };
         refuse_if(
-            account.uid != 0 && !is_permitted(path, &meta, (account.uid, &gids), needed),
+            account.uid != 0 && !is_permitted(path, &meta, account.uid, &gids, needed),
             || format!("the user cannot read {shown}; correct its owner, mode or ACL"),
         )?;
     }
@@ -305,11 +336,13 @@ pub(super) fn check_path(named: &Path, database: &Database, account: &Account, s
         })?;
         // Debian's sshd accepts a group whose only member is the user.
         let is_private = || Path::new("/etc/debian_version").exists() && database.is_only_member(account, meta.gid());
-        let is_open = meta.mode() & 0o002 != 0 || meta.mode() & 0o020 != 0 && !is_private();
+        let is_open = meta.mode() & 0o002 != 0 || (meta.mode() & 0o020 != 0 && !is_private());
         refuse_if(has_strict_modes && is_open, || {
             format!("others can write to {shown}, which sshd refuses (StrictModes); run 'chmod go-w' on it")
         })?;
-        has_strict_modes &= home.as_deref() != Some(path);
+        if home.as_deref() == Some(path) {
+            has_strict_modes = false;
+        }
     }
     Ok(())
 }

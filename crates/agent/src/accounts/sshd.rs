@@ -27,6 +27,7 @@ pub const USUAL_FILE: &str = ".ssh/authorized_keys";
 
 #[derive(Default)]
 pub struct Settings {
+    /// The arguments of each keyword, which is in lower case.
     values: HashMap<BString, Vec<BString>>,
     /// The arguments of lines that apply only to some connections.
     by_connection: Vec<(BString, Vec<BString>)>,
@@ -49,6 +50,23 @@ impl Settings {
     pub fn fixed(&self, keyword: &str) -> &[BString] {
         let varies = self.by_connection.iter().any(|(name, _)| name == keyword);
         if varies { &[] } else { self.words(keyword) }
+    }
+
+    /// Takes `AuthorizedKeysFile` from the lines of the configuration, where the answer of sshd is missing or ambiguous.
+    fn complete_key_files(&mut self, lines: &[&Line]) {
+        let mut configured = lines.iter().filter(|line| line.keyword == "authorizedkeysfile");
+        if let Some(files) = self.values.get_mut(b"authorizedkeysfile".as_bstr()) {
+            // `sshd -T` prints no quotes around a name with blanks.
+            if let Some(line) = configured.find(|line| bstr::join(" ", &line.words) == bstr::join(" ", files.iter())) {
+                files.clone_from(&line.words);
+            }
+        } else {
+            let mut files: Vec<BString> = configured.rev().flat_map(|line| line.words.clone()).collect();
+            if files.is_empty() {
+                files = default_files();
+            }
+            self.values.insert("authorizedkeysfile".into(), files);
+        }
     }
 
     /// The arguments of a keyword for each kind of connection, without `none`.
@@ -75,11 +93,14 @@ impl Settings {
     }
 }
 
+/// The sshd of this host.
 pub struct Sshd {
+    /// `None` if sshd is not installed, or cannot be asked: without root, or below `DSAU_ROOT`.
     program: Option<&'static str>,
+    /// The options `-f` and `-o` of the running daemon.
     options: Vec<BString>,
     config: Config,
-    /// Accounts to which the same lines apply share one answer.
+    /// Accounts to which the same lines apply share one answer. The key says for each line of `config` whether it applies.
     answers: HashMap<Vec<bool>, Rc<Settings>>,
     is_dry: bool,
     pub loaded: Loaded,
@@ -90,7 +111,11 @@ impl Sshd {
         let paths = host.paths;
         let is_usable = database::prefix(paths).is_none() && nix::unistd::geteuid().is_root();
         let program = PROGRAMS.into_iter().find(|path| is_usable && Path::new(path).is_file());
-        let daemons = program.map(|_| sshd_daemon::listeners()).unwrap_or_default();
+        let daemons = if program.is_some() {
+            sshd_daemon::listeners()
+        } else {
+            Vec::new()
+        };
         let options = daemons.first().map(|daemon| daemon.options.clone()).unwrap_or_default();
         let file = daemons.first().and_then(sshd_daemon::Daemon::config_file);
         let config = Config::read(paths, &file.unwrap_or(CONFIG.as_bytes()).into());
@@ -113,7 +138,7 @@ impl Sshd {
         }
     }
 
-    /// Changes with the settings that decide which keys log in.
+    /// A digest of the settings that decide which keys log in.
     pub fn digest(&self) -> String {
         sshd_reload::digest(&self.config)
     }
@@ -160,26 +185,14 @@ impl Sshd {
         let pair = |line: &Line| (line.keyword.clone(), line.words.clone());
         settings.by_connection = conditional.into_iter().map(pair).collect();
 
-        let mut configured = plain.iter().filter(|line| line.keyword == "authorizedkeysfile");
-        if let Some(files) = settings.values.get_mut(b"authorizedkeysfile".as_bstr()) {
-            // `sshd -T` prints no quotes around a name with blanks.
-            if let Some(line) = configured.find(|line| bstr::join(" ", &line.words) == bstr::join(" ", files.iter())) {
-                files.clone_from(&line.words);
-            }
-        } else {
-            let mut files: Vec<BString> = configured.rev().flat_map(|line| line.words.clone()).collect();
-            if files.is_empty() {
-                files = default_files();
-            }
-            settings.values.insert("authorizedkeysfile".into(), files);
-        }
+        settings.complete_key_files(&plain);
 
         let settings = Rc::new(settings);
         self.answers.insert(key, Rc::clone(&settings));
         settings
     }
 
-    /// `None`: there is no sshd, or it has never been started.
+    /// Returns the lines of `sshd -T`. `None` if there is no sshd, or it has never been started.
     fn ask(&self, user: &BString) -> Result<Option<Vec<BString>>, String> {
         let Some(program) = self.program else { return Ok(None) };
         let mut words = vec![

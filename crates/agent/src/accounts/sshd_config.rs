@@ -19,7 +19,7 @@ const MAX_DEPTH: usize = 16;
 pub struct Criteria {
     users: Vec<BString>,
     groups: Vec<BString>,
-    /// It also depends on an address, a port or a host name.
+    /// The block also depends on an address, a port or a host name.
     pub by_connection: bool,
 }
 
@@ -54,7 +54,7 @@ fn list_matches(list: &[u8], names: &[BString]) -> bool {
 }
 
 pub struct Line {
-    /// In lower case.
+    /// The keyword in lower case.
     pub keyword: BString,
     pub words: Vec<BString>,
     pub block: Criteria,
@@ -77,9 +77,12 @@ impl Config {
     }
 
     fn add(&mut self, paths: &Paths, file: &Path, mut block: Criteria, depth: usize) {
-        let Some(text) = fs::read(file).ok().filter(|_| depth <= MAX_DEPTH) else {
-            self.is_partial = true;
-            return;
+        let text = match fs::read(file) {
+            Ok(text) if depth <= MAX_DEPTH => text,
+            _ => {
+                self.is_partial = true;
+                return;
+            }
         };
 
         self.note_change(file, 0);
@@ -97,10 +100,14 @@ impl Config {
         }
     }
 
-    /// A link on the way to a file may have been pointed at it later.
+    /// Advances `changed` to the change time of a file and of each link on the way to it: a link may have been pointed at it later.
     fn note_change(&mut self, path: &Path, depth: usize) {
         self.changed = self.changed.max(change_time(path).unwrap_or_default());
-        for link in path.ancestors().filter(|_| depth <= MAX_DEPTH) {
+        if depth > MAX_DEPTH {
+            return;
+        }
+
+        for link in path.ancestors() {
             if let (Ok(target), Some(dir), Ok(rest)) = (link.read_link(), link.parent(), path.strip_prefix(link)) {
                 self.changed = self.changed.max(change_time(link).unwrap_or_default());
                 self.note_change(&dir.join(target).iter().chain(rest).collect::<PathBuf>(), depth + 1);
@@ -130,7 +137,7 @@ impl Config {
     }
 }
 
-/// Unlike the modification time, this also moves when an older file is put in place. A link has its own.
+/// Unlike the modification time, this also moves when an older file is put in place. Links are not followed.
 pub fn change_time(file: &Path) -> Option<Timestamp> {
     let meta = fs::symlink_metadata(file).ok()?;
     Timestamp::new(meta.ctime(), meta.ctime_nsec().try_into().ok()?).ok()

@@ -18,13 +18,14 @@ const TICK_MILLIS: u64 = 10;
 pub(super) struct Daemon {
     pid: u32,
     parent: u32,
-    /// Since the boot.
+    /// The time from the boot to the start of the process.
     started: Duration,
     /// Its options `-f` and `-o`.
     pub options: Vec<BString>,
 }
 
-/// The daemon, and others that were started with its options. It is the oldest, and one without `-f` if there is any.
+/// Returns the main daemon, and then the others that have the same options. The main daemon is the oldest one without `-f`, or else
+/// the oldest of all.
 pub(super) fn listeners() -> Vec<Daemon> {
     let mut daemons: Vec<Daemon> = fs::read_dir("/proc")
         .into_iter()
@@ -48,12 +49,13 @@ impl Daemon {
         let fields: Vec<&str> = stat.strip_prefix(&format!("{pid} (sshd) "))?.split(' ').collect();
         let title = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
         // Before OpenSSH 8.2 only the processes of a connection have a title.
-        let listens = title.contains_str("[listener]") || !title.is_empty() && !title.starts_with(b"sshd:");
+        let listens = title.contains_str("[listener]") || (!title.is_empty() && !title.starts_with(b"sshd:"));
         let owner = fs::metadata(format!("/proc/{pid}")).ok()?.uid();
         if !listens || owner != 0 || is_in_container(pid) {
             return None;
         }
 
+        // `fields` begins with field 3 of proc_pid_stat(5). Field 4 is the parent, and field 22 the start time.
         Some(Daemon {
             pid,
             parent: fields.get(1)?.parse().ok()?,
@@ -66,8 +68,8 @@ impl Daemon {
         self.options.iter().rev().find_map(|option| option.strip_prefix(b"-f"))
     }
 
-    /// A name for its last reading of the configuration, and a time before which that has not happened. A reload shows only in
-    /// the PID file.
+    /// Returns a unique name for the last time that the daemon loaded its configuration, and the earliest time at which that can have
+    /// been. A reload shows only in the PID file, which the daemon writes again.
     pub fn last_load(&self, pid_file: &Path) -> (String, Timestamp) {
         let is_own = fs::read_to_string(pid_file).is_ok_and(|text| text.trim().parse() == Ok(self.pid));
         if let Some(written) = change_time(pid_file)
@@ -83,13 +85,13 @@ impl Daemon {
     }
 }
 
-/// Whether the process is seen to have other accounts than this one.
+/// Whether the process has another `/etc` than the agent, and thus other accounts. False if that cannot be found out.
 fn is_in_container(pid: u32) -> bool {
     let identity = |root: &str| fs::metadata(format!("{root}/etc")).map(|meta| (meta.dev(), meta.ino()));
     matches!((identity(&format!("/proc/{pid}/root")), identity("")), (Ok(other), Ok(own)) if other != own)
 }
 
-/// sshd replaces its arguments with a title, in which only blanks separate them.
+/// Finds the options `-f` and `-o`. sshd replaces its arguments with a title, in which only blanks separate them.
 fn options_of(title: &[u8]) -> Vec<BString> {
     let title = title.replace("\0", " ");
     let arguments = title.split_str(" [listener]").next().unwrap_or_default();

@@ -19,14 +19,14 @@ const KEYWORDS: &str = "authorizedkeys pubkey allowusers allowgroups denyusers d
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Loaded {
-    /// Also if no sshd is listening.
+    /// Every listening sshd has the settings of the files, or none is listening.
     Proved,
     /// The files have changed in this run, and a later rule may still reload sshd. The end of the run decides.
     Pending,
     Unproved,
 }
 
-/// Of the lines that decide which keys log in.
+/// A digest of the lines that decide which keys log in.
 pub fn digest(config: &Config) -> String {
     let matters = |line: &&Line| {
         KEYWORDS
@@ -43,12 +43,15 @@ pub fn digest(config: &Config) -> String {
 }
 
 fn pid_file(config: &Config) -> &Path {
-    let line = config.lines.iter().find(|line| line.keyword == "pidfile");
-    let name = line.and_then(|line| line.words.first());
+    let name = config
+        .lines
+        .iter()
+        .find(|line| line.keyword == "pidfile")
+        .and_then(|line| line.words.first());
     name.map_or(Path::new(PID_FILE), |name| name.as_path())
 }
 
-/// Records what it can prove.
+/// Finds out whether all daemons have loaded `config`, and records what each is proved to have loaded for later runs.
 pub(super) fn loaded(host: Host<'_>, config: &Config, daemons: &[Daemon]) -> Loaded {
     let digest = digest(config);
     let store = host.store;
@@ -57,8 +60,11 @@ pub(super) fn loaded(host: Host<'_>, config: &Config, daemons: &[Daemon]) -> Loa
         .unwrap_or_default();
     let settings_of = |daemon: &Daemon| {
         let (load, time) = daemon.last_load(pid_file(config));
-        let read = known.get(&load).or((config.changed <= time).then_some(&digest))?;
-        Some((load, read.clone()))
+        match known.get(&load) {
+            Some(recorded) => Some((load, recorded.clone())),
+            None if config.changed <= time => Some((load, digest.clone())),
+            None => None,
+        }
     };
     let proved: BTreeMap<String, String> = daemons.iter().filter_map(settings_of).collect();
 

@@ -10,7 +10,7 @@ use super::before_lock::BeforeLock;
 use super::rule::{self, Attributes, State};
 use super::{CHANGE, CREATE, Edit, LOCK, REMOVE, User, UserError, Verb};
 use crate::BytesPath;
-use crate::accounts::database::{self, Account, Database, LOCKED_EXPIRY, Login};
+use crate::accounts::database::{self, Account, Database, LOCKED_DAY, LOCKED_EXPIRY, Login};
 use crate::records::leftovers::{self, Subject};
 use dsau_base::sys::child;
 use dsau_base::sys::process::{self, Argv, Command};
@@ -26,13 +26,13 @@ impl User<'_, '_> {
         Ok((database, account))
     }
 
-    /// Runs a tool and reports the change. Returns [`User::changes`].
+    /// Runs a tool and reports the change. Returns whether the tool has run, which it does not in a dry run or with `action=warn`.
     fn apply(&mut self, program: &'static str, verb: Verb, edit: &Edit) -> Result<bool, UserError> {
-        if self.changes() {
+        if self.makes_changes() {
             self.execute(program, &edit.options, &self.job.object)?;
         }
         self.report(verb, &edit.details.join(", "));
-        Ok(self.changes())
+        Ok(self.makes_changes())
     }
 
     fn execute(&self, program: &'static str, options: &[BString], name: &BString) -> Result<(), UserError> {
@@ -67,12 +67,12 @@ impl User<'_, '_> {
             return Ok(());
         }
 
-        // On a full disk the account is still locked.
-        if self.changes() && account.login()?.expiry != Some(1) {
+        // If the old state cannot be saved, as on a full disk, the account is locked all the same.
+        if self.makes_changes() && account.login()?.expiry != Some(LOCKED_DAY) {
             let login = account.login()?;
             let before = BeforeLock {
                 uid: account.uid,
-                expiry: login.expiry.filter(|_| !login.has_locked_expiry()),
+                expiry: if login.has_locked_expiry() { None } else { login.expiry },
                 is_password_locked: login.has_password() && login.password.starts_with(b"!"),
             };
             self.attempt(before.save(self.run, account));
@@ -82,8 +82,11 @@ impl User<'_, '_> {
             options: ["--lock", "--expiredate", LOCKED_EXPIRY].map(BString::from).to_vec(),
             details: Vec::new(),
         };
-        if self.apply("usermod", LOCK, &edit)? && !self.reread()?.1.login()?.is_locked() {
-            return Err(UserError::NotApplied);
+        if self.apply("usermod", LOCK, &edit)? {
+            let (_, account) = self.reread()?;
+            if !account.login()?.is_locked() {
+                return Err(UserError::NotApplied);
+            }
         }
         Ok(())
     }
@@ -132,28 +135,31 @@ impl User<'_, '_> {
     /// name may be another person's, who must not get these files.
     fn former_uid(&self, home: &Path) -> Option<u32> {
         let subject = Subject::Account(self.job.object.to_string());
-        leftovers::not_undone(&self.run.query.paths.state())
+        let was_removed = leftovers::not_undone(&self.run.query.paths.state())
             .iter()
-            .find(|leftover| leftover.subject == subject)?;
+            .any(|leftover| leftover.subject == subject);
+        if !was_removed {
+            return None;
+        }
+
         let uid = home.symlink_metadata().ok()?.uid();
         let database = self.database().ok()?;
         (!database.has_uid(uid) && database.directory_account(uid).ok()?.is_none()).then_some(uid)
     }
 
-    /// Returns the new account, unless nothing is changed.
+    /// Creates the account and its groups, and returns it. `None` in a dry run or with `action=warn`.
     pub(super) fn create(&mut self, wanted: &Attributes, state: Option<State>) -> Result<Option<Account>, UserError> {
         let name = &self.job.object;
         let home = wanted.home.clone().unwrap_or_else(|| database::default_home(name));
         let home = database::below(self.run.query.paths, &home);
         let is_described = state.is_some() || wanted.describes_account();
-        let former_uid = wanted.uid.is_none().then(|| self.former_uid(&home)).flatten();
+        let former_uid = if wanted.uid.is_none() {
+            self.former_uid(&home)
+        } else {
+            None
+        };
         let directory = &self.shared.directory;
-        directory.confirm_new(
-            &self.database()?,
-            name,
-            (&home, wanted.uid.or(former_uid)),
-            is_described,
-        )?;
+        directory.confirm_new(&self.database()?, name, &home, wanted.uid.or(former_uid), is_described)?;
         self.check_shell(wanted)?;
 
         let database = self.create_groups(wanted, true)?;
@@ -169,6 +175,7 @@ impl User<'_, '_> {
             edit.options.push("--system".into());
         }
 
+        // useradd(8) cannot create a home directory where SELinux expects none, so the agent does that afterwards.
         let makes_home = wanted.home.is_some() && super::home::is_unexpected(&home).map_err(UserError::file(&home))?;
         let option = if makes_home {
             "--no-create-home"
@@ -226,7 +233,7 @@ impl User<'_, '_> {
             edit.options.extend(["--expiredate".into(), date.into()]);
             if !account.login()?.has_password() {
                 edit.options.extend(["--password".into(), NO_PASSWORD.into()]);
-            } else if !before.is_password_locked && account.login()?.expiry == Some(1) {
+            } else if !before.is_password_locked && account.login()?.expiry == Some(LOCKED_DAY) {
                 edit.options.push("--unlock".into());
             }
             edit.details.push("unlocked".into());
@@ -262,7 +269,7 @@ impl User<'_, '_> {
     pub(super) fn revoke_groups(&mut self) -> Result<(), UserError> {
         let query = &self.run.query;
         let name = &self.job.object;
-        if !self.changes()
+        if !self.makes_changes()
             || !query.flag(self.job, "purgegroups", false)
             || rule::check_action(query, self.job).is_err()
         {
@@ -296,12 +303,14 @@ impl User<'_, '_> {
         Ok(())
     }
 
-    /// Creates the missing groups of a rule. Returns a database that has them, also if nothing is changed.
+    /// Creates the missing groups of a rule. Returns a database that has them, even in a dry run. `is_new`: the account is yet to be
+    /// created.
     pub(super) fn create_groups(&mut self, wanted: &Attributes, is_new: bool) -> Result<Database, UserError> {
         let mut database = self.database()?;
         let own = self.job.object.clone();
         // useradd(8) creates the group with the name of a new user.
-        let primary = wanted.group.iter().filter(|group| !is_new || **group != own);
+        let is_created_by_useradd = |group: &BString| is_new && *group == own;
+        let primary = wanted.group.iter().filter(|group| !is_created_by_useradd(group));
         for name in primary.chain(&wanted.groups) {
             match database.group(name)? {
                 Some(group) if group.is_local => continue,
@@ -313,9 +322,10 @@ impl User<'_, '_> {
                 None => self.shared.directory.confirm_missing(("group", name))?,
             }
 
-            if self.changes() {
+            if self.makes_changes() {
                 let is_system = self.run.query.flag(self.job, "system", false);
-                self.execute("groupadd", is_system.then(|| "--system".into()).as_slice(), name)?;
+                let options: &[BString] = if is_system { &["--system".into()] } else { &[] };
+                self.execute("groupadd", options, name)?;
                 crate::rules::owner::forget();
                 database = self.database()?;
             } else {
@@ -344,11 +354,13 @@ impl User<'_, '_> {
         if old.is_some_and(|old| has_hash(&old.password)) {
             return Ok(());
         }
-        if self.changes() {
-            let is_barred = |old: &Login| old.password == "!*" || old.has_password() && old.password.starts_with(b"!");
+        if self.makes_changes() {
+            let is_barred =
+                |old: &Login| old.password == "!*" || (old.has_password() && old.password.starts_with(b"!"));
             let is_locked = locks || old.is_some_and(|old| old.is_locked() || is_barred(old));
             self.chpasswd(if is_locked { "!" } else { "" }, hash)?;
-            if !has_hash(&self.reread()?.1.login()?.password) {
+            let (_, account) = self.reread()?;
+            if !has_hash(&account.login()?.password) {
                 return Err(UserError::NotApplied);
             }
         }
@@ -380,14 +392,13 @@ impl User<'_, '_> {
         })
     }
 
-    /// Keeps a password that does not exist from blocking keys: by its age, or by the `!` that useradd(8) leaves.
+    /// For an account without a password: removes what would still block its keys, namely password ageing and the `!` of useradd(8).
     pub(super) fn admit_keys(&mut self, account: &Account, has_pam: bool) -> Result<(), UserError> {
-        let usable = account
-            .login()
-            .ok()
-            // An empty password is one: its forced change must stay.
-            .filter(|login| !login.has_password() && !login.password.is_empty() && !login.has_locked_expiry());
-        let Some(login) = usable else { return Ok(()) };
+        let Ok(login) = account.login() else { return Ok(()) };
+        // An empty password counts as a password: its forced change must stay.
+        if login.has_password() || login.password.is_empty() || login.has_locked_expiry() {
+            return Ok(());
+        }
 
         let edit = |options: &[&str], detail: &str| Edit {
             options: options.iter().copied().map(BString::from).collect(),
@@ -416,6 +427,7 @@ impl User<'_, '_> {
         }
     }
 
+    /// Reads the account again, and fails unless it has the wanted attributes.
     fn verified(&self, wanted: &Attributes) -> Result<Account, UserError> {
         let (database, account) = self.reread()?;
         let left = wanted.edit(&database, &self.job.object, Some(&account))?;

@@ -1,4 +1,4 @@
-//! The keys that a rule names, and what they make of a file of authorized keys.
+//! The keys that a rule names, and how they are merged into a file of authorized keys.
 
 use std::io;
 
@@ -29,7 +29,7 @@ pub(super) struct Merged {
 }
 
 impl Keys {
-    /// Removes every key.
+    /// The keys of a rule that names none and purges all others.
     pub fn none() -> Keys {
         Keys {
             purge: true,
@@ -106,7 +106,8 @@ impl Keys {
         why
     }
 
-    /// Leaves these lines alone if they have a key of this rule: neither of two rules may change its options. False without any.
+    /// Spares those of another rule's lines that have a key of this rule with other options: neither rule may change these options.
+    /// Returns whether there is such a line.
     pub fn spare_options<'l>(&mut self, lines: impl Iterator<Item = &'l String>) -> bool {
         let others = lines.filter_map(|line| Key::parse(line.as_bytes()).ok());
         let differs = |key: &Key| {
@@ -118,7 +119,8 @@ impl Keys {
         is_disputed
     }
 
-    /// A key of the rule replaces the same key with other options; comments and the order of the lines stay.
+    /// Computes the new content of a file. A key of the rule replaces the same key with other options; comments and the order of the
+    /// lines stay. Missing keys are added only with `adds`.
     pub fn merge(&self, old: &[u8], adds: bool) -> Merged {
         let mut merged = Merged::default();
         let mut lines: Vec<&[u8]> = Vec::new();
@@ -134,8 +136,11 @@ impl Keys {
                 lines.push(line);
             } else {
                 merged.removed += 1;
-                // Nothing is added later, and a named key must not be lost.
-                if let Some(key) = newer.filter(|key| !adds && !lines.contains(&key.line.as_slice())) {
+                // Without `adds`, the loop below does not put the key back, and a named key must not be lost.
+                if let Some(key) = newer
+                    && !adds
+                    && !lines.contains(&key.line.as_slice())
+                {
                     lines.push(&key.line);
                     merged.added += 1;
                 }
@@ -149,12 +154,11 @@ impl Keys {
                 merged.added += 1;
             }
         }
-        merged.content = lines
-            .iter()
-            .flat_map(|line| [*line, b"\n"])
-            .flatten()
-            .copied()
-            .collect();
+
+        for line in lines {
+            merged.content.extend_from_slice(line);
+            merged.content.push(b'\n');
+        }
         merged
     }
 }

@@ -15,9 +15,9 @@ const FILE: &str = "locked-accounts";
 
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct BeforeLock {
-    /// By which a renamed account is found.
+    /// A renamed account is found by its user ID.
     pub uid: u32,
-    /// Days since the epoch.
+    /// The expiry date, in days since the epoch.
     pub expiry: Option<i64>,
     pub is_password_locked: bool,
 }
@@ -38,12 +38,16 @@ impl BeforeLock {
             .unwrap_or_default())
     }
 
-    /// The default needs no entry.
+    /// Stores the state for an account. Saving the default removes the entry.
     pub fn save(self, run: &Run<'_>, account: &Account) -> Result<(), UserError> {
         let is_known = BeforeLock::read(run, account).is_ok_and(|known| known == self);
-        let Some(store) = run.effects.state.store().filter(|_| !is_known) else {
+        if is_known {
+            return Ok(());
+        }
+        let Some(store) = run.effects.state.store() else {
             return Ok(());
         };
+
         let saved: io::Result<_> = store.update(FILE, |all: &mut ByName| {
             all.retain(|_, before| before.uid != account.uid);
             all.insert(account.name.to_string(), self);

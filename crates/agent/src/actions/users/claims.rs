@@ -1,4 +1,5 @@
 //! What the other agents of a run have asked of an account: a policy and its methods must not undo each other's revocations.
+//! Each method runs in an agent of its own, so each agent records a *claim* for each of its rules in a shared file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +21,7 @@ const FILE: &str = "account-claims";
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct Claim {
-    /// Those of earlier runs count only if [`note_call`] renews them.
+    /// The ID of the run. A claim of an earlier run counts only if [`note_call`] renews it.
     run: String,
     agent: String,
     place: String,
@@ -34,18 +35,23 @@ struct Claim {
 }
 
 impl Claim {
+    /// Why two claims for the same account contradict each other, if they do.
     fn conflict(&self, other: &Claim) -> Option<&'static str> {
         let is_absent = |claim: &Claim| claim.state == Some(State::Absent);
-        let purges = |one: &Claim, other: &Claim| one.purges && !other.keys.is_subset(&one.keys);
-        if is_absent(self) != is_absent(other) || self.state.zip(other.state).is_some_and(|(a, b)| a != b) {
+        let states_differ = matches!((self.state, other.state), (Some(own), Some(theirs)) if own != theirs);
+        let purges_key = |one: &Claim, other: &Claim| one.purges && !other.keys.is_subset(&one.keys);
+        let purges_group = |one: &Claim, other: &Claim| one.purges_groups && !other.groups.is_subset(&one.groups);
+
+        if is_absent(self) != is_absent(other) || states_differ {
             Some("state= differs")
         } else if is_absent(self) {
             None
-        } else if purges(self, other) || purges(other, self) {
+        } else if purges_key(self, other) || purges_key(other, self) {
             Some("purgekeys= of one removes keys of the other")
+        } else if purges_group(self, other) || purges_group(other, self) {
+            Some("purgegroups= of one removes a group of the other")
         } else {
-            let purges = |one: &Claim, other: &Claim| one.purges_groups && !other.groups.is_subset(&one.groups);
-            (purges(self, other) || purges(other, self)).then_some("purgegroups= of one removes a group of the other")
+            None
         }
     }
 }
@@ -83,6 +89,7 @@ fn digest_of(path: &str) -> String {
     blake3::Hash::from_bytes(digest.unwrap_or_default()).to_string()
 }
 
+/// Whether a claim was made by this call, or by a method that it calls.
 fn is_reached(claim: &Claim, call: &AgentId) -> bool {
     AgentId::parse(&claim.agent).is_some_and(|agent| agent == *call || call.leads_to(&agent))
 }
@@ -121,9 +128,12 @@ pub fn note_call(run: &mut Run<'_>, call: &AgentId, is_due: bool) {
     let before = claims.by_account.clone();
     let id = run.id();
     for all in claims.by_account.values_mut() {
-        all.retain(|claim| !is_due || claim.agent != call.to_string());
-        for claim in all.iter_mut().filter(|claim| !is_due && is_reached(claim, call)) {
-            claim.run.clone_from(&id);
+        if is_due {
+            all.retain(|claim| claim.agent != call.to_string());
+        } else {
+            for claim in all.iter_mut().filter(|claim| is_reached(claim, call)) {
+                claim.run.clone_from(&id);
+            }
         }
     }
     if claims.by_account != before {
@@ -134,15 +144,17 @@ pub fn note_call(run: &mut Run<'_>, call: &AgentId, is_due: bool) {
 impl User<'_, '_> {
     /// Fails the rule if another agent names one of its keys with other options.
     pub(super) fn spare_claimed(&mut self, keys: &mut Keys) {
+        if self.warns {
+            return;
+        }
+        let Some(claims) = &self.shared.claims else { return };
+        let Some(all) = claims.by_account.get(&self.job.object.to_string()) else {
+            return;
+        };
+
         let run = self.run.id();
         let agent = self.run.agent_id().to_string();
-        let claims = self.shared.claims.as_ref().filter(|_| !self.warns);
-        let all = claims.and_then(|claims| claims.by_account.get(&self.job.object.to_string()));
-        for other in all
-            .into_iter()
-            .flatten()
-            .filter(|other| other.run == run && other.agent != agent)
-        {
+        for other in all.iter().filter(|other| other.run == run && other.agent != agent) {
             if keys.spare_options(other.keys.iter()) {
                 let why = "it names the same key with other options or another comment".into();
                 self.errors.push(UserError::Conflict {
@@ -155,7 +167,10 @@ impl User<'_, '_> {
 
     /// Records what this rule asks for. False if a rule of another agent contradicts it.
     pub(super) fn claim(&mut self, state: Option<State>) -> bool {
-        let Some(claims) = self.shared.claims.as_mut().filter(|_| !self.warns) else {
+        if self.warns {
+            return true;
+        }
+        let Some(claims) = self.shared.claims.as_mut() else {
             return true;
         };
 
@@ -187,7 +202,8 @@ impl User<'_, '_> {
         };
 
         let all = claims.by_account.entry(self.job.object.to_string()).or_default();
-        all.retain(|other| other.agent != own.agent || other.run == own.run && other.place != own.place);
+        // The new claim replaces the previous one of this rule, and those that this agent made in earlier runs.
+        all.retain(|other| other.agent != own.agent || (other.run == own.run && other.place != own.place));
         let before = self.errors.len();
         for other in all
             .iter()

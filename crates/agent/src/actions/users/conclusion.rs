@@ -24,7 +24,7 @@ pub static CONCLUSION: Action = Action {
     ..ACTION
 };
 
-/// Rises whenever the run may have changed something.
+/// A counter that rises whenever the run may have changed something.
 pub(super) fn activity(run: &Run<'_>) -> u64 {
     run.effects.activity.repairs + run.effects.activity.failures
 }
@@ -51,15 +51,15 @@ pub fn is_outdated(run: &mut Run<'_>) -> bool {
         let account = database
             .as_ref()
             .map(|database| database.version_of(&applied.job.object));
+        let has_changed = applied.inputs.refresh(account, settings.as_deref(), activity);
         // A dry run would announce the same differences twice.
-        applied.is_outdated =
-            applied.inputs.refresh(account, settings.as_deref(), activity) && !(run.effects.dry && applied.differs);
+        applied.is_outdated = has_changed && !(run.effects.dry && applied.differs);
     }
     accounts.applied.values().any(|applied| applied.is_outdated)
 }
 
-/// In a repeat. An earlier rule of the same repeat may have changed a file of this one. The inputs of a rule that its lock has
-/// skipped are unknown, so it is due too.
+/// Whether a rule is due in a repeated pass. An earlier rule of the same pass may have changed one of its files. The inputs of a rule
+/// that its lock has skipped are unknown, so such a rule is due too.
 pub(super) fn is_due(run: &mut Run<'_>, job: &Job) -> bool {
     let applied = run.effects.accounts.applied.get_mut(&job.id);
     applied.map_or(!run.effects.dry, |applied| {
@@ -118,12 +118,10 @@ fn conclude(run: &mut Run<'_>, promises: &mut dyn Promises) {
     }
 }
 
-fn report(
-    run: &mut Run<'_>,
-    Applied {
+fn report(run: &mut Run<'_>, applied: &Applied) {
+    let Applied {
         job, differs, errors, ..
-    }: &Applied,
-) {
+    } = applied;
     let object = format!("user {}", job.object);
     let warns = warns(run, job);
     let mut seen = HashSet::new();

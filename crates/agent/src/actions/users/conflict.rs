@@ -57,7 +57,11 @@ impl User<'_, '_> {
                 }
                 Ok(theirs) => keys.spare(theirs),
                 // The other rule reports why its keys are unknown.
-                Err(_) => std::mem::take(&mut keys.purge).then_some("purgekeys= may remove its keys"),
+                Err(_) if keys.purge => {
+                    keys.purge = false;
+                    Some("purgekeys= may remove its keys")
+                }
+                Err(_) => None,
             };
             if let Some(why) = why {
                 let place = other.rule.pos.to_string();

@@ -26,6 +26,7 @@ impl User<'_, '_> {
             None => self.shared.directory.confirm_missing(("passwd", name))?,
         }
 
+        // An agreed rule has a valid state, and no other rule contradicts it. Any other rule may only take access away.
         let state = self.attempt(State::of(&self.run.query, self.job));
         self.attempt(rule::check_switches(&self.run.query, self.job));
         let others = self.other_rules();
@@ -41,10 +42,7 @@ impl User<'_, '_> {
 
         let keys = self.keys(&others);
         let home = self.run.query.value(self.job, "home");
-        let moves = account
-            .as_ref()
-            .zip(home)
-            .is_some_and(|(account, home)| account.home != home);
+        let moves = matches!((&account, home), (Some(account), Some(home)) if account.home != home);
         if let Some(account) = &account {
             if let Some(keys) = keys.as_ref().filter(|keys| keys.is_managed()) {
                 self.converge_keys(&database, account, keys, is_agreed && !moves);
@@ -56,8 +54,9 @@ impl User<'_, '_> {
         }
 
         let wanted = Attributes::of(self.run, self.job)?;
-        let Some(keys) = keys.filter(|_| is_agreed) else {
-            return Ok(());
+        let keys = match keys {
+            Some(keys) if is_agreed => keys,
+            _ => return Ok(()),
         };
 
         if let Some(account) = account.as_ref()
@@ -73,37 +72,55 @@ impl User<'_, '_> {
             None => self.create(&wanted, state)?,
         };
         if let Some(hash) = &wanted.password {
-            let used = self
-                .inputs
-                .password_file
-                .clone()
-                .map(|file| (name.clone(), (file, hash.clone())));
-            self.run.effects.accounts.hashes.extend(used);
+            if let Some(file) = self.inputs.password_file.clone() {
+                self.run
+                    .effects
+                    .accounts
+                    .hashes
+                    .insert(name.clone(), (file, hash.clone()));
+            }
             let set = self.set_password(account.as_ref(), hash, closes);
             self.attempt(set);
         }
 
-        let Some(account) = account.filter(|_| self.changes() || !moves) else {
-            if let added @ 1.. = keys.merge(b"", true).added {
-                self.report_keys(added, 0);
+        let account = match account {
+            Some(account) if self.makes_changes() || !moves => account,
+            // The account or its new home is only planned, so all keys count as added.
+            _ => {
+                let added = keys.merge(b"", true).added;
+                if added > 0 {
+                    self.report_keys(added, 0);
+                }
+                return Ok(());
             }
-            return Ok(());
         };
 
         let database = if self.differs { self.database()? } else { database };
         // A new home directory, user ID or group may have other key files.
-        if keys.is_managed() && self.changes() && (is_new || self.differs) {
+        if keys.is_managed() && self.makes_changes() && (is_new || self.differs) {
             self.converge_keys(&database, &account, &keys, true);
         }
         if closes || others.iter().any(|job| self.is_locking(job)) {
             return Ok(());
         }
+        self.prepare_logins(&database, &account, keys, &wanted, state)
+    }
+
+    /// For an account that stays open: lets its keys in, and notes what the diagnosis at the end of the phase has to find.
+    fn prepare_logins(
+        &mut self,
+        database: &Database,
+        account: &Account,
+        keys: Keys,
+        wanted: &Attributes,
+        state: Option<State>,
+    ) -> Result<(), UserError> {
         if keys.purge {
-            self.mention_certificates(&database, &account);
+            self.mention_certificates(database, account);
         }
         if !keys.named.is_empty() && wanted.password.is_none() {
-            let has_pam = !self.settings(&database, &account).is("usepam", "no");
-            self.admit_keys(&account, has_pam)?;
+            let has_pam = !self.settings(database, account).is("usepam", "no");
+            self.admit_keys(account, has_pam)?;
         }
 
         let is_usable = !keys.named.is_empty() || state == Some(State::Present);
@@ -144,9 +161,12 @@ impl User<'_, '_> {
         })
     }
 
-    /// For a local account that cannot be locked.
+    /// Removes all keys of a local account that cannot be locked, unless another account has the same home.
     fn revoke_all(&mut self, database: &Database, account: &Account) {
-        if self.changes() && account.is_local() && !database.others(account).any(|other| other.home == account.home) {
+        if self.makes_changes()
+            && account.is_local()
+            && !database.others(account).any(|other| other.home == account.home)
+        {
             self.converge_keys(database, account, &Keys::none(), false);
         }
     }

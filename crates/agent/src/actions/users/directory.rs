@@ -17,7 +17,7 @@ use crate::accounts::sshd;
 use dsau_base::sys::process::{Argv, Command};
 
 /// In the state directory: the names that a directory has provided, as lines `passwd NAME` and `group NAME`. A line
-/// `shared NAME` stands for a local account whose home one of its accounts has used.
+/// `shared NAME` stands for a local account whose home an account of the directory has used.
 const FILE: &str = "directory-names";
 pub(super) const SHARED: &str = "shared";
 /// The sockets of the services behind nss-systemd(8).
@@ -44,6 +44,7 @@ fn line((database, name): Entry<'_>) -> BString {
     format!("{database} {name}").into()
 }
 
+/// Fails because the name service cannot be believed about `name`.
 fn doubt(name: &BString, why: String) -> Result<(), UserError> {
     Err(UserError::Lookup {
         name: name.clone(),
@@ -58,11 +59,13 @@ impl Directory {
         let path = store
             .map_or_else(|| paths.state(), |store| store.dir().into())
             .join(FILE);
-        let nsswitch = fs::read_to_string("/etc/nsswitch.conf").ok();
+        let mut nsswitch = fs::read_to_string("/etc/nsswitch.conf").unwrap_or_default();
+        // Below `DSAU_ROOT`, only the local files count.
+        if database::prefix(paths).is_some() {
+            nsswitch.clear();
+        }
         Directory {
-            nsswitch: nsswitch
-                .filter(|_| database::prefix(paths).is_none())
-                .unwrap_or_default(),
+            nsswitch,
             known: fs::read(&path).unwrap_or_default().lines().map(BString::from).collect(),
             path,
         }
@@ -137,6 +140,7 @@ impl Directory {
         Ok(hidden)
     }
 
+    /// Records that a directory service has provided a name.
     pub fn remember(&mut self, run: &Run<'_>, entry: Entry<'_>) -> Result<(), UserError> {
         let is_new = self.known.insert(line(entry));
         match run.effects.state.writable_store() {
@@ -194,7 +198,8 @@ impl Directory {
         &self,
         database: &Database,
         name: &BString,
-        (home, uid): (&Path, Option<u32>),
+        home: &Path,
+        uid: Option<u32>,
         is_described: bool,
     ) -> Result<(), UserError> {
         if let Some((service, _)) = self.services("passwd").first()
@@ -205,8 +210,9 @@ impl Directory {
         }
 
         let owner = fs::metadata(home).ok().map(|meta| meta.uid());
-        match owner.filter(|owner| !database.has_uid(*owner) && *owner != uid.unwrap_or_else(|| database.next_uid())) {
-            Some(owner) if !self.sources("passwd").is_empty() => {
+        let is_unknown = |owner: u32| !database.has_uid(owner) && owner != uid.unwrap_or_else(|| database.next_uid());
+        match owner {
+            Some(owner) if is_unknown(owner) && !self.sources("passwd").is_empty() => {
                 let home = home.display();
                 let hint = format!("check the directory service, or set uid={owner} for a local account");
                 doubt(

@@ -13,7 +13,7 @@ use crate::run::Part;
 const NO_SHELL: &str = "/bin/false";
 
 impl User<'_, '_> {
-    /// The rest of the rule meets any error again, and reports it.
+    /// An error is not reported here: the rest of the rule meets it again, and reports it.
     pub(super) fn create_early(&mut self, part: Part) {
         if let Err(error) = self.create_missing(part) {
             let text = format_args!("user {} cannot be created yet: {error}", self.job.object);

@@ -22,7 +22,7 @@ pub(super) fn is_unexpected(home: &Path) -> io::Result<bool> {
     Ok(label.is_some_and(|label| label.type_name() != "user_home_dir_t") && fs::symlink_metadata(home).is_err())
 }
 
-/// With the mode and the skeleton that useradd would use.
+/// Creates the home directory, with the mode and the skeleton that useradd would use.
 pub(super) fn create(paths: &Paths, account: &Account) -> io::Result<()> {
     let octal = |name| u32::from_str_radix(&setting(paths, LOGIN_DEFS, name)?, 8).ok();
     let mode = octal("HOME_MODE").unwrap_or_else(|| 0o777 & !octal("UMASK").unwrap_or(0o022));
@@ -93,7 +93,8 @@ fn is_meant_for(home: &Path, name: &Path) -> bool {
     home.ends_with(name) && !is_of_system
 }
 
-/// The new directory is closed to the user until it is complete.
+/// Copies `from` to a new directory. `owner` is a user ID and a group ID. The new directory is closed to the user until it is
+/// complete.
 fn copy_tree(from: Option<&Dir>, parent: &Dir, name: &BStr, mode: u32, owner: (u32, u32)) -> io::Result<()> {
     fsx::make_dir(parent, name, 0o700)?;
     let to = parent.dir(name)?;

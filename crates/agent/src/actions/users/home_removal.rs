@@ -59,7 +59,7 @@ impl User<'_, '_> {
             }
         }
 
-        // userdel(8) would remove the account and leave these, and no later run would know of them.
+        // In these two cases userdel(8) would remove the account but leave its home, and no later run would know of it.
         let meta = fs::symlink_metadata(home.components().as_path()).map_err(UserError::file(&home))?;
         if meta.is_symlink() {
             refuse("it is a symbolic link".into())
@@ -98,7 +98,7 @@ impl User<'_, '_> {
     }
 }
 
-/// Also by way of links, or of a bind mount above the directory.
+/// Whether `path` is at or below `directory`, also by way of links or of a bind mount above the directory.
 fn is_within(path: &Path, directory: &Path) -> bool {
     let identity = |path: &Path| fs::metadata(path).ok().map(|meta| (meta.dev(), meta.ino()));
     let path = path.canonicalize().unwrap_or_else(|_| path.into());
@@ -117,7 +117,8 @@ fn mount_of_part<'a>(mounts: &'a Mounts, directory: &Path) -> Option<&'a Mount> 
     mounts.0.iter().find(shows_part)
 }
 
-/// A directory service may not list its accounts, so those with a home in the tree are found by its owner.
+/// The owners of all directories in a tree. A directory service may not list its accounts, so those with a home in the tree are found
+/// by these user IDs.
 fn directory_owners(top: &Path) -> HashSet<u32> {
     let mut owners = HashSet::new();
     let mut pending = vec![top.to_path_buf()];

@@ -51,7 +51,8 @@ impl User<'_, '_> {
         }
 
         let mut done = Vec::new();
-        let mut counts = (0, 0);
+        let mut total_added = 0;
+        let mut total_removed = 0;
         for (index, path) in files.iter().enumerate() {
             // A link to an earlier file needs no change of its own.
             if fs::canonicalize(path).is_ok_and(|target| done.contains(&target)) {
@@ -60,17 +61,18 @@ impl User<'_, '_> {
 
             let file = KeyFile::new(self.run.query.paths, account, path.clone());
             let grants = grants && index == 0 && !keys.named.is_empty();
-            if self.changes() {
+            if self.makes_changes() {
                 managed_files::note_key_file(self.run, path);
             }
 
             let result = self.converge_file(&file, keys, grants, !settings.is("strictmodes", "no"));
-            if self.changes() {
+            if self.makes_changes() {
                 self.inputs.note_file(path);
             }
             match result {
                 Ok((added, removed)) => {
-                    counts = (counts.0 + added, counts.1 + removed);
+                    total_added += added;
+                    total_removed += removed;
                     done.extend(fs::canonicalize(path));
                 }
                 Err(error) if index == 0 || keys.purge => self.fail(error),
@@ -78,12 +80,13 @@ impl User<'_, '_> {
             }
         }
 
-        if counts != (0, 0) {
-            self.report_keys(counts.0, counts.1);
+        if total_added > 0 || total_removed > 0 {
+            self.report_keys(total_added, total_removed);
         }
     }
 
     pub(super) fn report_keys(&mut self, added: usize, removed: usize) {
+        // `report` marks the rule as irreversible, but a journal can revert a change of keys.
         let is_irreversible = self.is_irreversible;
         self.report(CHANGE, &format!("authorized keys: {added} added, {removed} removed"));
         self.is_irreversible = is_irreversible;
@@ -107,13 +110,17 @@ impl User<'_, '_> {
         let merged = keys.merge(content, grants);
         let differs = merged.added + merged.removed > 0;
         let has_bad_mode = grants && old.as_ref().is_some_and(|old| file.has_bad_mode(old, strict_modes));
-        let directory_mode = file.directory_mode(strict_modes).filter(|_| grants);
+        let directory_mode = if grants {
+            file.directory_mode(strict_modes)
+        } else {
+            None
+        };
         if differs && self.run.query.options.diff {
             let lines = diff::unified(&file.path, content, &merged.content);
             self.run.effects.report.diff(&lines);
         }
 
-        if self.changes() {
+        if self.makes_changes() {
             if differs || has_bad_mode {
                 file.write(self.run, old.as_ref(), &merged.content).map_err(&failed)?;
             }
@@ -133,8 +140,10 @@ impl User<'_, '_> {
 
     fn converge_labels(&mut self, file: &KeyFile<'_>) -> std::io::Result<()> {
         let labels = file.needed_labels()?;
-        if self.changes() {
-            labels.iter().try_for_each(|(object, label)| label.set_on(object))?;
+        if self.makes_changes() {
+            for (object, label) in &labels {
+                label.set_on(object)?;
+            }
         }
         if !labels.is_empty() {
             self.report(CHANGE, "SELinux label of the authorized keys");

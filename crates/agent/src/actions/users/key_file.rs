@@ -23,6 +23,7 @@ pub(super) struct KeyFile<'a> {
     /// The home directory, or the root directory for a file outside of it.
     base: PathBuf,
     is_in_home: bool,
+    /// The names of the directories between `base` and the file.
     directories: Vec<BString>,
     name: BString,
 }
@@ -79,7 +80,7 @@ impl<'a> KeyFile<'a> {
         }
     }
 
-    /// The directory of the file.
+    /// Opens the directory of the file. With `creates`, missing directories are made.
     fn directory(&self, creates: bool) -> io::Result<Dir> {
         let mut dir = Dir::open(&self.base)?;
         for name in self.directories.iter().map(|name| name.as_bstr()) {
@@ -137,13 +138,13 @@ impl<'a> KeyFile<'a> {
         Ok(Some(Existing { dir, meta, content }))
     }
 
-    /// sshd reads the file as the user, and ignores one that others can write.
+    /// The mode that the file needs. sshd reads the file as the user, and ignores one that others can write.
     fn usable_mode(&self, old: &Existing) -> u32 {
         let mode = old.meta.mode() & 0o644;
         if old.meta.uid() == self.account.uid {
             mode | 0o400
-        } else if old.meta.gid() == self.account.gid && mode & 0o040 != 0 || !old.has_only_keys() {
-            // The user may have renamed another file of root.
+        } else if (old.meta.gid() == self.account.gid && mode & 0o040 != 0) || !old.has_only_keys() {
+            // The user can read it already, or it is not a key file: the user may have renamed another file of root.
             mode
         } else {
             mode | 0o044
@@ -153,7 +154,8 @@ impl<'a> KeyFile<'a> {
     /// Whether the mode of the file keeps sshd from using it.
     pub fn has_bad_mode(&self, old: &Existing, strict_modes: bool) -> bool {
         let mode = old.meta.mode();
-        self.usable_mode(old) & !mode != 0 || strict_modes && mode & 0o022 != 0
+        let lacks_permission = self.usable_mode(old) & !mode != 0;
+        lacks_permission || (strict_modes && mode & 0o022 != 0)
     }
 
     /// The mode that the user's own directory of the file needs, if it has another.
@@ -161,7 +163,8 @@ impl<'a> KeyFile<'a> {
         let meta = self.directory(false).and_then(|dir| dir.self_meta()).ok()?;
         let is_own = self.is_in_home && !self.directories.is_empty() && meta.uid() == self.account.uid;
         let mode = meta.mode() & 0o7777;
-        let wanted = if strict_modes { mode & !0o022 } else { mode } | 0o100;
+        let forbidden = if strict_modes { 0o022 } else { 0 };
+        let wanted = (mode & !forbidden) | 0o100;
         (is_own && wanted != mode).then_some(wanted)
     }
 
@@ -175,7 +178,10 @@ impl<'a> KeyFile<'a> {
 
     /// The SELinux labels that sshd needs on the file and on its directory in the home.
     pub fn needed_labels(&self) -> io::Result<Vec<(Object, Label)>> {
-        let Some(old) = selinux::is_enabled().then(|| self.existing()).transpose()?.flatten() else {
+        if !selinux::is_enabled() {
+            return Ok(Vec::new());
+        }
+        let Some(old) = self.existing()? else {
             return Ok(Vec::new());
         };
 
@@ -187,7 +193,7 @@ impl<'a> KeyFile<'a> {
         }
 
         let has_own_dir = self.is_in_home && !self.directories.is_empty();
-        let dir = has_own_dir.then(|| old.dir.as_object()).transpose()?;
+        let dir = if has_own_dir { Some(old.dir.as_object()?) } else { None };
         let mut labels = Vec::new();
         for object in dir.into_iter().chain([file]) {
             labels.extend(key_labels::needed(&object)?.map(|label| (object, label)));
@@ -197,21 +203,20 @@ impl<'a> KeyFile<'a> {
 
     /// An existing file keeps its owner, so that one that belongs to root stays out of the user's reach.
     pub fn write(&self, run: &mut Run<'_>, old: Option<&Existing>, content: &[u8]) -> io::Result<()> {
-        let (dir, mode, uid, gid) = match old {
-            Some(old) => (
-                old.dir.try_clone()?,
-                self.usable_mode(old),
-                old.meta.uid(),
-                old.meta.gid(),
-            ),
-            None if self.is_in_home => (self.directory(true)?, 0o600, self.account.uid, self.account.gid),
-            None => (self.directory(true)?, 0o644, 0, 0),
+        let dir = match old {
+            Some(old) => old.dir.try_clone()?,
+            None => self.directory(true)?,
         };
-        let wanted = FileAttributes {
+        let attributes = |mode, uid, gid| FileAttributes {
             mode,
             uid: Some(uid),
             gid: Some(gid),
             ..FileAttributes::default()
+        };
+        let wanted = match old {
+            Some(old) => attributes(self.usable_mode(old), old.meta.uid(), old.meta.gid()),
+            None if self.is_in_home => attributes(0o600, self.account.uid, self.account.gid),
+            None => attributes(0o644, 0, 0),
         };
 
         let dir = &dir;

@@ -15,7 +15,7 @@ use dsau_policy::Section;
 use dsau_transfer::fsx::digest_of;
 use dsau_transfer::state::Store;
 
-/// In the state directory: the key files that a service watches. The run that reverts may be another than the one that wrote.
+/// In the state directory: the key files that a service watches. A later run may revert what this one has written.
 const KEY_FILES: &str = "watched-key-files";
 /// Likewise sshd's lists of revoked keys. The configuration that is reverted may have lost their names.
 const REVOCATIONS: &str = "watched-revocations";
@@ -32,15 +32,13 @@ pub(super) fn note_revocations(run: &mut Run<'_>, lists: Vec<PathBuf>) {
     }
 }
 
+/// Adds a path to a list in the state directory, if a service of this or another agent may watch it.
 fn record(run: &mut Run<'_>, list: &str, path: &Path) {
     if !run.has_other_agents() && !run.effects.state.undo().is_watched(path) {
         return;
     }
-    if let Some(store) = run
-        .effects
-        .state
-        .writable_store()
-        .filter(|store| !recorded(store, list).contains(path))
+    if let Some(store) = run.effects.state.writable_store()
+        && !recorded(store, list).contains(path)
     {
         // A full disk must not prevent a revocation.
         let _ = store.update(list, |files: &mut BTreeSet<PathBuf>| files.extend([path.into()]));
@@ -82,27 +80,19 @@ pub fn managed_files(run: &Run<'_>, journal: &Journal) -> Scope {
     let accounts = &run.effects.accounts;
     files.extend(accounts.files.iter().cloned());
     // Without its list, sshd refuses all keys.
-    let lists = &run
-        .effects
-        .state
-        .store()
-        .map(|store| recorded(store, REVOCATIONS))
-        .unwrap_or_default()
-        | &accounts.revocations;
+    let store = run.effects.state.store();
+    let mut lists = store.map(|store| recorded(store, REVOCATIONS)).unwrap_or_default();
+    lists.extend(accounts.revocations.iter().cloned());
     files.extend(lists.into_iter().filter(|path| path.exists()));
     files.extend(sources_of_all_rules(query));
     files.retain(|path| path.is_absolute() && !path.is_dir());
 
     // The old name of a key file would bring its old keys again.
     for rule in query.rules(Section::Disable) {
-        let destination = rule
-            .attrs
-            .get("destination")
-            .map(|attr| query.expand(attr.value.as_bstr()));
+        let destination = rule.destination().map(|text| query.expand(text));
         for origin in query.iterate(rule.promiser.as_bstr()) {
-            if destination
-                .as_ref()
-                .is_some_and(|to| files.contains(&origin.as_path().with_file_name(to.as_path())))
+            if let Some(destination) = &destination
+                && files.contains(&origin.as_path().with_file_name(destination.as_path()))
             {
                 files.insert(origin.as_path().into());
             }
@@ -131,14 +121,14 @@ fn sources_of_all_rules(query: &Query<'_>) -> Vec<PathBuf> {
     files
 }
 
-/// Before a method, whose services must not revert the sources of rules that come after it.
+/// Records the key and password sources of all rules before a method is called: its services must not revert those of later rules.
 pub fn announce_sources(run: &mut Run<'_>) {
     for path in sources_of_all_rules(&run.query) {
         record(run, KEY_FILES, &path);
     }
 }
 
-/// Those of all agents of this host.
+/// The key files that any agent of this host has recorded.
 pub fn recorded_key_files(run: &Run<'_>) -> BTreeSet<PathBuf> {
     run.effects
         .state
@@ -147,6 +137,7 @@ pub fn recorded_key_files(run: &Run<'_>) -> BTreeSet<PathBuf> {
         .unwrap_or_default()
 }
 
+/// The mode, owner and digest of a file.
 fn state(path: &Path) -> Option<(u32, u32, [u8; 32])> {
     let meta = path.metadata().ok()?;
     Some((meta.mode(), meta.uid(), at::open_plain(path).and_then(digest_of).ok()?))
@@ -179,13 +170,14 @@ fn protected_moves(file: &Path, moves: &[(PathBuf, PathBuf)]) -> Vec<PathBuf> {
     Vec::from_iter(staying)
 }
 
-/// What has to stay so that a path keeps its content.
+/// The files and links that a revert must leave alone, so that `path` keeps its content. `old_links` are those that it would restore.
 fn protected(path: &Path, old_links: &BTreeMap<PathBuf, Option<PathBuf>>) -> Vec<PathBuf> {
     let now = Route::of(path);
     let before = Route::with(path, old_links);
     // Where a link has replaced a directory, the old file is no longer at its path.
-    let old = state(&before.end).filter(|_| Route::of(&before.end).links.is_empty());
-    if now.end == before.end || old.is_some() && old == state(&now.end) {
+    let is_old_file_in_place = Route::of(&before.end).links.is_empty();
+    let old = if is_old_file_in_place { state(&before.end) } else { None };
+    if now.end == before.end || (old.is_some() && old == state(&now.end)) {
         let is_to_file = |link: &PathBuf| !link.is_dir() && !old_links.contains_key(link);
         return now
             .links

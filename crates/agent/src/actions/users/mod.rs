@@ -72,12 +72,23 @@ impl Edit {
     }
 }
 
-/// A change in the past tense and the infinitive, and as data.
-type Verb = (&'static str, &'static str, ChangeKind);
-const CREATE: Verb = ("Created", "create", ChangeKind::Created);
-const CHANGE: Verb = ("Changed", "change", ChangeKind::Changed);
-const LOCK: Verb = ("Locked", "lock", ChangeKind::Disabled);
-const REMOVE: Verb = ("Removed", "remove", ChangeKind::Removed);
+/// How a kind of change is reported.
+struct Verb {
+    past: &'static str,
+    infinitive: &'static str,
+    kind: ChangeKind,
+}
+
+impl Verb {
+    const fn new(past: &'static str, infinitive: &'static str, kind: ChangeKind) -> Verb {
+        Verb { past, infinitive, kind }
+    }
+}
+
+const CREATE: Verb = Verb::new("Created", "create", ChangeKind::Created);
+const CHANGE: Verb = Verb::new("Changed", "change", ChangeKind::Changed);
+const LOCK: Verb = Verb::new("Locked", "lock", ChangeKind::Disabled);
+const REMOVE: Verb = Verb::new("Removed", "remove", ChangeKind::Removed);
 
 /// What the rules of one pass share.
 struct Shared {
@@ -98,6 +109,7 @@ struct User<'a, 'r> {
     shared: &'a mut Shared,
     /// `action=warn`
     warns: bool,
+    /// The account has differed from the rule.
     differs: bool,
     /// It differs in more than the content of key files, which is all that a journal can revert.
     is_irreversible: bool,
@@ -117,12 +129,13 @@ fn keep_all(run: &mut Run<'_>, promises: &mut dyn Promises) {
                 continue;
             }
 
-            let begin = if is_repeated || claimed.contains(&job.object.to_string()) {
-                Promises::begin_unlocked
+            let ignores_lock = is_repeated || claimed.contains(&job.object.to_string());
+            let has_begun = if ignores_lock {
+                promises.begin_unlocked(run, &job)
             } else {
-                Promises::begin
+                promises.begin(run, &job)
             };
-            if begin(promises, run, &job) {
+            if has_begun {
                 run.effects.report.rule = run.rule_switches(&job);
                 let shared = shared.get_or_insert_with(|| Shared::new(run));
                 let applied = apply(run, &job, shared);
@@ -175,24 +188,28 @@ fn change_of(job: &Job) -> (BString, usize) {
 
 /// Whether an account is in a group that none of its rules names.
 pub fn has_unnamed_group(query: &Query<'_>, user: &BString, group: &BString) -> bool {
-    let names = |rule: Rc<Rule>| {
-        query.holds(&rule.class) && query.iterate(rule.promiser.as_bstr()).contains(user) && {
-            let job = Job {
-                rule,
-                id: (0, 0),
-                object: user.clone(),
-                other: BString::default(),
-            };
-            rule::Attributes::without_password(query, &job).is_ok_and(|wanted| wanted.groups.contains(group))
+    let names_group = |rule: Rc<Rule>| {
+        if !query.holds(&rule.class) || !query.iterate(rule.promiser.as_bstr()).contains(user) {
+            return false;
         }
+        let job = Job {
+            rule,
+            id: (0, 0),
+            object: user.clone(),
+            other: BString::default(),
+        };
+        rule::Attributes::without_password(query, &job).is_ok_and(|wanted| wanted.groups.contains(group))
     };
-    Database::read(query.paths).map_or(true, |database| database.groups_of(user).contains(group))
-        && !query.rules(Section::Users).into_iter().any(names)
+    let may_be_member = Database::read(query.paths).map_or(true, |database| database.groups_of(user).contains(group));
+    may_be_member && !query.rules(Section::Users).into_iter().any(names_group)
 }
 
 /// What is wrong on any machine with the name or the keys that values have given to a rule.
 pub fn account_error(rule: &Rule, context: &Context) -> Option<String> {
-    rule.origin.as_ref().filter(|_| rule.section == Section::Users)?;
+    if rule.origin.is_none() || rule.section != Section::Users {
+        return None;
+    }
+
     let is_known = |text: &BString| !text.contains_str("$(") && !text.contains_str("${");
     let names = context.iterate(rule.promiser.as_bstr());
     if let Some(name) = names.iter().find(|name| is_known(name) && !rule::is_name(name)) {
@@ -217,6 +234,7 @@ pub fn note_sshd(run: &mut Run<'_>) {
         let lists = Sshd::new(host(run)).revocations();
         managed_files::note_revocations(run, lists);
     } else if run.query.rules(Section::Services).iter().any(is_sshd) {
+        // Reading the settings records them.
         Sshd::new(host(run));
     }
 }
@@ -244,7 +262,7 @@ fn warns(run: &Run<'_>, job: &Job) -> bool {
     action.is_some_and(|action| action.eq_ignore_ascii_case(b"warn"))
 }
 
-/// `None` if nothing is left for the end of the phase.
+/// Applies one rule. Returns `None` if nothing is left for the end of the phase.
 fn apply(run: &mut Run<'_>, job: &Job, shared: &mut Shared) -> Option<Applied> {
     let warns = warns(run, job);
     let mut user = User {
@@ -292,9 +310,10 @@ fn apply(run: &mut Run<'_>, job: &Job, shared: &mut Shared) -> Option<Applied> {
     }
 
     accounts.files.extend(inputs.paths().cloned());
-    accounts
-        .changed
-        .extend((differs && !warns && !run.effects.dry).then(|| change_of(job)));
+    if differs && !warns && !run.effects.dry {
+        accounts.changed.insert(change_of(job));
+    }
+
     if let Some(first) = errors.first()
         && errors.iter().all(UserError::is_missing_object)
         && run.may_follow(
@@ -318,19 +337,31 @@ fn apply(run: &mut Run<'_>, job: &Job, shared: &mut Shared) -> Option<Applied> {
         is_outdated: false,
     };
 
-    // Rules that depend on its classes may close other ways in, so the classes wait until its keys log in.
+    record_or_postpone(run, &mut applied, database, shared.sshd.as_mut(), warns);
+    Some(applied)
+}
+
+/// Records the success of a rule, or arranges for it to be applied again after any later change of the run.
+fn record_or_postpone(
+    run: &mut Run<'_>,
+    applied: &mut Applied,
+    database: Option<Database>,
+    sshd: Option<&mut Sshd>,
+    warns: bool,
+) {
+    // Rules that depend on the classes of this rule may close other ways in, so the classes wait until its keys log in.
     let has_classes = ["define", "elsedefine"]
         .iter()
-        .any(|name| job.rule.attrs.get(name).is_some());
-    let is_blocked = database
-        .filter(|_| has_classes && applied.errors.is_empty())
-        .is_some_and(|database| !conclusion::diagnose(run, &database, shared.sshd.as_mut(), &mut applied).is_empty());
+        .any(|name| applied.job.rule.attrs.get(name).is_some());
+    let is_blocked = has_classes
+        && applied.errors.is_empty()
+        && database.is_some_and(|database| !conclusion::diagnose(run, &database, sshd, applied).is_empty());
+
     if is_blocked || applied.errors.iter().any(UserError::may_clear) {
         applied.inputs.activity = Some(conclusion::activity(run));
-    } else if applied.errors.is_empty() && !(differs && warns) {
-        record_success(run, job, differs);
+    } else if applied.errors.is_empty() && !(applied.differs && warns) {
+        record_success(run, &applied.job, applied.differs);
     }
-    Some(applied)
 }
 
 /// Counts a change, and defines the classes. A promise is counted as kept only after its diagnosis.
@@ -356,7 +387,7 @@ impl User<'_, '_> {
         self.errors.push(error);
     }
 
-    /// For a step whose failure does not end the rule.
+    /// Notes the error of a step whose failure does not end the rule.
     fn attempt<T>(&mut self, result: Result<T, UserError>) -> Option<T> {
         result.map_err(|error| self.fail(error)).ok()
     }
@@ -365,8 +396,8 @@ impl User<'_, '_> {
         Database::read(self.run.query.paths)
     }
 
-    /// False in a dry run, and for a rule that only warns.
-    fn changes(&self) -> bool {
+    /// Whether changes are really made. False in a dry run, and for a rule that only warns.
+    fn makes_changes(&self) -> bool {
         !self.warns && !self.run.effects.dry
     }
 
@@ -374,8 +405,11 @@ impl User<'_, '_> {
         self.report_on(format!("user {}", self.job.object), verb, details);
     }
 
-    fn report_on(&mut self, object: String, (done, needed, kind): Verb, details: &str) {
-        (self.differs, self.is_irreversible) = (true, true);
+    fn report_on(&mut self, object: String, verb: Verb, details: &str) {
+        self.differs = true;
+        self.is_irreversible = true;
+
+        let Verb { past, infinitive, kind } = verb;
         let (what, detail) = match details {
             "" => (object.clone(), String::new()),
             _ if kind == ChangeKind::Changed => (format!("{object}: {details}"), details.to_string()),
@@ -385,9 +419,9 @@ impl User<'_, '_> {
         if self.warns {
             effects
                 .report
-                .say(Level::Silent, format_args!("Need to {needed} {what}"));
+                .say(Level::Silent, format_args!("Need to {infinitive} {what}"));
         } else {
-            effects.say_change(format_args!("{done} {what}"), format_args!("{needed} {what}"));
+            effects.say_change(format_args!("{past} {what}"), format_args!("{infinitive} {what}"));
             effects.changed(object, kind, detail);
         }
     }

@@ -41,6 +41,7 @@ pub(super) fn is_name(name: &[u8]) -> bool {
         && !name.iter().all(u8::is_ascii_digit)
 }
 
+/// Parses an attribute, if the rule has it. Fails if `parse` returns `None`.
 fn parsed<T>(
     query: &Query<'_>,
     job: &Job,
@@ -56,6 +57,7 @@ fn parsed<T>(
 /// A variable can give these attributes any value, which must not pass for "false".
 pub(super) fn check_switches(query: &Query<'_>, job: &Job) -> Result<(), UserError> {
     for attribute in ["purgekeys", "purgegroups", "deletehome", "system"] {
+        // A valid Boolean gives the same result with either default.
         let is_boolean = query.flag(job, attribute, true) == query.flag(job, attribute, false);
         parsed(query, job, attribute, |_| is_boolean.then_some(()))?;
     }
@@ -134,7 +136,7 @@ pub(super) struct Attributes {
     comment: Option<BString>,
     /// A hash. It must not reach a message or the arguments of a command.
     pub password: Option<BString>,
-    /// The rule has one, whether it was read or not.
+    /// The rule names a password, whether it was read or not.
     pub has_password: bool,
 }
 
@@ -147,7 +149,7 @@ impl Attributes {
         })
     }
 
-    /// The file of a password may not be there yet.
+    /// As [`Attributes::of`], but does not read the password, whose file may not be there yet.
     pub fn without_password(query: &Query<'_>, job: &Job) -> Result<Attributes, UserError> {
         let field = |value: &BString| {
             let fits = !value.iter().any(|byte| *byte == b':' || byte.is_ascii_control());
@@ -194,21 +196,23 @@ impl Attributes {
         }
 
         self.edit_groups(database, name, account, &mut edit)?;
-        let home_option = if account.is_some() { "--home" } else { "--home-dir" };
-        for (option, what, wanted, current) in [
-            ("--shell", "shell", &self.shell, account.map(|account| &account.shell)),
-            (home_option, "home", &self.home, account.map(|account| &account.home)),
-            (
-                "--comment",
-                "comment",
-                &self.comment,
-                account.map(|account| &account.comment),
-            ),
-        ] {
-            if let Some(wanted) = wanted.as_ref().filter(|wanted| Some(*wanted) != current) {
+
+        let mut set_if_different = |option, what, wanted: &Option<BString>, current: Option<&BString>| {
+            if let Some(wanted) = wanted
+                && Some(wanted) != current
+            {
                 edit.set(option, wanted.clone(), what);
             }
-        }
+        };
+        let home_option = if account.is_some() { "--home" } else { "--home-dir" };
+        set_if_different("--shell", "shell", &self.shell, account.map(|account| &account.shell));
+        set_if_different(home_option, "home", &self.home, account.map(|account| &account.home));
+        set_if_different(
+            "--comment",
+            "comment",
+            &self.comment,
+            account.map(|account| &account.comment),
+        );
         Ok(edit)
     }
 
@@ -232,7 +236,11 @@ impl Attributes {
             wanted.insert(found.name);
         }
 
-        let extra: Vec<&BString> = current.difference(&wanted).filter(|_| self.purge_groups).collect();
+        let extra: Vec<&BString> = if self.purge_groups {
+            current.difference(&wanted).collect()
+        } else {
+            Vec::new()
+        };
         if !missing.is_empty() {
             edit.details
                 .push(format!("added to {}", bstr::join(",", &missing).as_bstr()));
@@ -242,7 +250,9 @@ impl Attributes {
                 .push(format!("removed from {}", bstr::join(",", extra).as_bstr()));
             edit.options.extend(["--groups".into(), bstr::join(",", wanted).into()]);
         } else if !missing.is_empty() {
-            edit.options.extend(account.map(|_| "--append".into()));
+            if account.is_some() {
+                edit.options.push("--append".into());
+            }
             edit.options
                 .extend(["--groups".into(), bstr::join(",", missing).into()]);
         }
