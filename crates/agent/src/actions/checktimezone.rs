@@ -34,10 +34,8 @@ fn work(run: &mut Run<'_>, _: &mut dyn Promises) {
     }
 
     let names = names(&run.query.now);
-    if wanted
-        .iter()
-        .any(|(zone, _)| names.iter().any(|name| name.as_bytes() == zone.as_bytes()))
-    {
+    let is_local_zone = |zone: &BString| names.iter().any(|name| name.as_bytes() == zone.as_bytes());
+    if wanted.iter().any(|(zone, _)| is_local_zone(zone)) {
         return run.effects.count(Outcome::Kept);
     }
     run.effects.count(Outcome::Failed);
@@ -50,7 +48,7 @@ fn work(run: &mut Run<'_>, _: &mut dyn Promises) {
     ));
 }
 
-/// The abbreviation now, the one in the other half of the year, and the name (`Europe/Oslo`).
+/// The names of the time zone: its current abbreviation, the one in the other half of the year, and the name (`Europe/Oslo`).
 fn names(now: &jiff::Zoned) -> Vec<String> {
     let mut names = vec![now.strftime("%Z").to_string()];
     let half = now.checked_add(jiff::Span::new().weeks(26));

@@ -1,6 +1,10 @@
-//! `shellcommands`: runs commands.
+//! `shellcommands`: runs commands. The *test* of a command is its `unless=`.
+//!
+//! A command is *triggered* if it runs because a change has defined its class. It is then owed until it has succeeded
+//! (`commands/owed`), and it is repeated when a service reverts that change.
 
 use std::collections::{BTreeSet, HashSet};
+use std::io;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -17,7 +21,7 @@ use crate::reporting::event::{ChangeKind, program_of};
 use crate::rules::path_text::absolute_paths;
 use crate::services::ConfigChange;
 use crate::{Action, BytesPath, Job, Level, Outcome, Query, Run, Work};
-use dsau_base::sys::process::{Argv, Command, run_until};
+use dsau_base::sys::process::{self, Argv, Command, run_until};
 use dsau_policy::data::Secret;
 use dsau_policy::{Rule, Section};
 
@@ -43,11 +47,11 @@ fn commands(query: &Query<'_>, rule: &Rule) -> Vec<(BString, BString)> {
         return parts;
     }
 
-    let written_so = query.splits_itself(text.as_bstr());
+    let has_literal_separator = query.splits_itself(text.as_bstr());
     let bad = parts.iter().map(|(part, _)| part).find(|part| {
         let program = part.split(u8::is_ascii_whitespace).next().unwrap_or_default().as_bstr();
         // An absolute path need not be a command: the separator splits `/bin/tar -f host:/file` into two of them.
-        !part.starts_with(b"/") || written_so && !program.as_path().is_file()
+        !part.starts_with(b"/") || (has_literal_separator && !program.as_path().is_file())
     });
     match bad {
         Some(bad) => vec![(query.expand(rule.promiser.as_bstr()), bad.clone())],
@@ -59,6 +63,7 @@ fn commands(query: &Query<'_>, rule: &Rule) -> Vec<(BString, BString)> {
 const DIE: &[u8] = b"cfengine-die";
 
 fn work(run: &mut Run<'_>, job: &Job) {
+    // See `commands` for the second value of a job.
     if !job.other.is_empty() {
         let separator = char::from(run.query.split());
         let pos = &job.rule.pos;
@@ -92,7 +97,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
         | Some(Err(Failed {
             exit: Exit::Status(_), ..
         })) => {}
-        // The test has seen the file as it is now.
+        // The test has seen a file without the change that a dry run has planned, so its success proves nothing.
         Some(Ok(())) if reads_planned => {
             run.would_run(job);
             run.may_follow(job, &job.object, "executed");
@@ -131,12 +136,21 @@ fn work(run: &mut Run<'_>, job: &Job) {
         }
         owed::announce(run, std::slice::from_ref(job));
         // After a withdrawal, the restored rule runs with its own test and secrets.
-        let saved = Some(&command).filter(|_| !owed::needs_policy(&job.rule));
+        let saved = if owed::needs_policy(&job.rule) {
+            None
+        } else {
+            Some(&command)
+        };
         if let Err(error) = run.effects.state.trial.note_command(&job.object, saved, &triggers) {
             run.effects.report.error(error);
         }
     }
 
+    execute(run, job, &command, test, preview, &triggers);
+}
+
+/// Runs a command, shows its output, and concludes its promise. A dry run gets here only for a preview.
+fn execute(run: &mut Run<'_>, job: &Job, command: &Command, test: Option<Test>, preview: bool, triggers: &[BString]) {
     run.effects.reload_after_command();
     let id = |id: Option<u32>| id.map_or_else(|| "-1".to_string(), |id| id.to_string());
     run.effects.report.inform(format_args!(
@@ -148,10 +162,10 @@ fn work(run: &mut Run<'_>, job: &Job) {
     ));
 
     let mark = label(&job.object);
-    let before = run.before_command(&triggers);
+    let before = run.before_command(triggers);
     let report = &mut run.effects.report;
     let mut output = Vec::new();
-    let result = run_until(&command, &mut |line| {
+    let result = run_until(command, &mut |line| {
         if line.contains_str(DIE) {
             return ControlFlow::Break(());
         }
@@ -169,52 +183,19 @@ fn work(run: &mut Run<'_>, job: &Job) {
     if run.effects.dry {
         return;
     }
-    run.note_command_rewrites(&before, job, &triggers);
+    run.note_command_rewrites(&before, job, triggers);
 
-    let limit = command.timeout.map_or(0, |limit| limit.as_secs());
-    let exit = match result {
-        Ok(outcome) => {
-            if outcome.timed_out {
-                run.effects
-                    .report
-                    .error(format_args!("Shellcommand {} timed out after {limit} s", job.object));
-            } else if outcome.status != 0 {
-                run.effects.report.verbose(format_args!(
-                    "Shellcommand {} ended with status {}",
-                    job.object, outcome.status
-                ));
-            }
-
-            let exit = match outcome.status {
-                _ if outcome.timed_out => Some(Exit::Timeout(limit)),
-                0 => None,
-                status => Some(Exit::Status(status)),
-            };
-            let reason = match &exit {
-                // With `elsedefine=`, the status is an answer.
-                Some(exit @ Exit::Status(_)) if test.is_some() || job.rule.attrs.get("elsedefine").is_none() => {
-                    format!(": failed with {exit}")
-                }
-                _ => String::new(),
-            };
-            run.effects
-                .report
-                .inform(format_args!("Finished script {}{reason}", job.object));
-            exit
-        }
-        Err(error) => {
-            let why = why_not_started(&command, &error);
-            run.effects
-                .report
-                .error(format_args!("Couldn't run {}: {why}", job.object));
-            Some(Exit::NotStarted(why))
-        }
-    };
-    if let (None, Some(Err(failed))) = (&exit, test.filter(|_| exit.is_none()).as_ref().map(Test::run)) {
+    let exit = report_end(run, job, command, result, test.is_some());
+    if exit.is_none()
+        && let Some(test) = test
+        && let Err(failed) = test.run()
+    {
         report_test(run, job, "has run, but its test still fails", &failed);
         return owed::conclude(run, job, Some(failed));
     }
 
+    let line = job.object.to_string();
+    let program = program_of(&line);
     match &exit {
         None => run
             .effects
@@ -228,6 +209,46 @@ fn work(run: &mut Run<'_>, job: &Job) {
     let success = exit.is_none();
     owed::conclude(run, job, exit.map(|exit| Failed { exit, output }));
     conclude(run, job, success);
+}
+
+/// Reports how a command has ended. Returns `None` if it has succeeded.
+fn report_end(
+    run: &mut Run<'_>,
+    job: &Job,
+    command: &Command,
+    result: io::Result<process::Outcome>,
+    has_test: bool,
+) -> Option<Exit> {
+    let line = &job.object;
+    let report = &mut run.effects.report;
+    let outcome = match result {
+        Ok(outcome) => outcome,
+        Err(error) => {
+            let why = why_not_started(command, &error);
+            report.error(format_args!("Couldn't run {line}: {why}"));
+            return Some(Exit::NotStarted(why));
+        }
+    };
+
+    let exit = if outcome.timed_out {
+        let limit = command.timeout.map_or(0, |limit| limit.as_secs());
+        report.error(format_args!("Shellcommand {line} timed out after {limit} s"));
+        Some(Exit::Timeout(limit))
+    } else if outcome.status != 0 {
+        report.verbose(format_args!("Shellcommand {line} ended with status {}", outcome.status));
+        Some(Exit::Status(outcome.status))
+    } else {
+        None
+    };
+
+    // With `elsedefine=` and without a test, the status is an answer, not a failure.
+    let is_answer = !has_test && job.rule.attrs.get("elsedefine").is_some();
+    let reason = match &exit {
+        Some(exit @ Exit::Status(_)) if !is_answer => format!(": failed with {exit}"),
+        _ => String::new(),
+    };
+    report.inform(format_args!("Finished script {line}{reason}"));
+    exit
 }
 
 /// After a service has reverted golden files: repeats the commands that their classes have triggered, so that what these have built
@@ -299,8 +320,9 @@ fn owe_loads(run: &mut Run<'_>, rule: &Rule) {
     }
 }
 
-/// For a service that is about to revert these paths: those for which [`repeat_triggered`] will repeat a command get a new time.
-/// `removed` gives those of them that have not existed before.
+/// Called before a service reverts these paths. A path for which [`repeat_triggered`] will repeat a command must get a new modification
+/// time, so that the command sees a change. `removed` returns the paths that the revert removes; for those, the other sources of the
+/// command are touched instead.
 pub(super) fn renewal(
     run: &Run<'_>,
     reverted: &BTreeSet<PathBuf>,
@@ -373,7 +395,7 @@ fn jobs_of(run: &Run<'_>, number: usize) -> Vec<Job> {
 
 /// Returns whether the command has run and succeeded.
 fn repeat(run: &mut Run<'_>, job: &Job) -> bool {
-    // Its promise has reported this error.
+    // The promise of the command has already reported such an error.
     let Ok(command) = prepare(run, job) else { return false };
     if test_line(&run.query, job).is_some_and(|line| Test::of(line, &command).run().is_ok()) {
         owed::conclude(run, job, None);
@@ -413,7 +435,7 @@ fn repeat(run: &mut Run<'_>, job: &Job) -> bool {
     false
 }
 
-/// A list of the policy that the command and its test both name advances in step.
+/// The expanded text of `unless=`. If the command and its test name the same list, the test gets the same element as the command.
 fn test_line(query: &Query<'_>, job: &Job) -> Option<BString> {
     let written = job.rule.attrs.get("unless")?.value.as_bstr();
     let [command, test] = [job.rule.promiser.as_bstr(), written].map(|text| query.current_context().command_text(text));
@@ -464,9 +486,9 @@ fn secrets_of(job: &Job) -> &[(String, Option<Secret>)] {
 
 /// The classes that a triggered command defines trigger further ones.
 fn note_triggers(run: &mut Run<'_>, job: &Job) {
-    let classes = run.query.class_list(job, "define").into_iter();
+    let classes = run.query.class_list(job, "define");
     let triggers = &mut run.effects.state.triggers.classes;
-    triggers.extend(classes.filter(|class| !run.query.has(class)));
+    triggers.extend(classes.into_iter().filter(|class| !run.query.has(class)));
 }
 
 /// `define=` for status 0, otherwise `elsedefine=`, and the promise counts as failed.
@@ -478,10 +500,11 @@ fn conclude(run: &mut Run<'_>, job: &Job, success: bool) {
         run.record(job, Outcome::Repaired);
     } else {
         run.record(job, Outcome::Failed);
-        // With a test, these are the classes of a command that was not needed.
-        let classes = run.query.class_list(job, "elsedefine").into_iter();
-        for class in classes.filter(|_| job.rule.attrs.get("unless").is_none()) {
-            run.define(class.as_bstr());
+        // With a test, `elsedefine=` means that the command was not needed.
+        if job.rule.attrs.get("unless").is_none() {
+            for class in run.query.class_list(job, "elsedefine") {
+                run.define(class.as_bstr());
+            }
         }
     }
 }

@@ -8,6 +8,8 @@ use dsau_policy::Ere;
 use dsau_policy::facts::MEASURES;
 use dsau_transfer::state::{Contact, History, Hosts, Store};
 
+const SECONDS_PER_HOUR: f64 = 3600.0;
+
 /// `FriendStatus(hours)`: reports hosts that were not seen for that time, if it is also more than the average of their
 /// intervals plus two standard deviations. `IgnoreFriendRegex` excludes hosts by name or address.
 pub(super) fn status(run: &mut Run<'_>, args: &[BString]) -> Result<(), String> {
@@ -29,14 +31,15 @@ pub(super) fn status(run: &mut Run<'_>, args: &[BString]) -> Result<(), String> 
     let hosts = read::<Hosts>(run, Hosts::FILE)?;
     let now = run.query.now.timestamp().as_second();
     for (key, contact) in &hosts.seen {
+        // A key is an address after one character, which is `+` if this host makes the connections.
         let address = key.get(1..).unwrap_or_default();
-        let leave = |regex: &Ere| regex.matches(contact.name.as_bytes()) || regex.matches(address.as_bytes());
-        let silent = (now - contact.at) as f64 / 3600.0;
-        if ignored.iter().any(leave) || silent <= hours.max(expected_hours(contact)) {
+        let matches_host = |regex: &Ere| regex.matches(contact.name.as_bytes()) || regex.matches(address.as_bytes());
+        let silent = (now - contact.at) as f64 / SECONDS_PER_HOUR;
+        if ignored.iter().any(matches_host) || silent <= hours.max(expected_hours(contact)) {
             continue;
         }
 
-        let who = if key.starts_with('+') {
+        let complaint = if key.starts_with('+') {
             "has not responded"
         } else {
             "has not connected"
@@ -44,10 +47,10 @@ pub(super) fn status(run: &mut Run<'_>, args: &[BString]) -> Result<(), String> 
         run.effects.report.say(
             Level::Silent,
             format_args!(
-                "Host {} ({address}) {who} for {silent:.2} hours, usually {:.2} +/- {:.2}",
+                "Host {} ({address}) {complaint} for {silent:.2} hours, usually {:.2} +/- {:.2}",
                 contact.name,
-                contact.interval.average / 3600.0,
-                contact.interval.deviation() / 3600.0
+                contact.interval.average / SECONDS_PER_HOUR,
+                contact.interval.deviation() / SECONDS_PER_HOUR
             ),
         );
     }
@@ -56,7 +59,7 @@ pub(super) fn status(run: &mut Run<'_>, args: &[BString]) -> Result<(), String> 
 
 /// Hours between two contacts: the average plus two standard deviations.
 fn expected_hours(contact: &Contact) -> f64 {
-    (contact.interval.average + 2.0 * contact.interval.deviation()) / 3600.0
+    (contact.interval.average + 2.0 * contact.interval.deviation()) / SECONDS_PER_HOUR
 }
 
 /// `ShowState(rootprocs)`: reports a measured value and its average.

@@ -130,6 +130,7 @@ fn unset_state(run: &mut Run<'_>, args: &[BString]) -> Result<(), String> {
     })
 }
 
+/// Changes the file of the persistent classes.
 fn change(run: &mut Run<'_>, change: impl FnOnce(&mut Classes)) -> Result<(), String> {
     let Some(store) = run.effects.state.writable_store().cloned() else {
         return Ok(());

@@ -23,7 +23,7 @@ pub(super) fn variables(run: &mut Run<'_>, values: &[BString]) -> Result<(), Str
     Ok(())
 }
 
-/// `ReturnClasses(…)`: returns those that hold.
+/// `ReturnClasses(…)`: returns those of the classes that are defined to the caller.
 pub(super) fn classes(run: &mut Run<'_>, classes: &[BString]) -> Result<(), String> {
     for class in meant(classes) {
         if is_nothing(class) {

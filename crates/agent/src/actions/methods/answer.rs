@@ -11,22 +11,23 @@ use crate::method_call::spool::SpoolDir;
 use crate::method_call::{bundle, spool};
 use crate::{Job, Outcome, Promises, Run};
 
-/// Recorded calls; with more, none is answered.
+/// The limit of recorded calls. When it is reached, no further call is answered.
 const MAX_ANSWERED: usize = 100_000;
 /// Seconds that the clocks of two hosts may differ.
 const SKEW: i64 = 3600;
-/// Characters of an error that are sent back.
+/// The number of characters of an error that are sent back.
 const MAX_ERROR: usize = 500;
 
 /// Runs a promise whose method is called by other hosts. It is never locked.
-pub fn serve_call(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job, asked: &MethodRule, own: &BStr) {
+pub fn serve_call(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job, rule: &MethodRule, own: &BStr) {
     if !promises.begin_unlocked(run, job) {
         return;
     }
 
     let peers: Vec<BString> = peers::listed(&run.query);
     // The arguments are those of the callers, so lists in the rule do not count.
-    if job.id.1 > 0 || run.effects.called.is_some() {
+    let is_further_expansion = job.id.1 > 0;
+    if is_further_expansion || run.effects.called.is_some() {
         run.effects.left(job);
         return promises.end(run, job);
     }
@@ -40,9 +41,8 @@ pub fn serve_call(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job, ask
         if peers::is_own_name(&run.query, peer) {
             continue;
         }
-        match of_peer(run, job, asked, own, peer) {
-            Ok(()) => {}
-            Err(why) => super::failed(run, job, &why),
+        if let Err(why) = serve_peer(run, job, rule, own, peer) {
+            super::failed(run, job, &why);
         }
         if run.effects.stop.is_some() {
             break;
@@ -51,7 +51,8 @@ pub fn serve_call(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job, ask
     promises.end(run, job);
 }
 
-fn of_peer(run: &mut Run<'_>, job: &Job, asked: &MethodRule, own: &BStr, peer: &BStr) -> Result<(), String> {
+/// Fetches and answers the new calls of one peer. `own` is the name of this host in `server=`.
+fn serve_peer(run: &mut Run<'_>, job: &Job, rule: &MethodRule, own: &BStr, peer: &BStr) -> Result<(), String> {
     let done = if run.effects.dry {
         // In a dry run an unreadable record does no harm.
         results::answered(run).unwrap_or_default()
@@ -60,15 +61,15 @@ fn of_peer(run: &mut Run<'_>, job: &Job, asked: &MethodRule, own: &BStr, peer: &
     };
     let now = run.query.now.timestamp().as_second();
     let dir = peers::left_for(&run.query, own);
-    let fits = |name: &BStr| digest_in(name, asked).is_some_and(|digest| !done.contains_key(digest));
+    let fits = |name: &BStr| digest_in(name, rule).is_some_and(|digest| !done.contains_key(digest));
 
     for (name, content) in peers::calls(run, peer, &dir, &fits)? {
         let refused = |why: &str| format!("call {name} from {peer} rejected: {why}");
         let result = content
             .map_err(|why| refused(&why))
-            .and_then(|bytes| understood(&bytes, name.as_bstr(), asked, own, now).map_err(|why| refused(&why)));
+            .and_then(|bytes| decode_call(&bytes, name.as_bstr(), rule, own, now).map_err(|why| refused(&why)));
         match result {
-            Ok(Some((digest, call))) => answer_call(run, job, asked, peer, &digest, call)?,
+            Ok(Some((digest, call))) => answer_call(run, job, rule, peer, &digest, call)?,
             Ok(None) => {}
             Err(why) => super::failed(run, job, &dsau_base::log::clean(&why)),
         }
@@ -77,30 +78,31 @@ fn of_peer(run: &mut Run<'_>, job: &Job, asked: &MethodRule, own: &BStr, peer: &
 }
 
 /// The digest in the name of a call, if it is one of this method.
-fn digest_in<'n>(name: &'n BStr, asked: &MethodRule) -> Option<&'n str> {
-    let method = asked.name.get(..60).unwrap_or(&asked.name);
+fn digest_in<'n>(name: &'n BStr, rule: &MethodRule) -> Option<&'n str> {
+    // The name of a file has at most this much of the name of the method; see `spool::file_name`.
+    let method = rule.name.get(..60).unwrap_or(&rule.name);
     let (rest, digest) = name.rsplit_once_str("_")?;
     let rest = rest.strip_suffix(method)?;
     let plain = |byte: &u8| byte.is_ascii_alphanumeric() || b".-:_".contains(byte);
     let fits = rest.ends_with(b"_") && rest.iter().all(plain) && bundle::is_digest(digest);
-    std::str::from_utf8(digest).ok().filter(|_| fits)
+    if fits { std::str::from_utf8(digest).ok() } else { None }
 }
 
 /// Decodes a call and checks it; `None`: it is for another method, or has expired.
-fn understood(
+fn decode_call(
     bytes: &[u8],
     name: &BStr,
-    asked: &MethodRule,
+    rule: &MethodRule,
     own: &BStr,
     now: i64,
 ) -> Result<Option<(String, Call)>, String> {
     let digest = bundle::digest(bytes);
-    if digest_in(name, asked) != Some(&digest) {
+    if digest_in(name, rule) != Some(&digest) {
         return Err("digest mismatch".into());
     }
 
     let call = Call::decode(bytes).map_err(|why| why.to_string())?;
-    if call.name != asked.name {
+    if call.name != rule.name {
         return Ok(None);
     }
     if !call.server.eq_ignore_ascii_case(own) {
@@ -119,14 +121,14 @@ fn understood(
 fn answer_call(
     run: &mut Run<'_>,
     job: &Job,
-    asked: &MethodRule,
+    rule: &MethodRule,
     peer: &BStr,
     digest: &str,
     call: Call,
 ) -> Result<(), String> {
     let shown = MethodRule {
         args: call.args.clone(),
-        ..asked.clone()
+        ..rule.clone()
     }
     .shown();
     if run.effects.dry {
@@ -137,7 +139,7 @@ fn answer_call(
     }
 
     let reply_to = BString::from(call.reply_to.to_ascii_lowercase());
-    let to_peer = peers::listed(&run.query).contains(&peers::whole(&run.query, &reply_to));
+    let to_peer = peers::listed(&run.query).contains(&peers::qualified(&run.query, &reply_to));
     if !bundle::is_host(&reply_to) || !to_peer {
         super::failed(
             run,
@@ -158,7 +160,7 @@ fn answer_call(
 
     let until = call.until;
     let file = spool::file_name(&call.client, &call.server, &call.name, digest);
-    let result = execute(run, asked, peer, call);
+    let result = execute(run, rule, peer, call);
     let mut reply = match &result {
         Ok(reply) => reply.clone(),
         Err(why) => Reply {
@@ -166,7 +168,7 @@ fn answer_call(
             ..Reply::default()
         },
     };
-    reply.name = asked.name.clone();
+    reply.name = rule.name.clone();
     reply.call = digest.into();
     reply.until = until;
     spool_dir.put(spool::reply_name(file.as_bstr()).as_bstr(), &reply.encode())?;
@@ -174,6 +176,7 @@ fn answer_call(
     match result {
         Err(why) => super::failed(run, job, &format!("called by {peer}: {why}")),
         Ok(reply) => match reply.figures {
+            // The figures count the kept, repaired and failed promises.
             [_, 0, 0] => run.record(job, Outcome::Kept),
             [_, _, 0] => run.record(job, Outcome::Repaired),
             [_, _, failed] => {
@@ -189,7 +192,7 @@ fn answer_call(
 fn record_call(run: &mut Run<'_>, digest: &str, until: i64) -> Result<(), String> {
     let now = run.query.now.timestamp().as_second();
     let mut fits = false;
-    results::write_down(run, |methods| {
+    results::try_change(run, |methods| {
         methods.answered.retain(|_, until| *until + SKEW >= now);
         fits = methods.answered.len() < MAX_ANSWERED && methods.answered.insert(digest.into(), until).is_none();
     })?;
@@ -201,22 +204,22 @@ fn record_call(run: &mut Run<'_>, digest: &str, until: i64) -> Result<(), String
 }
 
 /// Combines the call with our own rule: from the caller come only the arguments, and those classes that the rule accepts.
-fn execute(run: &mut Run<'_>, asked: &MethodRule, peer: &BStr, call: Call) -> Result<Reply, String> {
+fn execute(run: &mut Run<'_>, rule: &MethodRule, peer: &BStr, call: Call) -> Result<Reply, String> {
     let call = Call {
-        name: asked.name.clone(),
-        file: local::file_of(&run.query, asked),
+        name: rule.name.clone(),
+        file: local::file_of(&run.query, rule),
         time: run.query.now.timestamp().as_second(),
-        until: local::until(run, asked).min(call.until),
+        until: local::until(run, rule).min(call.until),
         client: peer.to_owned(),
         classes: call
             .classes
             .into_iter()
-            .filter(|class| asked.accept.contains(class))
+            .filter(|class| rule.accept.contains(class))
             .collect(),
         args: call.args,
-        chain: local::check_recursion(call.chain, asked)?,
+        chain: local::check_recursion(call.chain, rule)?,
         nonce: local::nonce(run),
-        run_as: asked.run_as.clone(),
+        run_as: rule.run_as.clone(),
         ..Call::default()
     };
     local::execute(run, &call)

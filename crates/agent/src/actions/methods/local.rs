@@ -15,9 +15,9 @@ use dsau_base::sys::process::{self, Argv, Command};
 /// The default time limit in minutes.
 const EXPIRE_AFTER: i64 = 120;
 
-/// `None` in a dry run if `rpc_in` does not exist yet.
-pub(crate) fn call(run: &mut Run<'_>, asked: &MethodRule) -> Result<Option<Reply>, String> {
-    let shown = asked.shown();
+/// Calls the method of a rule, and returns its answer. `None` in a dry run if `rpc_in` does not exist yet.
+pub(crate) fn call(run: &mut Run<'_>, rule: &MethodRule) -> Result<Option<Reply>, String> {
+    let shown = rule.shown();
     if run.effects.dry {
         run.effects.report.inform(format_args!("Need to call method {shown}"));
         if !spool::incoming(run.query.paths).exists() {
@@ -34,20 +34,21 @@ pub(crate) fn call(run: &mut Run<'_>, asked: &MethodRule) -> Result<Option<Reply
         .map(|called| called.chain())
         .unwrap_or_default();
     let call = Call {
-        name: asked.name.clone(),
-        file: file_of(&run.query, asked),
+        name: rule.name.clone(),
+        file: file_of(&run.query, rule),
         time: run.query.now.timestamp().as_second(),
-        until: until(run, asked),
-        classes: asked.send.clone(),
-        args: asked.args.clone(),
-        chain: check_recursion(chain, asked)?,
+        until: until(run, rule),
+        classes: rule.send.clone(),
+        args: rule.args.clone(),
+        chain: check_recursion(chain, rule)?,
         nonce: nonce(run),
-        run_as: asked.run_as.clone(),
+        run_as: rule.run_as.clone(),
         ..Call::default()
     };
     execute(run, &call).map(Some)
 }
 
+/// Passes a call to a new agent through `rpc_in`, and returns the checked answer.
 pub(crate) fn execute(run: &mut Run<'_>, call: &Call) -> Result<Reply, String> {
     let spool_dir = SpoolDir::open(&spool::incoming(run.query.paths), true, None)?;
     let bytes = call.encode();
@@ -68,6 +69,7 @@ pub(crate) fn execute(run: &mut Run<'_>, call: &Call) -> Result<Reply, String> {
     users::note_call(run, &id, true);
     services::note_call(run, id);
     services::publish_rules(run);
+
     let undo = run.effects.state.undo();
     let watched = Watched::lend(&spool_dir, &digest, &undo, run.effects.dry)?;
     let begun = SystemTime::now();
@@ -92,19 +94,19 @@ pub(crate) fn execute(run: &mut Run<'_>, call: &Call) -> Result<Reply, String> {
 }
 
 /// The path of the policy file.
-pub fn file_of(query: &Query<'_>, asked: &MethodRule) -> BString {
+pub fn file_of(query: &Query<'_>, rule: &MethodRule) -> BString {
     use crate::BytesPath;
-    let path = query.machine.modules().join(asked.file.as_path());
+    let path = query.machine.modules().join(rule.file.as_path());
     path.into_os_string().into_encoded_bytes().into()
 }
 
 /// The time limit, in seconds since the epoch; never later than that of the caller.
-pub fn until(run: &Run<'_>, asked: &MethodRule) -> i64 {
+pub fn until(run: &Run<'_>, rule: &MethodRule) -> i64 {
     let setting = run
         .query
         .get("ExpireAfter")
         .and_then(|text| text.to_str().ok()?.trim().parse().ok());
-    let minutes = asked.minutes.or(setting).unwrap_or(EXPIRE_AFTER).clamp(1, 999_999);
+    let minutes = rule.minutes.or(setting).unwrap_or(EXPIRE_AFTER).clamp(1, 999_999);
     let own = jiff::Timestamp::now().as_second() + minutes * 60;
     run.effects
         .called
@@ -113,10 +115,10 @@ pub fn until(run: &Run<'_>, asked: &MethodRule) -> i64 {
 }
 
 /// Refuses a method that calls itself, directly or through others.
-pub(crate) fn check_recursion(chain: Vec<BString>, asked: &MethodRule) -> Result<Vec<BString>, String> {
+pub(crate) fn check_recursion(chain: Vec<BString>, rule: &MethodRule) -> Result<Vec<BString>, String> {
     let way = || bstr::join(" calls ", &chain).to_str_lossy().into_owned();
-    if chain.contains(&asked.name) {
-        return Err(format!("{} calls {}: infinite recursion", way(), asked.name));
+    if chain.contains(&rule.name) {
+        return Err(format!("{} calls {}: infinite recursion", way(), rule.name));
     }
     if chain.len() >= MAX_DEPTH {
         return Err(format!("{}: methods are nested more than {MAX_DEPTH} deep", way()));
@@ -131,6 +133,7 @@ pub fn nonce(run: &mut Run<'_>) -> BString {
     (half() + &half()).into()
 }
 
+/// Runs the agent of the method until it ends, with the options of this run.
 fn start(run: &mut Run<'_>, call: &Call, digest: &str) -> Result<(), String> {
     let mut argv = run.query.options.program.clone();
     if argv.is_empty() {
@@ -171,7 +174,7 @@ fn start(run: &mut Run<'_>, call: &Call, digest: &str) -> Result<(), String> {
     command.timeout = Some(Duration::from_secs(seconds));
 
     let report = &mut run.effects.report;
-    // Its lines have the prefix already.
+    // The called agent has already put the prefix before its lines.
     let outcome = process::run(&command, &mut |line| report.bare(crate::Level::Error, line));
     match outcome {
         Err(error) => Err(format!("it cannot be started: {error}")),

@@ -77,9 +77,8 @@ impl MethodRule {
             return Err(format!("more than {} arguments", bundle::MAX_VALUES));
         }
 
-        let id = |attr, one: fn(&bstr::BStr) -> Result<u32, String>| {
-            let name = query.value(job, attr);
-            name.map(|name| one(name.as_bstr())).transpose()
+        let id = |attr, look_up: fn(&bstr::BStr) -> Result<u32, String>| {
+            query.value(job, attr).map(|name| look_up(name.as_bstr())).transpose()
         };
         let accept = names(query, job, "sendclasses")?;
         let reply_to = query
@@ -113,7 +112,7 @@ impl MethodRule {
         })
     }
 
-    /// For messages.
+    /// The call as messages show it: `Name(arguments)`.
     pub fn shown(&self) -> String {
         let args: Vec<String> = self.args.iter().map(|arg| arg.escape_bytes().to_string()).collect();
         format!("{}({})", self.name, args.join(","))

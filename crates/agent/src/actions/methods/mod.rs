@@ -40,7 +40,7 @@ pub static ACTION: Action = Action {
     ..Action::DEFAULT
 };
 
-/// Calls that lists in the arguments of one rule can make.
+/// The most calls that the lists in the arguments of one rule can make.
 const MAX_CALLS: usize = 1_000;
 
 /// One call for each combination of values, the last argument changing fastest.
@@ -52,17 +52,13 @@ fn expand(query: &Query<'_>, rule: &Rule) -> Vec<(BString, BString)> {
     let mut calls: Vec<Vec<BString>> = vec![Vec::new()];
     for arg in bundle::meant(args) {
         let values = query.iterate(arg.as_bstr());
-        calls = calls
-            .into_iter()
-            .flat_map(|call| {
-                values.iter().map(move |value| {
-                    let mut call = call.clone();
-                    call.push(value.clone());
-                    call
-                })
-            })
-            .take(MAX_CALLS)
-            .collect();
+        let mut longer = Vec::new();
+        for call in &calls {
+            for value in values.iter().take(MAX_CALLS - longer.len()) {
+                longer.push([call.as_slice(), std::slice::from_ref(value)].concat());
+            }
+        }
+        calls = longer;
     }
 
     let name = query.expand(rule.promiser.as_bstr());
@@ -93,15 +89,18 @@ fn all(run: &mut Run<'_>, promises: &mut dyn Promises) {
     }
 }
 
-/// The checks of a call whose arguments were corrected must not judge the changes that it has left.
+/// Forgets the services of earlier calls of a method that the policy calls only with other arguments. Otherwise the checks of a call
+/// whose arguments were corrected would still judge the changes that it has left.
 fn forget_old_arguments(run: &mut Run<'_>) {
     let own = run.agent_id();
     let rules = run.query.rules(Section::Methods);
     let mut calls = BTreeSet::new();
     let mut unknown = Vec::new();
     for (name, args) in rules.iter().flat_map(|rule| expand(&run.query, rule)) {
-        // Another method may set that variable.
-        unknown.extend(args.contains(&b'$').then(|| own.call(&name, &[])));
+        // Another method may set an unexpanded variable, so the arguments are not known yet.
+        if args.contains(&b'$') {
+            unknown.push(own.call(&name, &[]));
+        }
         calls.insert(own.call(&name, &bundle::split(args.as_bstr())));
     }
 
@@ -124,8 +123,8 @@ fn tidy_up(run: &mut Run<'_>, promises: &dyn Promises) {
             continue;
         }
         match spool::SpoolDir::open(&path, false, Some(&mut run.effects.report)) {
-            Ok(room) => {
-                let count = room.sweep(now);
+            Ok(spool_dir) => {
+                let count = spool_dir.sweep(now);
                 if count > 0 {
                     let calls = counted(count, "expired method call");
                     run.effects
@@ -139,8 +138,8 @@ fn tidy_up(run: &mut Run<'_>, promises: &dyn Promises) {
 }
 
 fn call_method(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job) {
-    let asked = match MethodRule::of(&run.query, job) {
-        Ok(asked) => asked,
+    let rule = match MethodRule::of(&run.query, job) {
+        Ok(rule) => rule,
         Err(why) => {
             if promises.begin(run, job) {
                 failed(run, job, &why);
@@ -149,24 +148,25 @@ fn call_method(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job) {
             return;
         }
     };
-    if let MethodServer::Host(host) = &asked.server {
+    if let MethodServer::Host(host) = &rule.server {
         return if peers::is_own_name(&run.query, host.as_bstr()) {
-            answer::serve_call(run, promises, job, &asked, host.as_bstr())
+            answer::serve_call(run, promises, job, &rule, host.as_bstr())
         } else {
-            remote::call_remote(run, promises, job, &asked, host.as_bstr())
+            remote::call_remote(run, promises, job, &rule, host.as_bstr())
         };
     }
 
-    let id = run.agent_id().call(&asked.name, &asked.args);
-    let begin = if users::needs_call(run, &id) {
-        Promises::begin_unlocked
+    let id = run.agent_id().call(&rule.name, &rule.args);
+    let has_begun = if users::needs_call(run, &id) {
+        promises.begin_unlocked(run, job)
     } else {
-        Promises::begin
+        promises.begin(run, job)
     };
-    if !begin(promises, run, job) {
+    if !has_begun {
+        // The call is not due, so its last result counts.
         users::note_call(run, &id, false);
         services::note_call(run, id);
-        if results::has_failed(run, &asked) {
+        if results::has_failed(run, &rule) {
             let text = format_args!(
                 "{}: method {}: its last call failed, and the next is not due yet",
                 job.rule.pos, job.object
@@ -174,87 +174,82 @@ fn call_method(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job) {
             run.effects.report.error(text);
             run.effects.count(Outcome::Failed);
         }
-        return results::recall(run, &asked);
+        return results::recall(run, &rule);
     }
 
-    let result = match asked.server {
+    let result = match rule.server {
         MethodServer::Nowhere => {
             run.effects
                 .report
-                .verbose(format_args!("server=none: method {} is not called", asked.shown()));
+                .verbose(format_args!("server=none: method {} is not called", rule.shown()));
             run.effects.left(job);
             Ok(())
         }
-        MethodServer::Here | MethodServer::Host(_) => call_local(run, job, &asked),
+        MethodServer::Here | MethodServer::Host(_) => call_local(run, job, &rule),
     };
-    results::note_outcome(run, &asked, result.is_err());
+    results::note_outcome(run, &rule, result.is_err());
     if let Err(why) = result {
         failed(run, job, &why);
     }
     promises.end(run, job);
 }
 
-fn call_local(run: &mut Run<'_>, job: &Job, asked: &MethodRule) -> Result<(), String> {
-    match local::call(run, asked)? {
-        Some(reply) => take(run, job, asked, &reply)?,
+fn call_local(run: &mut Run<'_>, job: &Job, rule: &MethodRule) -> Result<(), String> {
+    match local::call(run, rule)? {
+        Some(reply) => take(run, job, rule, &reply)?,
         None => run.record(job, Outcome::Repaired),
     }
     Ok(())
 }
 
 /// Takes variables, classes and the outcome from an answer.
-fn take(run: &mut Run<'_>, job: &Job, asked: &MethodRule, reply: &Reply) -> Result<(), String> {
+fn take(run: &mut Run<'_>, job: &Job, rule: &MethodRule, reply: &Reply) -> Result<(), String> {
     if let Some(error) = &reply.error {
         return Err(dsau_base::log::clean(&error.to_str_lossy()));
     }
-    if reply.values.len() < asked.vars.len() {
+    if reply.values.len() < rule.vars.len() {
         return Err(format!(
             "it returned {} variables, but returnvars= lists {}",
             reply.values.len(),
-            asked.vars.len()
+            rule.vars.len()
         ));
     }
 
-    for class in reply.classes.iter().filter(|class| !asked.classes.contains(class)) {
+    for class in reply.classes.iter().filter(|class| !rule.classes.contains(class)) {
         run.effects
             .report
-            .verbose(format_args!("Class {class} of method {} was not requested", asked.name));
+            .verbose(format_args!("Class {class} of method {} was not requested", rule.name));
     }
 
     let result = results::MethodResult {
-        vars: asked.vars.iter().cloned().zip(reply.values.iter().cloned()).collect(),
+        vars: rule.vars.iter().cloned().zip(reply.values.iter().cloned()).collect(),
         classes: reply
             .classes
             .iter()
-            .filter(|class| asked.classes.contains(class))
+            .filter(|class| rule.classes.contains(class))
             .cloned()
             .collect(),
     };
-    results::remember(run, asked, &result);
-    bind(run, asked, &result);
+    results::remember(run, rule, &result);
+    bind(run, rule, &result);
 
     let [_, repaired, failed] = reply.figures;
     if failed > 0 {
         return Err(format!("{failed} of its promises could not be kept"));
     }
-    run.record(
-        job,
-        match repaired {
-            0 => Outcome::Kept,
-            _ => Outcome::Repaired,
-        },
-    );
+    let outcome = if repaired > 0 { Outcome::Repaired } else { Outcome::Kept };
+    run.record(job, outcome);
     Ok(())
 }
 
 /// Sets `$(Name.var)` and `Name_class`. References in a returned value are never expanded.
-fn bind(run: &mut Run<'_>, asked: &MethodRule, given: &results::MethodResult) {
-    for (var, value) in &given.vars {
-        let name = format!("{}.{var}", asked.name);
+fn bind(run: &mut Run<'_>, rule: &MethodRule, result: &results::MethodResult) {
+    for (var, value) in &result.vars {
+        let name = format!("{}.{var}", rule.name);
         run.set(name, inert(value, false));
     }
-    for class in &given.classes {
-        let class = BString::from(format!("{}_{class}", asked.name));
+    for class in &result.classes {
+        let class = BString::from(format!("{}_{class}", rule.name));
         run.define(class.as_bstr());
     }
 }

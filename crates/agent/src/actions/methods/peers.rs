@@ -12,27 +12,30 @@ use crate::{BytesPath, Query, Run};
 use dsau_base::hosts::HostName;
 use dsau_transfer::fsx::{Entry, Kind, Select, Source, SourceError};
 
-/// Files that are fetched from one host for one rule in a run.
+/// The most files that are fetched from one host for one rule in a run.
 pub const AT_ONCE: usize = 64;
 
 /// The name of a file, and its content or an error.
 pub(crate) type Fetched = (BString, Result<Vec<u8>, String>);
 
-/// In lower case, with a domain. Invalid names are left out.
+/// The hosts of `MethodPeers`, each as [`qualified`] returns it. Invalid names are left out.
 pub fn listed(query: &Query<'_>) -> Vec<BString> {
     let words = query.list("MethodPeers");
     words
         .iter()
-        .map(|word| whole(query, word))
+        .map(|word| qualified(query, word))
         .filter(|host| bundle::is_host(host))
         .collect()
 }
 
-/// In lower case; a name without a domain gets that of this host.
-pub fn whole(query: &Query<'_>, host: &[u8]) -> BString {
+/// The name in lower case. A name without a domain gets that of this host.
+pub fn qualified(query: &Query<'_>, host: &[u8]) -> BString {
     let mut name = BString::from(host.trim().to_ascii_lowercase());
     let domain = HostName::new(&query.machine.host().full).domain();
-    if let (Some(domain), false) = (domain, name.contains_str(".") || name.contains_str(":")) {
+    if let Some(domain) = domain
+        && !name.contains_str(".")
+        && !name.contains_str(":")
+    {
         name.push(b'.');
         name.extend_from_slice(domain.to_ascii_lowercase().as_bytes());
     }
@@ -42,7 +45,7 @@ pub fn whole(query: &Query<'_>, host: &[u8]) -> BString {
 pub fn is_own_name(query: &Query<'_>, host: &BStr) -> bool {
     let own = query.machine.host();
     let address = host.to_str().ok().and_then(|text| text.parse().ok());
-    whole(query, host) == own_name(query)
+    qualified(query, host) == own_name(query)
         || host.eq_ignore_ascii_case(own.short.as_bytes())
         || own.interfaces.iter().any(|one| Some(one.address) == address)
 }
@@ -66,7 +69,7 @@ pub(crate) fn calls(
     // With a slash at its end, because a server grants access to the directory and not to those above it.
     let dir = &dir.join("");
     let found = ask(run, peer, |source| {
-        let entries = source.manifest(dir, &below())?;
+        let entries = source.manifest(dir, &direct_children())?;
         if let Some((_, why)) = source.unread().first() {
             return Err(SourceError::Refused(format!("some remote files cannot be read: {why}")));
         }
@@ -99,13 +102,14 @@ pub(crate) fn fetch_file(run: &mut Run<'_>, peer: &BStr, dir: &Path, name: &BStr
     }
 }
 
-fn below() -> Select {
+fn direct_children() -> Select {
     Select {
         recurse: 1,
         ..Select::default()
     }
 }
 
+/// Calls `ask` with a connection to the cfservd of a peer.
 fn ask<T>(
     run: &mut Run<'_>,
     peer: &BStr,

@@ -17,37 +17,38 @@ const EXPIRE_AFTER: i64 = 24 * 60;
 /// Seconds that a call waits at most: 7 days. The called host remembers the calls that it has answered for the same time.
 pub const MAX_WAIT: i64 = 7 * 24 * 3600;
 
-pub fn call_remote(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job, asked: &MethodRule, host: &BStr) {
-    let waiting = results::waiting(run, &asked.key).filter(|waiting| waiting.server.as_bytes() == host.as_bytes());
+/// Publishes a new call, or looks for the answer to the pending one. Until the answer arrives, the last result counts.
+pub fn call_remote(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job, rule: &MethodRule, host: &BStr) {
+    let waiting = results::waiting(run, &rule.key).filter(|waiting| waiting.server.as_bytes() == host.as_bytes());
     // The lock begins with the answer, not with the call.
     let begun = match waiting {
         Some(_) => promises.begin_unlocked(run, job),
         None => promises.begin(run, job),
     };
     if !begun {
-        return results::recall(run, asked);
+        return results::recall(run, rule);
     }
     run.effects.stays_due(job);
 
     let result = allowed(run, host).and_then(|()| match &waiting {
-        Some(waiting) => fetch(run, asked, host, waiting),
-        None => publish_call(run, asked, host).map(|()| None),
+        Some(waiting) => fetch(run, rule, host, waiting),
+        None => publish_call(run, rule, host).map(|()| None),
     });
     let result = match result {
         Ok(Some(reply)) => {
             if run.query.options.uses_locks() {
                 let now = run.query.now.timestamp().as_second();
-                run.effects.state.record(asked.key.clone(), now, Durability::Synced);
+                run.effects.state.record(rule.key.clone(), now, Durability::Synced);
             }
-            super::take(run, job, asked, &reply).map_err(|why| format!("{host}: {why}"))
+            super::take(run, job, rule, &reply).map_err(|why| format!("{host}: {why}"))
         }
         Ok(None) => {
-            results::recall(run, asked);
+            results::recall(run, rule);
             run.effects.left(job);
             Ok(())
         }
         Err(why) => {
-            results::recall(run, asked);
+            results::recall(run, rule);
             Err(why)
         }
     };
@@ -63,7 +64,7 @@ fn allowed(run: &Run<'_>, host: &BStr) -> Result<(), String> {
             "a method cannot call a method on another host ({host}): the answer would arrive after the caller has exited"
         ));
     }
-    if peers::listed(&run.query).contains(&peers::whole(&run.query, host)) {
+    if peers::listed(&run.query).contains(&peers::qualified(&run.query, host)) {
         Ok(())
     } else {
         Err(format!("{host} is not listed in MethodPeers"))
@@ -71,8 +72,8 @@ fn allowed(run: &Run<'_>, host: &BStr) -> Result<(), String> {
 }
 
 /// Writes the call for the host to fetch.
-fn publish_call(run: &mut Run<'_>, asked: &MethodRule, host: &BStr) -> Result<(), String> {
-    let shown = asked.shown();
+fn publish_call(run: &mut Run<'_>, rule: &MethodRule, host: &BStr) -> Result<(), String> {
+    let shown = rule.shown();
     if run.effects.dry {
         let text = format!("Need to call method {shown} on {host}");
         run.effects.report.say(crate::Level::Silent, text);
@@ -80,20 +81,20 @@ fn publish_call(run: &mut Run<'_>, asked: &MethodRule, host: &BStr) -> Result<()
     }
 
     let now = run.query.now.timestamp().as_second();
-    let minutes = asked.minutes.unwrap_or(EXPIRE_AFTER).min(MAX_WAIT / 60);
+    let minutes = rule.minutes.unwrap_or(EXPIRE_AFTER).min(MAX_WAIT / 60);
     let client = peers::own_name(&run.query);
     let call = Call {
-        name: asked.name.clone(),
-        file: asked.file.clone(),
+        name: rule.name.clone(),
+        file: rule.file.clone(),
         time: now,
         until: now + minutes * 60,
-        reply_to: asked.reply_to.clone().unwrap_or_else(|| client.clone()),
+        reply_to: rule.reply_to.clone().unwrap_or_else(|| client.clone()),
         client,
         server: host.to_owned(),
-        classes: asked.send.clone(),
-        args: asked.args.clone(),
+        classes: rule.send.clone(),
+        args: rule.args.clone(),
         nonce: super::local::nonce(run),
-        // The called host decides.
+        // The called host decides as whom the method runs.
         run_as: RunAs::default(),
         chain: Vec::new(),
     };
@@ -116,12 +117,12 @@ fn publish_call(run: &mut Run<'_>, asked: &MethodRule, host: &BStr) -> Result<()
         reply_to: call.reply_to.to_string(),
         until: call.until,
     };
-    results::write_down(run, |methods| {
+    results::try_change(run, |methods| {
         methods.waiting.retain(|_, waiting| waiting.until + MAX_WAIT > now);
-        methods.waiting.insert(asked.key.clone(), waiting);
+        methods.waiting.insert(rule.key.clone(), waiting);
     })?;
     if let Err(why) = spool_dir.put(name.as_bstr(), &bytes) {
-        forget(run, asked)?;
+        forget(run, rule)?;
         return Err(why);
     }
     run.effects.report.inform(format_args!(
@@ -130,16 +131,16 @@ fn publish_call(run: &mut Run<'_>, asked: &MethodRule, host: &BStr) -> Result<()
     Ok(())
 }
 
-/// `None`: the answer is not there yet.
-fn fetch(run: &mut Run<'_>, asked: &MethodRule, host: &BStr, waiting: &PendingCall) -> Result<Option<Reply>, String> {
-    let shown = asked.shown();
+/// Fetches the answer to a pending call. `None` if it is not there yet.
+fn fetch(run: &mut Run<'_>, rule: &MethodRule, host: &BStr, waiting: &PendingCall) -> Result<Option<Reply>, String> {
+    let shown = rule.shown();
     if run.effects.dry {
         let text = format!("Need to fetch the answer from {host} for method {shown}");
         run.effects.report.say(crate::Level::Silent, text);
         return Ok(None);
     }
     if waiting.until < run.query.now.timestamp().as_second() {
-        forget(run, asked)?;
+        forget(run, rule)?;
         take_back(&run.query, host, waiting);
         return Err(format!("{host} did not answer in time (expireafter=)"));
     }
@@ -154,12 +155,12 @@ fn fetch(run: &mut Run<'_>, asked: &MethodRule, host: &BStr, waiting: &PendingCa
     };
 
     let reply = Reply::decode(&bytes).map_err(|why| format!("answer from {host} rejected: {why}"))?;
-    if reply.call != waiting.digest || reply.name != asked.name {
+    if reply.call != waiting.digest || reply.name != rule.name {
         return Err(format!("answer from {host} rejected: it belongs to another call"));
     }
 
     // Forgotten first, so that an answer is never taken twice.
-    forget(run, asked)?;
+    forget(run, rule)?;
     take_back(&run.query, host, waiting);
     run.effects
         .report
@@ -167,9 +168,9 @@ fn fetch(run: &mut Run<'_>, asked: &MethodRule, host: &BStr, waiting: &PendingCa
     Ok(Some(reply))
 }
 
-fn forget(run: &mut Run<'_>, asked: &MethodRule) -> Result<(), String> {
-    results::write_down(run, |methods| {
-        methods.waiting.remove(&asked.key);
+fn forget(run: &mut Run<'_>, rule: &MethodRule) -> Result<(), String> {
+    results::try_change(run, |methods| {
+        methods.waiting.remove(&rule.key);
     })
 }
 

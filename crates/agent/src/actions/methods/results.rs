@@ -12,7 +12,7 @@ use dsau_transfer::state::key_of;
 
 /// Seconds after which a result is dropped: 90 days.
 const FORGET: i64 = 90 * 24 * 3600;
-/// The most results, the newest ones: changing arguments would fill the disk.
+/// Only this many of the newest results are kept. Otherwise calls with changing arguments would fill the disk.
 const MAX_RESULTS: usize = 10_000;
 /// The most bytes of results.
 const MAX_BYTES: usize = 16 << 20;
@@ -66,6 +66,8 @@ impl Methods {
     fn add(&mut self, key: &str, kept: StoredResult, now: i64) {
         self.given.insert(key.to_string(), kept);
         self.given.retain(|_, kept| kept.at > now - FORGET);
+
+        // The newest first.
         let mut ages: Vec<(i64, usize, &String)> = self
             .given
             .iter()
@@ -87,10 +89,13 @@ impl Methods {
 
 impl StoredResult {
     fn new(given: &MethodResult, at: i64) -> StoredResult {
-        let vars = given.vars.iter();
         StoredResult {
             at,
-            vars: vars.map(|(name, value)| (key_of(name), key_of(value))).collect(),
+            vars: given
+                .vars
+                .iter()
+                .map(|(name, value)| (key_of(name), key_of(value)))
+                .collect(),
             classes: given.classes.iter().map(|class| key_of(class)).collect(),
         }
     }
@@ -103,55 +108,56 @@ impl StoredResult {
             .sum()
     }
 
-    /// Only what the rule still names.
-    fn given(&self, asked: &MethodRule) -> MethodResult {
+    /// The stored variables and classes that the rule still names.
+    fn requested_by(&self, rule: &MethodRule) -> MethodResult {
         let bytes = |text: &String| BString::from(Vec::unescape_bytes(text));
         let vars = self.vars.iter().map(|(name, value)| (bytes(name), bytes(value)));
         MethodResult {
-            vars: vars.filter(|(name, _)| asked.vars.contains(name)).collect(),
+            vars: vars.filter(|(name, _)| rule.vars.contains(name)).collect(),
             classes: self
                 .classes
                 .iter()
                 .map(bytes)
-                .filter(|class| asked.classes.contains(class))
+                .filter(|class| rule.classes.contains(class))
                 .collect(),
         }
     }
 }
 
-pub fn remember(run: &mut Run<'_>, asked: &MethodRule, given: &MethodResult) {
+pub fn remember(run: &mut Run<'_>, rule: &MethodRule, given: &MethodResult) {
     let now = run.query.now.timestamp().as_second();
     change(run, |methods| {
-        methods.add(&asked.key, StoredResult::new(given, now), now)
+        methods.add(&rule.key, StoredResult::new(given, now), now)
     });
 }
 
 /// Sets variables and classes of the last result.
-pub fn recall(run: &mut Run<'_>, asked: &MethodRule) {
+pub fn recall(run: &mut Run<'_>, rule: &MethodRule) {
     let Some(store) = run.effects.state.store().cloned() else {
         return;
     };
     if let Ok((methods, _)) = store.read::<Methods>(Methods::FILE)
-        && let Some(kept) = methods.given.get(&asked.key)
+        && let Some(kept) = methods.given.get(&rule.key)
     {
-        super::bind(run, asked, &kept.given(asked));
+        super::bind(run, rule, &kept.requested_by(rule));
     }
 }
 
-pub fn has_failed(run: &Run<'_>, asked: &MethodRule) -> bool {
+pub fn has_failed(run: &Run<'_>, rule: &MethodRule) -> bool {
     let read = run
         .effects
         .state
         .store()
         .and_then(|store| store.read::<Methods>(Methods::FILE).ok());
-    read.is_some_and(|(methods, _)| methods.failed.contains(&asked.key))
+    read.is_some_and(|(methods, _)| methods.failed.contains(&rule.key))
 }
 
-pub fn note_outcome(run: &mut Run<'_>, asked: &MethodRule, is_failure: bool) {
-    if has_failed(run, asked) != is_failure {
+/// Records whether the last call has failed. The file is written only if that changes.
+pub fn note_outcome(run: &mut Run<'_>, rule: &MethodRule, is_failure: bool) {
+    if has_failed(run, rule) != is_failure {
         change(run, |methods| {
-            if !methods.failed.remove(&asked.key) && methods.failed.len() < MAX_RESULTS {
-                methods.failed.insert(asked.key.clone());
+            if !methods.failed.remove(&rule.key) && methods.failed.len() < MAX_RESULTS {
+                methods.failed.insert(rule.key.clone());
             }
         });
     }
@@ -170,12 +176,12 @@ pub(crate) fn answered(run: &Run<'_>) -> Result<BTreeMap<String, i64>, String> {
     Ok(methods.answered)
 }
 
-/// As [`write_down`]; an error is only reported.
+/// As [`try_change`]; an error is only reported.
 fn change(run: &mut Run<'_>, change: impl FnOnce(&mut Methods)) {
     if run.effects.state.writable_store().is_none() {
         return;
     }
-    if let Err(why) = write_down(run, change) {
+    if let Err(why) = try_change(run, change) {
         run.effects
             .report
             .error(format_args!("Cannot record the results of methods: {why}"));
@@ -183,7 +189,7 @@ fn change(run: &mut Run<'_>, change: impl FnOnce(&mut Methods)) {
 }
 
 /// Changes the file. After an error the call must not run.
-pub(crate) fn write_down(run: &mut Run<'_>, change: impl FnOnce(&mut Methods)) -> Result<(), String> {
+pub(crate) fn try_change(run: &mut Run<'_>, change: impl FnOnce(&mut Methods)) -> Result<(), String> {
     let store = run
         .effects
         .state

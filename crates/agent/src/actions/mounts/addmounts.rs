@@ -7,7 +7,7 @@ use bstr::{BString, ByteSlice};
 
 use super::fstab_file::{self, FstabFile};
 use super::model::{self, WantedMount};
-use super::tell;
+use super::report_change;
 use super::time_limit;
 use crate::{Action, BadAttr, Job, Outcome, Query, Run, Work};
 use dsau_base::sys::mount_table::Mounts;
@@ -53,13 +53,14 @@ fn work(run: &mut Run<'_>, job: &Job) {
 fn add_mount(run: &mut Run<'_>, want: &WantedMount) -> Result<Outcome, String> {
     let target = &want.entry.target;
     let mounts = Mounts::read().map_err(|error| format!("cannot read the mount table: {error}"))?;
-    let mut tab = FstabFile::read(run)
+    let mut fstab = FstabFile::read(run)
         .map_err(|error| format!("cannot access {}: {error}", fstab_file::path(&run.query).display()))?;
-    let made = mount_point(run, target, &mounts)
+    let made = ensure_mount_point(run, target, &mounts)
         .map_err(|error| format!("cannot create the mount point {target}: {error}"))?;
-    let changed = line(run, want, &mut tab)?;
-    tab.save(run)
-        .map_err(|error| format!("cannot save {}: {error}", tab.shown()))?;
+    let changed = ensure_line(run, want, &mut fstab)?;
+    fstab
+        .save(run)
+        .map_err(|error| format!("cannot save {}: {error}", fstab.shown()))?;
     Ok(if changed || made {
         Outcome::Repaired
     } else {
@@ -67,16 +68,15 @@ fn add_mount(run: &mut Run<'_>, want: &WantedMount) -> Result<Outcome, String> {
     })
 }
 
-/// Adds the line of a file system, or changes its type and options to those of the policy. True: it changed. The error is
-/// that another file system has its place.
-pub(crate) fn line(run: &mut Run<'_>, want: &WantedMount, tab: &mut FstabFile) -> Result<bool, String> {
+/// Adds the line of a file system, or changes its type and options to those of the policy. Returns whether the table has changed.
+/// Fails if the table has another file system on that mount point.
+pub(crate) fn ensure_line(run: &mut Run<'_>, want: &WantedMount, fstab: &mut FstabFile) -> Result<bool, String> {
     let entry = &want.entry;
-    let shown = tab.shown();
-    let there = tab.table.entries().find(|(_, known)| known.target == entry.target);
-    let Some((at, known)) = there else {
+    let shown = fstab.shown();
+    let Some((index, known)) = fstab.table.entries().find(|(_, known)| known.target == entry.target) else {
         let what = format!("file system {} on {} to {shown}", entry.source, entry.target);
-        tell(run, "add", "Adding", what);
-        tab.table.add(entry);
+        report_change(run, "add", "Adding", what);
+        fstab.table.add(entry);
         return Ok(true);
     };
 
@@ -88,8 +88,12 @@ pub(crate) fn line(run: &mut Run<'_>, want: &WantedMount, tab: &mut FstabFile) -
     }
 
     // Where the policy says nothing, a line keeps what the administrator wrote.
-    let kind = if want.kind_stated { &entry.kind } else { &known.kind };
-    let options = if want.stated { &entry.options } else { &known.options };
+    let kind = if want.sets_kind { &entry.kind } else { &known.kind };
+    let options = if want.sets_options {
+        &entry.options
+    } else {
+        &known.options
+    };
     if *kind == known.kind && *options == known.options {
         return Ok(false);
     }
@@ -98,13 +102,13 @@ pub(crate) fn line(run: &mut Run<'_>, want: &WantedMount, tab: &mut FstabFile) -
         "{} in {shown} from {} {} to {} {options}",
         entry.target, known.kind, known.options, kind
     );
-    tell(run, "change", "Changing", what);
-    tab.table.change(at, kind, options);
+    report_change(run, "change", "Changing", what);
+    fstab.table.change(index, kind, options);
     Ok(true)
 }
 
-/// Makes a mount point and its parents. True: it was missing.
-pub fn mount_point(run: &mut Run<'_>, target: &BString, mounts: &Mounts) -> io::Result<bool> {
+/// Makes a mount point and its parents. Returns whether it was missing.
+pub fn ensure_mount_point(run: &mut Run<'_>, target: &BString, mounts: &Mounts) -> io::Result<bool> {
     // What is mounted there exists, even if its server does not answer.
     if mounts.at(target).is_some() {
         return Ok(false);
@@ -117,14 +121,15 @@ pub fn mount_point(run: &mut Run<'_>, target: &BString, mounts: &Mounts) -> io::
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(error),
     }
-    tell(run, "make", "Making", format_args!("the mount point {target}"));
+    report_change(run, "make", "Making", format_args!("the mount point {target}"));
     if !run.effects.dry {
         make(&path)?;
     }
     Ok(true)
 }
 
-/// Not in the undo log: a revert leaves mounts alone, and would hang on the mount point of a dead server.
+/// The directory is not recorded in the undo log: a revert leaves mounts alone, and would hang on the mount point of a dead
+/// server.
 fn make(path: &Path) -> io::Result<()> {
     let clean: std::path::PathBuf = path.components().collect();
     let made = time_limit::within(time_limit::LOOK, move || {

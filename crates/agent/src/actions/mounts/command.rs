@@ -10,27 +10,31 @@ use crate::Query;
 use dsau_base::sys::process::{self, Argv, Command};
 
 /// The default of `TimeOut` for one file system.
-const USUAL: Duration = Duration::from_secs(60);
+const DEFAULT_LIMIT: Duration = Duration::from_secs(60);
 
-/// Added for ending the command, which may hang in the kernel.
+/// How long a command may take to end after its time limit. It may hang in the kernel.
 const GRACE: Duration = Duration::from_secs(5);
 
 pub fn limit(query: &Query<'_>) -> Duration {
     let set = query.get("TimeOut");
     let seconds = set.and_then(|text| text.to_str().ok()?.trim().parse::<u64>().ok());
-    seconds.map_or(USUAL, |seconds| Duration::from_secs(seconds.clamp(3, 600)))
+    seconds.map_or(DEFAULT_LIMIT, |seconds| Duration::from_secs(seconds.clamp(3, 600)))
 }
 
+/// The command that mounts a file system.
 pub fn mounting(entry: &FstabEntry) -> Vec<BString> {
-    let mut words: Vec<BString> = ["/bin/mount", "-t"].map(BString::from).to_vec();
-    words.push(entry.kind.clone());
-    words.push("-o".into());
-    words.push(entry.options.clone());
-    words.extend([entry.source.clone(), entry.target.clone()]);
-    words
+    vec![
+        "/bin/mount".into(),
+        "-t".into(),
+        entry.kind.clone(),
+        "-o".into(),
+        entry.options.clone(),
+        entry.source.clone(),
+        entry.target.clone(),
+    ]
 }
 
-/// `unmountcomm` of the resource file, or umount(8).
+/// The command that unmounts `target`: `unmountcomm` of the resource file, or umount(8). `more` is an option, or empty.
 pub fn unmounting(query: &Query<'_>, target: &BString, more: &str) -> Vec<BString> {
     let mut words = match query.resources.get("unmountcomm") {
         Some(line) => process::split(line),
@@ -59,20 +63,20 @@ pub fn run(words: Vec<BString>, limit: Duration) -> Result<(), CommandError> {
     let mut command = Command::new(Argv::Direct(words));
     command.timeout = Some(limit);
     command.env.push(("LC_ALL".into(), "C".into()));
-    let ran = time_limit::within(limit + GRACE, move || {
-        let mut said: Vec<BString> = Vec::new();
+    let result = time_limit::within(limit + GRACE, move || {
+        let mut output: Vec<BString> = Vec::new();
         let outcome = process::run(&command, &mut |line| {
-            if said.len() < 20 && !line.trim().is_empty() {
-                said.push(line.trim().into());
+            if output.len() < 20 && !line.trim().is_empty() {
+                output.push(line.trim().into());
             }
         });
-        (outcome, BString::from(bstr::join("; ", said)))
+        (outcome, BString::from(bstr::join("; ", output)))
     });
-    match ran {
+    match result {
         None => Err(CommandError::TimedOut(shown, limit)),
         Some((Ok(outcome), _)) if outcome.success() => Ok(()),
         Some((Ok(outcome), _)) if outcome.timed_out => Err(CommandError::TimedOut(shown, limit)),
-        Some((Ok(outcome), said)) => Err(CommandError::Failed(shown, outcome.status, said)),
+        Some((Ok(outcome), output)) => Err(CommandError::Failed(shown, outcome.status, output)),
         Some((Err(error), _)) => Err(CommandError::NotStarted(shown, error)),
     }
 }

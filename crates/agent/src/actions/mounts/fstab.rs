@@ -68,10 +68,9 @@ impl Fstab {
     pub fn entries(&self) -> impl Iterator<Item = (usize, FstabEntry)> + '_ {
         self.lines.iter().enumerate().filter_map(|(at, line)| {
             let mut fields = line.fields();
-            let mut next = || fields.next();
-            let source = next()?;
-            let target = next()?;
-            let kind = next()?;
+            let source = fields.next()?;
+            let target = fields.next()?;
+            let kind = fields.next()?;
             if source.starts_with(b"#") {
                 return None;
             }
@@ -80,7 +79,7 @@ impl Fstab {
                 source: unescape(source),
                 target: mount_point(&unescape(target)),
                 kind: unescape(kind),
-                options: next().map_or_else(|| "defaults".into(), unescape),
+                options: fields.next().map_or_else(|| "defaults".into(), unescape),
             };
             Some((at, entry))
         })
@@ -93,6 +92,9 @@ impl Fstab {
 
     /// Changes type and options; the other fields, the blanks and what follows them stay.
     pub fn change(&mut self, at: usize, kind: &[u8], options: &[u8]) {
+        const TYPE_FIELD: usize = 2;
+        const OPTIONS_FIELD: usize = 3;
+
         let Some(line) = self.lines.get_mut(at) else { return };
         let mut changed = BString::default();
         let mut rest = line.as_slice();
@@ -108,8 +110,8 @@ impl Fstab {
             let end = rest.iter().position(u8::is_ascii_whitespace).unwrap_or(rest.len());
             if end > 0 {
                 match field {
-                    2 => changed.push_str(escape(kind)),
-                    3 => changed.push_str(escape(options)),
+                    TYPE_FIELD => changed.push_str(escape(kind)),
+                    OPTIONS_FIELD => changed.push_str(escape(options)),
                     _ => changed.push_str(&rest[..end]),
                 }
                 field += 1;
@@ -117,14 +119,15 @@ impl Fstab {
             rest = &rest[end..];
         }
 
-        if field == 3 {
+        // The line has ended before its options.
+        if field == OPTIONS_FIELD {
             changed.push_byte(b' ');
             changed.push_str(escape(options));
         }
         *line = changed;
     }
 
-    /// Removes the lines with that source, and gives them.
+    /// Removes the lines with that source, and returns them.
     pub fn remove(&mut self, source: &[u8]) -> Vec<FstabEntry> {
         let gone: Vec<(usize, FstabEntry)> = self.entries().filter(|(_, entry)| entry.source == source).collect();
         for (at, _) in gone.iter().rev() {

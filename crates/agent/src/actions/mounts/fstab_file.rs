@@ -19,8 +19,9 @@ const MAX_BYTES: u64 = 1024 * 1024;
 
 pub struct FstabFile {
     path: PathBuf,
+    /// The content as it was read. `None` if the file does not exist.
     old: Option<Vec<u8>>,
-    /// With the changes of this run.
+    /// The table with the changes of this run.
     pub table: Fstab,
 }
 
@@ -80,11 +81,12 @@ impl FstabFile {
 
         let place = run.effects.place_with_parents(&self.path)?;
         let meta = run.effects.files.look_at(&place)?;
-        let root = nix::unistd::geteuid().is_root();
+        // Only root can give the new file the old owner.
+        let owner_source = if nix::unistd::geteuid().is_root() { meta } else { None };
         let wanted = FileAttributes {
             mode: meta.map_or(0o644, |meta| meta.mode()),
-            uid: meta.filter(|_| root).map(|meta| meta.uid()),
-            gid: meta.filter(|_| root).map(|meta| meta.gid()),
+            uid: owner_source.map(|meta| meta.uid()),
+            gid: owner_source.map(|meta| meta.gid()),
             ..FileAttributes::default()
         };
 

@@ -9,12 +9,12 @@ use std::path::Path;
 use bstr::{BStr, BString, ByteSlice};
 use nix::unistd::{Uid, User};
 
-use super::addmounts::{line, mount_point};
+use super::addmounts::{ensure_line, ensure_mount_point};
 use super::fstab::FstabEntry;
 use super::fstab_file::{self, FstabFile};
 use super::model::{self, WantedMount};
 use super::mountall::{MountState, find, mount_one};
-use super::tell;
+use super::report_change;
 use super::time_limit;
 use crate::action::whole;
 use crate::changes::{At, Operation};
@@ -36,7 +36,7 @@ pub static MAILCHECK: Action = Action {
 /// The mail spool of Linux.
 const SPOOL: &str = "/var/spool/mail";
 
-/// If more boxes than this have no user, and they outnumber those that have, nothing is deleted: then a part of the user
+/// If at least this many boxes have no user, and they outnumber those that have, nothing is deleted: then a part of the user
 /// database cannot be read, perhaps because a directory server is down.
 const TOO_MANY: usize = 3;
 
@@ -61,7 +61,7 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
         return;
     }
     for dir in run.query.list("SpoolDirectories") {
-        let outcome = look_through(run, dir.as_path(), &FileChecks::of(&run.query, "Files")).unwrap_or_else(|why| {
+        let outcome = check_directory(run, dir.as_path(), &FileChecks::of(&run.query, "Files")).unwrap_or_else(|why| {
             run.effects.report.error(why);
             Outcome::Failed
         });
@@ -75,7 +75,7 @@ fn check_mail_server(run: &mut Run<'_>, job: &Job) -> Result<Outcome, String> {
         return Err(format!("{} is not of the form host:/path", job.object));
     };
     if model::is_here(&run.query, host) {
-        return look_through(run, path.as_path(), &FileChecks::of(&run.query, "Mail"));
+        return check_directory(run, path.as_path(), &FileChecks::of(&run.query, "Mail"));
     }
 
     let spool = run
@@ -87,11 +87,11 @@ fn check_mail_server(run: &mut Run<'_>, job: &Job) -> Result<Outcome, String> {
     if !spool.starts_with(b"/") {
         return Err(format!("maildir in the resource file is not an absolute path: {spool}"));
     }
-    from_server(run, job, &spool)
+    mount_spool(run, job, &spool)
 }
 
-/// The spool must be in the file system table and mounted.
-fn from_server(run: &mut Run<'_>, job: &Job, spool: &BString) -> Result<Outcome, String> {
+/// Puts the spool of the mail server into the file system table, and mounts it.
+fn mount_spool(run: &mut Run<'_>, job: &Job, spool: &BString) -> Result<Outcome, String> {
     if run.query.options.off.contains(&"addmounts") {
         run.effects.report.verbose("Mounting is disabled by an option");
         return Ok(Outcome::Kept);
@@ -127,18 +127,19 @@ fn from_server(run: &mut Run<'_>, job: &Job, spool: &BString) -> Result<Outcome,
     }
 
     let target = entry.target.clone();
-    let made = mount_point(run, &target, &mounts)
+    let made = ensure_mount_point(run, &target, &mounts)
         .map_err(|error| format!("cannot create the mount point {target}: {error}"))?;
-    let mut tab = FstabFile::read(run)
+    let mut fstab = FstabFile::read(run)
         .map_err(|error| format!("cannot access {}: {error}", fstab_file::path(&run.query).display()))?;
     let want = WantedMount {
         entry,
-        stated: false,
-        kind_stated: false,
+        sets_options: false,
+        sets_kind: false,
     };
-    let changed = line(run, &want, &mut tab)?;
-    tab.save(run)
-        .map_err(|error| format!("cannot save {}: {error}", tab.shown()))?;
+    let changed = ensure_line(run, &want, &mut fstab)?;
+    fstab
+        .save(run)
+        .map_err(|error| format!("cannot save {}: {error}", fstab.shown()))?;
 
     if found == MountState::Mounted {
         return Ok(if changed || made {
@@ -149,7 +150,7 @@ fn from_server(run: &mut Run<'_>, job: &Job, spool: &BString) -> Result<Outcome,
     }
     if run.effects.dry {
         let what = format!("{} on {}", want.entry.source, want.entry.target);
-        tell(run, "mount", "Mounting", what);
+        report_change(run, "mount", "Mounting", what);
         return Ok(Outcome::Repaired);
     }
     Ok(mount_one(run, &want.entry, &mut HashSet::new()))
@@ -163,10 +164,12 @@ fn has_files(path: &BString) -> bool {
 
 /// What happens to files without a user, and to those with the wrong owner.
 struct FileChecks {
-    delete_nobodys: bool,
-    warn_nobodys: bool,
-    delete_others: bool,
-    warn_others: bool,
+    /// An orphan is a file whose name is not that of a user.
+    delete_orphans: bool,
+    warn_orphans: bool,
+    /// A misowned file does not belong to the user after whom it is named.
+    delete_misowned: bool,
+    warn_misowned: bool,
 }
 
 impl FileChecks {
@@ -174,22 +177,22 @@ impl FileChecks {
     fn of(query: &Query<'_>, what: &str) -> FileChecks {
         let on = |name: &str| query.is_on(&format!("{name}{what}"));
         FileChecks {
-            delete_nobodys: on("DeleteNonUser"),
-            warn_nobodys: on("WarnNonUser"),
-            delete_others: on("DeleteNonOwner"),
-            warn_others: on("WarnNonOwner"),
+            delete_orphans: on("DeleteNonUser"),
+            warn_orphans: on("WarnNonUser"),
+            delete_misowned: on("DeleteNonOwner"),
+            warn_misowned: on("WarnNonOwner"),
         }
     }
 
     fn is_none(&self) -> bool {
-        !(self.delete_nobodys || self.warn_nobodys || self.delete_others || self.warn_others)
+        !(self.delete_orphans || self.warn_orphans || self.delete_misowned || self.warn_misowned)
     }
 }
 
 /// Checks a directory whose files are named after users.
-fn look_through(run: &mut Run<'_>, path: &Path, care: &FileChecks) -> Result<Outcome, String> {
+fn check_directory(run: &mut Run<'_>, path: &Path, checks: &FileChecks) -> Result<Outcome, String> {
     let shown = path.display();
-    if care.is_none() {
+    if checks.is_none() {
         run.effects
             .report
             .verbose(format_args!("No checks are enabled for the files in {shown}"));
@@ -207,10 +210,10 @@ fn look_through(run: &mut Run<'_>, path: &Path, care: &FileChecks) -> Result<Out
     let (dir, names) = listed
         .unwrap_or_else(|| Err(time_limit::no_answer()))
         .map_err(|error| format!("cannot list {shown}: {error}"))?;
-    let mut known = 0;
-    let mut nobodys = Vec::new();
-    let mut others = Vec::new();
 
+    let mut known = 0;
+    let mut orphans = Vec::new();
+    let mut misowned = Vec::new();
     for name in names.iter().map(|name| name.as_bstr()).filter(|name| is_box(name)) {
         let meta = dir
             .look(name)
@@ -224,35 +227,58 @@ fn look_through(run: &mut Run<'_>, path: &Path, care: &FileChecks) -> Result<Out
             Some(uid) => {
                 known += 1;
                 if uid.as_raw() != meta.uid() {
-                    others.push((name, identity(&meta)));
+                    misowned.push((name, identity(&meta)));
                 }
             }
-            None => nobodys.push((name, identity(&meta))),
+            None => orphans.push((name, identity(&meta))),
         }
     }
 
-    let mut outcome = Outcome::Kept;
-    if care.delete_nobodys && nobodys.len() >= TOO_MANY && nobodys.len() > known {
+    if checks.delete_orphans && orphans.len() >= TOO_MANY && orphans.len() > known {
         run.effects.report.error(format_args!(
             "Of the {} files in {shown}, {} match no user name: the user database may be incomplete, so nothing is deleted",
-            nobodys.len() + known,
-            nobodys.len()
+            orphans.len() + known,
+            orphans.len()
         ));
         return Ok(Outcome::Failed);
     }
 
     let groups = [
-        (nobodys, care.delete_nobodys, care.warn_nobodys, "matches no user name"),
-        (
-            others,
-            care.delete_others,
-            care.warn_others,
-            "does not belong to the user it is named after",
-        ),
+        BadFiles {
+            files: orphans,
+            delete: checks.delete_orphans,
+            warn: checks.warn_orphans,
+            fault: "matches no user name",
+        },
+        BadFiles {
+            files: misowned,
+            delete: checks.delete_misowned,
+            warn: checks.warn_misowned,
+            fault: "does not belong to the user it is named after",
+        },
     ];
+    delete_or_warn(run, &dir, path, groups)
+}
 
-    for (names, delete, warn, what) in groups {
-        for (name, seen) in names {
+/// Files with the same fault, and what is to be done about them.
+struct BadFiles<'a> {
+    files: Vec<(&'a BStr, FileIdentity)>,
+    delete: bool,
+    warn: bool,
+    fault: &'static str,
+}
+
+fn delete_or_warn(run: &mut Run<'_>, dir: &Dir, path: &Path, groups: [BadFiles<'_>; 2]) -> Result<Outcome, String> {
+    let shown = path.display();
+    let mut outcome = Outcome::Kept;
+    for BadFiles {
+        files,
+        delete,
+        warn,
+        fault,
+    } in groups
+    {
+        for (name, seen) in files {
             // The file may have been replaced since it was checked.
             let same = |meta: Meta| identity(&meta) == seen;
             if delete && !dir.look(name).is_ok_and(|meta| meta.is_some_and(same)) {
@@ -260,9 +286,8 @@ fn look_through(run: &mut Run<'_>, path: &Path, care: &FileChecks) -> Result<Out
                     .report
                     .inform(format_args!("{shown}/{name} was replaced during the check; skipped"));
             } else if delete {
-                tell(run, "delete", "Deleting", format_args!("{shown}/{name}, which {what}"));
+                report_change(run, "delete", "Deleting", format_args!("{shown}/{name}, which {fault}"));
                 outcome = Outcome::Repaired;
-                let dir = &dir;
                 let path = &path.join(name.as_path());
                 let at = At { dir, name, path };
                 run.effects
@@ -271,25 +296,27 @@ fn look_through(run: &mut Run<'_>, path: &Path, care: &FileChecks) -> Result<Out
             } else if warn {
                 run.effects
                     .report
-                    .say(Level::Silent, format_args!("{shown}/{name} {what}"));
+                    .say(Level::Silent, format_args!("{shown}/{name} {fault}"));
             }
         }
     }
 
     if outcome == Outcome::Repaired {
         run.effects
-            .sync_directory(&dir)
+            .sync_directory(dir)
             .map_err(|error| format!("cannot write {shown}: {error}"))?;
     }
     Ok(outcome)
 }
 
-/// Tells a file from a later one with the same name and inode number.
-fn identity(meta: &Meta) -> ((u64, u64), u32, i128) {
+/// Inode, owner and modification time. They tell a file from a later one with the same name and inode number.
+type FileIdentity = ((u64, u64), u32, i128);
+
+fn identity(meta: &Meta) -> FileIdentity {
     (meta.inode(), meta.uid(), meta.mtime())
 }
 
-/// Lock files and hidden files are no mailboxes.
+/// Lock files and hidden files are not mailboxes.
 fn is_box(name: &BStr) -> bool {
     !name.starts_with(b".") && !name.ends_with(b".lock")
 }

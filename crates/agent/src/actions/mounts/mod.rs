@@ -32,7 +32,7 @@ pub use mountall::{MOUNTALL, MOUNTINFO};
 pub use unmount::UNMOUNT;
 
 /// Reports a change: `Adding`, or in a dry run `Need to add`.
-fn tell(run: &mut Run<'_>, need: &str, doing: &str, what: impl Display) {
+fn report_change(run: &mut Run<'_>, need: &str, doing: &str, what: impl Display) {
     run.effects
         .say_change(format_args!("{doing} {what}"), format_args!("{need} {what}"));
 }

@@ -13,9 +13,9 @@ pub struct WantedMount {
     /// The line in the file system table.
     pub entry: FstabEntry,
     /// The policy sets options, so a line with other ones is changed.
-    pub stated: bool,
+    pub sets_options: bool,
     /// The policy sets the type (`nfstype`).
-    pub kind_stated: bool,
+    pub sets_kind: bool,
 }
 
 /// Source and mount point of a rule. For `mountables:` the mount point is the path of the source.
@@ -47,8 +47,8 @@ pub(crate) fn want(query: &Query<'_>, job: &Job) -> Result<Option<WantedMount>, 
     let source = &job.object;
     let target = &job.other;
     let (host, path) = split(source).ok_or_else(|| format!("{source} is not of the form host:/path"))?;
-    let whole = target.starts_with(b"/") && target.as_path().components().all(|part| part.as_os_str() != "..");
-    if !whole || target == "/" {
+    let is_absolute = target.starts_with(b"/") && target.as_path().components().all(|part| part.as_os_str() != "..");
+    if !is_absolute || target == "/" {
         return Err(format!("{target} is not an absolute path; cannot mount {source} there"));
     }
     if source.iter().chain(target.iter()).any(u8::is_ascii_control) {
@@ -70,7 +70,7 @@ pub(crate) fn want(query: &Query<'_>, job: &Job) -> Result<Option<WantedMount>, 
         return Ok(None);
     }
 
-    let (options, stated) = if misc {
+    let (options, sets_options) = if misc {
         misc_options(query, job)
     } else {
         options(query, job)
@@ -89,11 +89,11 @@ pub(crate) fn want(query: &Query<'_>, job: &Job) -> Result<Option<WantedMount>, 
         options,
     };
     // `nfstype` always has a value; the default does not count as set.
-    let kind_stated = entry.kind != "nfs";
+    let sets_kind = entry.kind != "nfs";
     Ok(Some(WantedMount {
         entry,
-        stated,
-        kind_stated,
+        sets_options,
+        sets_kind,
     }))
 }
 
@@ -105,18 +105,16 @@ pub fn kind_of(query: &Query<'_>) -> BString {
         .unwrap_or_else(|| "nfs".into())
 }
 
-/// `mountoptions=`, or those of the resource file, and `readonly=`. True: the policy sets them.
+/// `mountoptions=`, or those of the resource file, and `readonly=`. Also returns whether the policy sets any.
 fn options(query: &Query<'_>, job: &Job) -> (BString, bool) {
     let usual = query.resources.get("mountopts").cloned();
     let own = query.value(job, "mountoptions").or(usual);
-    let stated = own.is_some() || job.rule.attrs.get("readonly").is_some();
-    (
-        combine(own, query.flag(job, "readonly", false).then_some(b"ro")),
-        stated,
-    )
+    let sets_options = own.is_some() || job.rule.attrs.get("readonly").is_some();
+    let read_only = query.flag(job, "readonly", false).then_some(b"ro");
+    (combine(own, read_only), sets_options)
 }
 
-/// `mode=`, or the old words `ro` and `rw`.
+/// As [`options`], for `miscmounts:`, which has `mode=` or the old words `ro` and `rw`.
 fn misc_options(query: &Query<'_>, job: &Job) -> (BString, bool) {
     let usual = query.resources.get("mountopts").cloned();
     let word = match &job.rule.body {
@@ -124,8 +122,8 @@ fn misc_options(query: &Query<'_>, job: &Job) -> (BString, bool) {
         _ => None,
     };
     let mode = query.value(job, "mode").or(word);
-    let stated = usual.is_some() || mode.is_some();
-    (combine(usual, mode.as_ref().map(|mode| mode.as_slice())), stated)
+    let sets_options = usual.is_some() || mode.is_some();
+    (combine(usual, mode.as_ref().map(|mode| mode.as_slice())), sets_options)
 }
 
 /// Joins options: the later one of `ro` and `rw` counts, and none is repeated.
@@ -165,7 +163,7 @@ pub fn binary_servers(query: &Query<'_>) -> Vec<BString> {
     hosts(query, Section::Binservers)
 }
 
-/// In text order.
+/// The host and path of each rule of `mountables:` whose class holds, in the order of the policy.
 pub fn mountables(query: &Query<'_>) -> Vec<(BString, BString)> {
     query
         .rules(Section::Mountables)
@@ -178,7 +176,7 @@ pub fn mountables(query: &Query<'_>) -> Vec<(BString, BString)> {
         .collect()
 }
 
-/// By name or address.
+/// Whether a name or address is that of this machine.
 pub fn is_here(query: &Query<'_>, host: &BStr) -> bool {
     use dsau_policy::World;
     let name = |variable: &str| query.get(variable).unwrap_or_default();
@@ -192,12 +190,14 @@ pub fn is_here(query: &Query<'_>, host: &BStr) -> bool {
     address.is_some_and(|address| address.is_loopback() || query.machine.addresses().contains(&address))
 }
 
-/// A name without a dot is one of our domain.
+/// Compares two host names. A name without a dot is taken to be in the domain of this host.
 pub fn same_host(query: &Query<'_>, a: &[u8], b: &[u8]) -> bool {
     let domain = query.get("domain").map(|domain| query.expand(domain.as_bstr()));
     let full = |name: &[u8]| {
         let mut name = name.to_ascii_lowercase();
-        if let (false, Some(domain)) = (name.contains(&b'.'), &domain) {
+        if let Some(domain) = &domain
+            && !name.contains(&b'.')
+        {
             name.push(b'.');
             name.extend_from_slice(&domain.to_ascii_lowercase());
         }

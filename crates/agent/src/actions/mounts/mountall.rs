@@ -54,9 +54,10 @@ pub fn find(entry: &FstabEntry, mounts: &Mounts) -> MountState {
 }
 
 /// The lines to mount: those of the type `nfstype` and other network file systems, without `noauto`.
-fn entries_to_mount(query: &Query<'_>, tab: &FstabFile) -> Vec<FstabEntry> {
+fn entries_to_mount(query: &Query<'_>, fstab: &FstabFile) -> Vec<FstabEntry> {
     let kind = model::kind_of(query);
-    tab.table
+    fstab
+        .table
         .entries()
         .map(|(_, entry)| entry)
         .filter(|entry| (entry.kind == kind || is_network(&entry.kind)) && model::split(&entry.source).is_some())
@@ -65,8 +66,8 @@ fn entries_to_mount(query: &Query<'_>, tab: &FstabFile) -> Vec<FstabEntry> {
 }
 
 fn mount_all(run: &mut Run<'_>, _: &mut dyn Promises) {
-    let begun = FstabFile::read(run).and_then(|tab| Mounts::read().map(|mounts| (tab, mounts)));
-    let (tab, mounts) = match begun {
+    let begun = FstabFile::read(run).and_then(|fstab| Mounts::read().map(|mounts| (fstab, mounts)));
+    let (fstab, mounts) = match begun {
         Ok(begun) => begun,
         Err(error) => {
             let shown = fstab_file::path(&run.query);
@@ -78,12 +79,12 @@ fn mount_all(run: &mut Run<'_>, _: &mut dyn Promises) {
     };
 
     let mut missing = Vec::new();
-    for entry in entries_to_mount(&run.query, &tab) {
+    for entry in entries_to_mount(&run.query, &fstab) {
         match find(&entry, &mounts) {
             MountState::Mounted => run.effects.count(Outcome::Kept),
             MountState::Missing => missing.push(entry),
             MountState::Other => {
-                taken(run, &entry, &mounts);
+                report_occupied(run, &entry, &mounts);
                 run.effects.count(Outcome::Failed);
             }
         }
@@ -102,7 +103,7 @@ fn mount_all(run: &mut Run<'_>, _: &mut dyn Promises) {
     }
 
     match run.query.resources.get("mountcomm").cloned() {
-        Some(line) => by_command(run, &line, &missing),
+        Some(line) => mount_by_command(run, &line, &missing),
         None => {
             let mut dead = HashSet::new();
             for entry in &missing {
@@ -113,7 +114,7 @@ fn mount_all(run: &mut Run<'_>, _: &mut dyn Promises) {
     }
 }
 
-fn taken(run: &mut Run<'_>, entry: &FstabEntry, mounts: &Mounts) {
+fn report_occupied(run: &mut Run<'_>, entry: &FstabEntry, mounts: &Mounts) {
     if let Some(mount) = mounts.at(&entry.target) {
         run.effects.report.error(format_args!(
             "{} is mounted on {}, where {} is expected; skipped",
@@ -123,7 +124,7 @@ fn taken(run: &mut Run<'_>, entry: &FstabEntry, mounts: &Mounts) {
 }
 
 /// Runs `mountcomm`, which mounts everything, and then looks what is mounted.
-fn by_command(run: &mut Run<'_>, line: &BString, missing: &[FstabEntry]) {
+fn mount_by_command(run: &mut Run<'_>, line: &BString, missing: &[FstabEntry]) {
     run.effects.report.inform(format_args!("Executing {line}"));
     let result = command::run(process::split(line), command::limit(&run.query));
     if let Err(why) = &result {
@@ -133,7 +134,7 @@ fn by_command(run: &mut Run<'_>, line: &BString, missing: &[FstabEntry]) {
     }
     let mounts = Mounts::read().unwrap_or_default();
     for entry in missing {
-        let outcome = arrived(run, entry, &mounts);
+        let outcome = confirm_mounted(run, entry, &mounts);
         run.effects.count(outcome);
     }
 }
@@ -154,7 +155,7 @@ pub fn mount_one(run: &mut Run<'_>, entry: &FstabEntry, dead: &mut HashSet<BStri
     match command::run(command::mounting(entry), command::limit(&run.query)) {
         Ok(()) => {
             let mounts = Mounts::read().unwrap_or_default();
-            arrived(run, entry, &mounts)
+            confirm_mounted(run, entry, &mounts)
         }
         Err(why) => {
             if matches!(why, command::CommandError::TimedOut(..)) {
@@ -168,8 +169,8 @@ pub fn mount_one(run: &mut Run<'_>, entry: &FstabEntry, dead: &mut HashSet<BStri
     }
 }
 
-/// Reports whether a file system is mounted now.
-fn arrived(run: &mut Run<'_>, entry: &FstabEntry, mounts: &Mounts) -> Outcome {
+/// After a mount command: reports whether the file system is mounted.
+fn confirm_mounted(run: &mut Run<'_>, entry: &FstabEntry, mounts: &Mounts) -> Outcome {
     let source = &entry.source;
     let target = &entry.target;
     if find(entry, mounts) == MountState::Mounted {
@@ -208,15 +209,15 @@ fn mount_info(run: &mut Run<'_>, _: &mut dyn Promises) {
     }
 
     match FstabFile::read(run) {
-        Ok(tab) => {
-            for entry in entries_to_mount(&run.query, &tab) {
+        Ok(fstab) => {
+            for entry in entries_to_mount(&run.query, &fstab) {
                 match find(&entry, &mounts) {
                     MountState::Mounted => {}
                     MountState::Missing => run
                         .effects
                         .report
                         .inform(format_args!("{} is not mounted on {}", entry.source, entry.target)),
-                    MountState::Other => taken(run, &entry, &mounts),
+                    MountState::Other => report_occupied(run, &entry, &mounts),
                 }
             }
         }

@@ -76,11 +76,8 @@ pub(crate) fn children_of(run: &mut Run<'_>, from: &BStr) -> Result<PathBuf, Str
             if path.trim_end_with(|c| c == '/').rsplit_str("/").next() != Some(parts[at]) {
                 continue;
             }
-            let whole = parts[at + 1..]
-                .iter()
-                .fold(path.as_path().to_path_buf(), |whole, part| {
-                    whole.join(part.as_bstr().as_path())
-                });
+            let mut whole = path.as_path().to_path_buf();
+            whole.extend(parts[at + 1..].iter().map(|part| part.as_bstr().as_path()));
             let name = BString::from(whole.as_os_str().as_encoded_bytes());
             // A link to the directory itself would be endless.
             if name != from.trim_end_with(|c| c == '/') && is_there(run, &name) {

@@ -7,7 +7,7 @@ use bstr::{BString, ByteSlice};
 use super::fstab_file::{self, FstabFile};
 use super::model;
 use super::time_limit;
-use super::{command, tell};
+use super::{command, report_change};
 use crate::action::whole;
 use crate::{Action, BadAttr, Job, Level, Outcome, Run, Work};
 use dsau_base::sys::mount_table::{Mount, Mounts};
@@ -29,7 +29,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
             .bad_attr(job, &BadAttr(format!("{} is not of the form host:/path", job.object)));
         return run.record(job, Outcome::Failed);
     }
-    match undo(run, job) {
+    match remove_file_system(run, job) {
         Ok(true) => run.record(job, Outcome::Repaired),
         Ok(false) => run.record(job, Outcome::Kept),
         Err(why) => {
@@ -39,15 +39,15 @@ fn work(run: &mut Run<'_>, job: &Job) {
     }
 }
 
-/// False: nothing had to be done. A file system that cannot be unmounted keeps its line and its directory.
-fn undo(run: &mut Run<'_>, job: &Job) -> Result<bool, String> {
+/// Returns whether anything has changed. A file system that cannot be unmounted keeps its line and its directory.
+fn remove_file_system(run: &mut Run<'_>, job: &Job) -> Result<bool, String> {
     let mounts = Mounts::read().map_err(|error| format!("cannot read the mount table: {error}"))?;
-    let mut tab = FstabFile::read(run)
+    let mut fstab = FstabFile::read(run)
         .map_err(|error| format!("cannot access {}: {error}", fstab_file::path(&run.query).display()))?;
     let mut targets: Vec<BString> = Vec::new();
     let mut changed = false;
 
-    // The user could move the mount point away while it is being unmounted.
+    // A FUSE mount of an ordinary user is left alone: that user could move the mount point away while it is being unmounted.
     let ours = |mount: &&Mount| mount.source == job.object && !mount.of_user;
     let mounted = mounts.0.iter().rev().filter(ours);
     for mount in mounted {
@@ -56,7 +56,7 @@ fn undo(run: &mut Run<'_>, job: &Job) -> Result<bool, String> {
         targets.push(mount.target.clone());
     }
 
-    let lines = tab.table.remove(&job.object);
+    let lines = fstab.table.remove(&job.object);
     let listed = |target: &BString| lines.iter().any(|entry| entry.target == *target);
     if !run.query.flag(job, "deletefstab", true) {
         // A line in the table needs its mount point.
@@ -64,10 +64,11 @@ fn undo(run: &mut Run<'_>, job: &Job) -> Result<bool, String> {
     } else if !lines.is_empty() {
         targets.extend(lines.iter().map(|entry| entry.target.clone()));
         changed = true;
-        let what = format!("file system {} from {}", job.object, tab.shown());
-        tell(run, "remove", "Removing", what);
-        tab.save(run)
-            .map_err(|error| format!("cannot save {}: {error}", tab.shown()))?;
+        let what = format!("file system {} from {}", job.object, fstab.shown());
+        report_change(run, "remove", "Removing", what);
+        fstab
+            .save(run)
+            .map_err(|error| format!("cannot save {}: {error}", fstab.shown()))?;
     }
 
     if run.query.flag(job, "deletedir", true) {
@@ -100,12 +101,12 @@ fn unmount(run: &mut Run<'_>, source: &BString, target: &BString, force: bool) -
     }
 
     result.map_err(|why| format!("cannot unmount {source} from {target}: {why}"))?;
-    let still = Mounts::read().unwrap_or_default();
-    if still
+    let mounts = Mounts::read().unwrap_or_default();
+    let is_still_mounted = mounts
         .0
         .iter()
-        .any(|mount| mount.source == *source && mount.target == *target && !mount.of_user)
-    {
+        .any(|mount| mount.source == *source && mount.target == *target && !mount.of_user);
+    if is_still_mounted {
         return Err(format!("{source} is still mounted on {target}"));
     }
 
@@ -115,11 +116,11 @@ fn unmount(run: &mut Run<'_>, source: &BString, target: &BString, force: bool) -
     Ok(())
 }
 
-/// Removes a mount point if it is empty.
+/// Removes a mount point if it is empty, and returns whether it did.
 fn remove(run: &mut Run<'_>, target: &BString) -> Result<bool, String> {
     let path = fstab_file::as_path(target);
-    let there = time_limit::look(&path).is_ok_and(|meta| meta.is_dir());
-    if !there || path == Path::new("/") {
+    let is_directory = time_limit::look(&path).is_ok_and(|meta| meta.is_dir());
+    if !is_directory || path == Path::new("/") {
         return Ok(false);
     }
     if run.effects.dry {

@@ -9,7 +9,7 @@ use nix::net::if_::InterfaceFlags;
 
 use dsau_base::sys::process::{self, Argv, Command};
 
-/// For one call of ip(8).
+/// The time limit for one call of ip(8).
 const LIMIT: Duration = Duration::from_secs(10);
 
 const IP: &[&str] = &["/sbin/ip", "/usr/sbin/ip", "/bin/ip", "/usr/bin/ip"];
@@ -25,21 +25,22 @@ pub struct Address {
 }
 
 impl Address {
-    /// Without the label.
+    /// The name of the interface without the label.
     fn device(&self) -> &str {
         self.interface.split(':').next().unwrap_or_default()
     }
 
-    fn form(&self) -> String {
+    /// The address with its prefix length, as in `192.0.2.1/24`.
+    fn cidr(&self) -> String {
         format!("{}/{}", self.ip, u32::from(self.mask).count_ones())
     }
 
     fn add(&self) -> Result<(), String> {
-        let form = self.form();
-        let cast = self.broadcast.map(|cast| cast.to_string());
-        let mut words = vec!["address", "add", form.as_str()];
-        if let Some(cast) = &cast {
-            words.extend(["broadcast", cast]);
+        let cidr = self.cidr();
+        let broadcast = self.broadcast.map(|broadcast| broadcast.to_string());
+        let mut words = vec!["address", "add", cidr.as_str()];
+        if let Some(broadcast) = &broadcast {
+            words.extend(["broadcast", broadcast]);
         }
         words.extend(["dev", self.device()]);
         if self.interface.contains(':') {
@@ -49,7 +50,7 @@ impl Address {
     }
 
     fn delete(&self) -> Result<(), String> {
-        ip(&["address", "del", &self.form(), "dev", self.device()])
+        ip(&["address", "del", &self.cidr(), "dev", self.device()])
     }
 
     fn is_there(&self) -> bool {
@@ -62,20 +63,27 @@ impl Address {
 /// Replaces an address without ever leaving the interface without one, which would remove its routes: a second form of the
 /// address is added first. After an error the old address is restored. The kernel removes further addresses of the same
 /// network with the first one; they are added again.
-pub(crate) fn exchange(old: &Address, mask: Ipv4Addr, cast: Option<Ipv4Addr>, all: &[Address]) -> Result<(), String> {
+pub(crate) fn exchange(
+    old: &Address,
+    mask: Ipv4Addr,
+    broadcast: Option<Ipv4Addr>,
+    all: &[Address],
+) -> Result<(), String> {
     let with = |mask: Ipv4Addr, broadcast: Option<Ipv4Addr>| Address {
         mask,
         broadcast,
         ..old.clone()
     };
-    let new = with(mask, cast);
-    // A host address has no network that others could belong to.
-    let alone = if old.mask == Ipv4Addr::BROADCAST || mask == Ipv4Addr::BROADCAST {
+    let new = with(mask, broadcast);
+
+    // The stand-in is a host address (/32), which has no network that others could belong to. If /32 is the old or the new mask,
+    // it gets /31.
+    let stand_in_mask = if old.mask == Ipv4Addr::BROADCAST || mask == Ipv4Addr::BROADCAST {
         Ipv4Addr::new(255, 255, 255, 254)
     } else {
         Ipv4Addr::BROADCAST
     };
-    let stand_in = with(alone, None);
+    let stand_in = with(stand_in_mask, None);
     stand_in.add()?;
 
     let mut result = old.delete().and_then(|()| {
@@ -93,7 +101,7 @@ pub(crate) fn exchange(old: &Address, mask: Ipv4Addr, cast: Option<Ipv4Addr>, al
         }
     }
 
-    // Without either of them this is the only address of the interface.
+    // If neither the new nor the old address is there, the stand-in is the only address of the interface, and must stay.
     if new.is_there() || old.is_there() {
         stand_in.delete()?;
     }
@@ -111,19 +119,19 @@ pub(crate) fn ip(words: &[&str]) -> Result<(), String> {
     let shown = BString::from(bstr::join(" ", &line));
     let mut command = Command::new(Argv::Direct(line));
     command.timeout = Some(LIMIT);
-    let mut said: Vec<BString> = Vec::new();
-    match process::run(&command, &mut |text| said.push(text.trim().into())) {
+    let mut output: Vec<BString> = Vec::new();
+    match process::run(&command, &mut |text| output.push(text.trim().into())) {
         Ok(outcome) if outcome.success() => Ok(()),
         Ok(outcome) => Err(format!(
             "{shown} exited with status {}: {}",
             outcome.status,
-            bstr::join("; ", said).as_bstr()
+            bstr::join("; ", output).as_bstr()
         )),
         Err(error) => Err(format!("cannot run {shown}: {error}")),
     }
 }
 
-/// Of interfaces that are up.
+/// The IPv4 addresses of the interfaces that are up.
 pub fn addresses() -> Vec<Address> {
     let Ok(all) = getifaddrs() else {
         return Vec::new();
@@ -132,10 +140,11 @@ pub fn addresses() -> Vec<Address> {
     all.filter(|entry| entry.flags.contains(InterfaceFlags::IFF_UP))
         .filter_map(|entry| {
             let v4 = |address: Option<nix::sys::socket::SockaddrStorage>| Some(address?.as_sockaddr_in()?.ip());
+            let can_broadcast = entry.flags.contains(InterfaceFlags::IFF_BROADCAST);
             Some(Address {
                 ip: v4(entry.address)?,
                 mask: v4(entry.netmask)?,
-                broadcast: v4(entry.broadcast).filter(|_| entry.flags.contains(InterfaceFlags::IFF_BROADCAST)),
+                broadcast: if can_broadcast { v4(entry.broadcast) } else { None },
                 loopback: entry.flags.contains(InterfaceFlags::IFF_LOOPBACK),
                 interface: entry.interface_name,
             })
@@ -148,16 +157,24 @@ pub fn routes() -> std::io::Result<Vec<Ipv4Addr>> {
     std::fs::read_to_string("/proc/net/route").map(|text| gateways(&text))
 }
 
+/// Parses `/proc/net/route`, whose addresses and flags are hexadecimal.
 fn gateways(table: &str) -> Vec<Ipv4Addr> {
+    const DESTINATION: usize = 1;
+    const GATEWAY: usize = 2;
+    const FLAGS: usize = 3;
+    const METRIC: usize = 6;
+    const MASK: usize = 7;
+    const RTF_UP: u32 = 1;
+
     let mut found: Vec<(u32, Ipv4Addr)> = table
         .lines()
         .skip(1)
         .filter_map(|line| {
             let fields: Vec<&str> = line.split_whitespace().collect();
             let number = |at: usize| u32::from_str_radix(fields.get(at)?, 16).ok();
-            let default = number(1)? == 0 && number(7)? == 0 && number(3)? & 1 != 0;
-            let metric = fields.get(6)?.parse().ok()?;
-            default.then_some((metric, Ipv4Addr::from(number(2)?.to_ne_bytes())))
+            let is_default = number(DESTINATION)? == 0 && number(MASK)? == 0 && number(FLAGS)? & RTF_UP != 0;
+            let metric = fields.get(METRIC)?.parse().ok()?;
+            is_default.then_some((metric, Ipv4Addr::from(number(GATEWAY)?.to_ne_bytes())))
         })
         .collect();
     found.sort_by_key(|(metric, _)| *metric);

@@ -26,7 +26,7 @@ pub static ACTION: Action = Action {
 /// Set if there was no default route when `netconfig` began.
 const NO_DEFAULT_ROUTE: &str = "no_default_route";
 
-/// For the look-up of a gateway's name.
+/// The time limit for the look-up of a gateway's name.
 const LIMIT: Duration = Duration::from_secs(10);
 
 fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
@@ -51,12 +51,12 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
         }
         run.effects.report.rule = run.rule_switches(&job);
         let done = match job.rule.section {
-            Section::Interfaces => interface(run, &job, &addresses),
+            Section::Interfaces => interface(run, &job, &addresses).map(Some),
             Section::DefaultRoute => match &routes {
-                Ok(routes) => default_route(run, &job.object, routes),
+                Ok(routes) => default_route(run, &job.object, routes).map(Some),
                 Err(error) => Err(format!("cannot read the routes: {error}")),
             },
-            // Done with the interface above.
+            // `usual_interface` has already applied and counted the rule of `broadcast:`.
             _ => Ok(None),
         };
 
@@ -90,7 +90,7 @@ fn usual_interface(run: &mut Run<'_>, addresses: &[Address], broadcast: Option<&
         return;
     };
 
-    // A policy may not set it; then it describes the first interface.
+    // If the policy does not set `netmask`, the variable has the mask of the first interface, which asks for no change.
     let mask = run.query.get("netmask").map(|mask| run.query.expand(mask.as_bstr()));
     let usual = first.map(|first| BString::from(first.mask.to_string()));
     let mask = mask.filter(|mask| Some(mask) != usual.as_ref());
@@ -112,13 +112,14 @@ fn usual_interface(run: &mut Run<'_>, addresses: &[Address], broadcast: Option<&
     }
 }
 
-fn interface(run: &mut Run<'_>, job: &Job, addresses: &[Address]) -> Result<Option<bool>, String> {
+/// Applies a rule of `interfaces:`, and returns whether the interface has changed.
+fn interface(run: &mut Run<'_>, job: &Job, addresses: &[Address]) -> Result<bool, String> {
     let mask = run.query.value(job, "netmask");
     let cast = run.query.value(job, "broadcast");
-    set(run, job.object.as_bstr(), mask.as_ref(), cast.as_ref(), addresses).map(Some)
+    set(run, job.object.as_bstr(), mask.as_ref(), cast.as_ref(), addresses)
 }
 
-/// Sets netmask and broadcast address. False: they were right.
+/// Sets the netmask (`mask`) and the broadcast address (`cast`). Returns whether either has changed.
 fn set(
     run: &mut Run<'_>,
     name: &BStr,
@@ -138,7 +139,7 @@ fn set(
         None => old.mask,
     };
     let cast = match cast {
-        Some(word) => Some(broadcast(word, old.ip, mask)?),
+        Some(word) => Some(parse_broadcast(word, old.ip, mask)?),
         // A new netmask has a new broadcast address.
         None if mask != old.mask => Some(ones(old.ip, mask)),
         None => old.broadcast,
@@ -166,11 +167,11 @@ fn set(
     Ok(true)
 }
 
-/// False: the route was right.
-fn default_route(run: &mut Run<'_>, gateway: &BString, routes: &[Ipv4Addr]) -> Result<Option<bool>, String> {
+/// Sets the default route, and returns whether it has changed.
+fn default_route(run: &mut Run<'_>, gateway: &BString, routes: &[Ipv4Addr]) -> Result<bool, String> {
     let wanted = resolve(gateway)?;
     if routes.first() == Some(&wanted) {
-        return Ok(Some(false));
+        return Ok(false);
     }
 
     let what = match routes.first() {
@@ -181,14 +182,14 @@ fn default_route(run: &mut Run<'_>, gateway: &BString, routes: &[Ipv4Addr]) -> R
         run.effects
             .report
             .say(Level::Silent, format_args!("Need to set {what}"));
-        return Ok(Some(true));
+        return Ok(true);
     }
 
-    // Atomic. The kernel refuses a gateway that it cannot reach.
+    // The replacement is atomic. The kernel refuses a gateway that it cannot reach.
     ip(&["route", "replace", "default", "via", &wanted.to_string()])
         .map_err(|why| format!("the default route is unchanged: {why}"))?;
     run.effects.report.inform(format_args!("Set {what}"));
-    Ok(Some(true))
+    Ok(true)
 }
 
 /// A name is looked up by another thread, with a time limit.
@@ -221,15 +222,19 @@ fn netmask(text: &[u8]) -> Option<Ipv4Addr> {
     let bits = if let Some(digits) = text.strip_prefix("0x").or(text.strip_prefix("0X")) {
         u32::from_str_radix(digits, 16).ok()?
     } else if let Ok(length) = text.trim_start_matches('/').parse::<u32>() {
-        (1..=32).contains(&length).then(|| u32::MAX << (32 - length))?
+        if !(1..=32).contains(&length) {
+            return None;
+        }
+        u32::MAX << (32 - length)
     } else {
         text.parse::<Ipv4Addr>().ok()?.into()
     };
-    (bits != 0 && bits.leading_ones() + bits.trailing_zeros() == 32).then(|| bits.into())
+    let is_contiguous = bits.leading_ones() + bits.trailing_zeros() == 32;
+    (bits != 0 && is_contiguous).then(|| bits.into())
 }
 
 /// `ones`, `zeros`, `zeroes`, or an address.
-fn broadcast(word: &BString, ip: Ipv4Addr, mask: Ipv4Addr) -> Result<Ipv4Addr, String> {
+fn parse_broadcast(word: &BString, ip: Ipv4Addr, mask: Ipv4Addr) -> Result<Ipv4Addr, String> {
     match word.to_ascii_lowercase().as_slice() {
         b"ones" => Ok(ones(ip, mask)),
         b"zeros" | b"zeroes" => Ok((u32::from(ip) & u32::from(mask)).into()),
@@ -268,7 +273,7 @@ mod tests {
     fn broadcast_address_of_a_network() {
         let ip = "10.1.2.3".parse().unwrap();
         let mask = "255.255.254.0".parse().unwrap();
-        let made = |word: &str| broadcast(&word.into(), ip, mask).map(|cast| cast.to_string());
+        let made = |word: &str| parse_broadcast(&word.into(), ip, mask).map(|cast| cast.to_string());
         assert_eq!(made("ones").unwrap(), "10.1.3.255");
         assert_eq!(made("zeroes").unwrap(), "10.1.2.0");
         assert_eq!(made("10.9.9.9").unwrap(), "10.9.9.9");

@@ -55,8 +55,8 @@ impl Count {
         }
     }
 
-    /// The message of cfengine 2 for a wrong count.
-    fn wrong(self, count: usize) -> Option<String> {
+    /// If `count` is wrong: what it should be, as the message of cfengine 2 has it.
+    fn expectation_if_wrong(self, count: usize) -> Option<String> {
         match self {
             Count::Exactly(wanted) if count != wanted => Some(wanted.to_string()),
             Count::AtMost(most) if count > most => Some(format!("<={most}")),
@@ -64,6 +64,17 @@ impl Count {
             _ => None,
         }
     }
+}
+
+/// `action=`
+#[derive(Clone, Copy, PartialEq)]
+enum Response {
+    /// Send the signal, and restart the command if no process is left.
+    Signal,
+    /// Only report the processes.
+    Warn,
+    /// Send the signal and restart the command, but only if the number of processes is wrong.
+    ByMatch,
 }
 
 fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
@@ -146,19 +157,22 @@ fn execute(run: &mut Run<'_>, job: &Job, table: &Table) -> Result<(), String> {
         .query
         .value(job, "action")
         .map_or_else(|| b"signal".to_vec(), |word| word.to_ascii_lowercase());
-    let (warn, by_match) = match action.as_slice() {
-        b"signal" | b"do" => (false, false),
-        b"warn" => (true, false),
-        b"bymatch" => (false, true),
+    let response = match action.as_slice() {
+        b"signal" | b"do" => Response::Signal,
+        b"warn" => Response::Warn,
+        b"bymatch" => Response::ByMatch,
         other => return Err(format!("invalid value for action: '{}'", other.as_bstr())),
     };
 
     // `None` for an unknown signal, as in cfengine 2; `--lint` reports it.
-    let signal = run.query.value(job, "signal");
-    let signal = signal.and_then(|text| policy::signal(text.as_bstr()));
+    let signal = run
+        .query
+        .value(job, "signal")
+        .and_then(|text| policy::signal(text.as_bstr()));
+
     let found = matching(run, job, &ere, table)?;
     let count = found.len();
-    let wrong = wanted.wrong(count);
+    let wrong = wanted.expectation_if_wrong(count);
     if let Some(should) = &wrong {
         run.effects.report.say(
             Level::Silent,
@@ -166,10 +180,14 @@ fn execute(run: &mut Run<'_>, job: &Job, table: &Table) -> Result<(), String> {
         );
     }
 
-    let act = !warn && (!by_match || wrong.is_some());
+    let acts = match response {
+        Response::Signal => true,
+        Response::Warn => false,
+        Response::ByMatch => wrong.is_some(),
+    };
     let mut failed = false;
-    let mut did = false;
-    if warn {
+    let mut has_acted = false;
+    if response == Response::Warn {
         if wrong.is_some() {
             run.effects.left(job);
         }
@@ -178,24 +196,25 @@ fn execute(run: &mut Run<'_>, job: &Job, table: &Table) -> Result<(), String> {
                 .report
                 .say(Level::Silent, format_args!("Process alert: {line}"));
         }
-    } else if act && let Some(signal) = signal {
+    } else if acts && let Some(signal) = signal {
         for (pid, line) in &found {
             failed |= !send(run, job, signal, *pid, line);
-            did = true;
+            has_acted = true;
         }
     }
 
-    let ends = matches!(signal, Some(Signal::SIGKILL | Signal::SIGTERM));
+    let kills = matches!(signal, Some(Signal::SIGKILL | Signal::SIGTERM));
+    let needs_restart = response == Response::ByMatch || count == 0 || kills;
     if let Body::Restart(command) = &job.rule.body
-        && act
-        && if by_match { true } else { count == 0 || ends }
+        && acts
+        && needs_restart
     {
         let command = run.query.expand(command.as_bstr());
         failed |= !restart(run, job, &command)?;
-        did = true;
+        has_acted = true;
     }
 
-    // These depend on matches, not on repairs.
+    // The classes depend on matches, not on repairs.
     let classes = run
         .query
         .class_list(job, if count > 0 { "define" } else { "elsedefine" });
@@ -203,8 +222,10 @@ fn execute(run: &mut Run<'_>, job: &Job, table: &Table) -> Result<(), String> {
         run.record(job, Outcome::Failed);
     } else {
         run.effects
-            .mark(job, if did { Outcome::Repaired } else { Outcome::Kept });
-        run.effects.report.tally.repaired += u64::from(count > 0 && act && signal.is_some());
+            .mark(job, if has_acted { Outcome::Repaired } else { Outcome::Kept });
+        if count > 0 && acts && signal.is_some() {
+            run.effects.report.tally.repaired += 1;
+        }
     }
 
     for class in classes {
@@ -213,7 +234,8 @@ fn execute(run: &mut Run<'_>, job: &Job, table: &Table) -> Result<(), String> {
     Ok(())
 }
 
-/// The expression may match anywhere in the line; `include=` and `exclude=` are parts of it.
+/// The process IDs and lines that a rule matches. The expression may match anywhere in a line; `include=` and `exclude=` name
+/// substrings of the line.
 fn matching(run: &mut Run<'_>, job: &Job, ere: &Ere, table: &Table) -> Result<Vec<(i32, BString)>, String> {
     let include = run.query.values(job, "include");
     let exclude = run.query.values(job, "exclude");
@@ -232,7 +254,7 @@ fn matching(run: &mut Run<'_>, job: &Job, ere: &Ere, table: &Table) -> Result<Ve
     Ok(found)
 }
 
-/// False: the signal could not be sent.
+/// Sends a signal to one process. Returns false if that has failed.
 fn send(run: &mut Run<'_>, job: &Job, signal: Signal, pid: i32, line: &BString) -> bool {
     if pid < FIRST_PID && !(pid == 1 && signal == Signal::SIGHUP) {
         run.effects
@@ -276,7 +298,7 @@ fn send(run: &mut Run<'_>, job: &Job, signal: Signal, pid: i32, line: &BString) 
     }
 }
 
-/// False: the command failed.
+/// Runs the command of `restart`. Returns false if it has failed.
 fn restart(run: &mut Run<'_>, job: &Job, command: &BString) -> Result<bool, String> {
     let shell = match run.query.value(job, "useshell") {
         None => true,
@@ -348,7 +370,7 @@ mod tests {
 
     #[test]
     fn count_is_exact_or_a_limit() {
-        let wrong = |text: &str, count| Count::read(text.into()).unwrap().wrong(count);
+        let wrong = |text: &str, count| Count::read(text.into()).unwrap().expectation_if_wrong(count);
         assert_eq!(wrong("2", 2), None);
         assert_eq!(wrong("2", 1).as_deref(), Some("2"));
         assert_eq!(wrong("<1", 2).as_deref(), Some("<=1"));

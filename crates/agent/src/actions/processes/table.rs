@@ -10,7 +10,7 @@ pub struct Table {
 }
 
 impl Table {
-    /// The process ID is in the column below PID. This process and ps are left out.
+    /// The process ID is in the column `PID`, or else it is the first number of a line. The process `ours` is left out.
     pub fn read(output: &[BString], ours: i32) -> Table {
         let mut lines = output.iter();
         let header: Vec<BString> = lines
@@ -78,10 +78,10 @@ impl Table {
 /// `MM:SS`, `HH:MM:SS` or `D-HH:MM:SS`; in seconds.
 fn processor_time(text: &[u8]) -> Option<i64> {
     let text = text.to_str().ok()?;
-    let (days, rest) = text
-        .split_once('-')
-        .map_or(Ok((0, text)), |(days, rest)| days.parse().map(|days: i64| (days, rest)))
-        .ok()?;
+    let (days, rest) = match text.split_once('-') {
+        Some((days, rest)) => (days.parse::<i64>().ok()?, rest),
+        None => (0, text),
+    };
     let mut seconds = 0;
     for part in rest.split(':') {
         seconds = seconds * 60 + part.parse::<i64>().ok()?;
