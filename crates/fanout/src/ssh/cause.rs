@@ -71,7 +71,7 @@ impl Cause {
 }
 
 impl SshFailure {
-    /// Of an ssh that ended without a message.
+    /// The failure of an ssh that ended without a message.
     pub fn silent(cause: Cause) -> Self {
         SshFailure {
             cause,
@@ -179,20 +179,23 @@ pub fn explain(log: &[u8]) -> Option<SshFailure> {
 
     // A failure to share a connection is not fatal to ssh.
     let noise = |line: &&[u8]| line.starts_with(b"ControlSocket ") || line.starts_with(b"mux_client_");
-    let log: Vec<&[u8]> = log.lines().filter(|line| !noise(line)).collect();
-    let lines: Vec<String> = log
-        .iter()
+    let all_lines: Vec<String> = log
+        .lines()
+        .filter(|line| !noise(line))
         .map(|line| line.to_str_lossy().trim().to_string())
+        .collect();
+    // ssh frames its warnings about host keys with `@`. Those lines can decide the cause, but are not shown.
+    let lines: Vec<&String> = all_lines
+        .iter()
         .filter(|line| !line.is_empty() && !line.starts_with('@'))
         .collect();
 
-    let all: Vec<String> = log.iter().map(|line| line.to_str_lossy().trim().to_string()).collect();
     for (cause, signs) in SIGNS {
-        let matches = |line: &&String| signs.iter().any(|sign| line.contains(sign));
-        if all.iter().any(|line| matches(&line)) {
+        let matches = |line: &str| signs.iter().any(|sign| line.contains(sign));
+        if all_lines.iter().any(|line| matches(line)) {
             let said = lines
                 .iter()
-                .find(matches)
+                .find(|line| matches(line))
                 .or(lines.last())
                 .map(|line| line.trim_start_matches("ssh: ").to_string());
             return Some(SshFailure {
@@ -204,6 +207,6 @@ pub fn explain(log: &[u8]) -> Option<SshFailure> {
 
     lines.last().map(|line| SshFailure {
         cause: Cause::Setup,
-        said: line.clone(),
+        said: line.to_string(),
     })
 }

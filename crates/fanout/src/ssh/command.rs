@@ -68,7 +68,7 @@ pub fn program(variable: &str, name: &str) -> PathBuf {
 pub struct Launch {
     /// Program and arguments.
     pub argv: Vec<OsString>,
-    /// It is an ssh: its own messages can be sent elsewhere (see [`Launch::log_to`]), and status 255 may be its own.
+    /// The program is ssh: its own messages can be sent elsewhere (see [`Launch::log_to`]), and status 255 may be its own.
     pub ssh: bool,
     /// The shared connection to use instead, if connections are shared.
     pub mux: Option<MuxTarget>,
@@ -77,6 +77,15 @@ pub struct Launch {
 }
 
 impl Launch {
+    /// A program other than a connecting ssh: it shares no connection, and its messages stay on standard error.
+    pub(crate) fn plain(argv: Vec<OsString>) -> Launch {
+        Launch {
+            argv,
+            ssh: false,
+            mux: None,
+            env: Vec::new(),
+        }
+    }
     /// The command line with ssh's own messages in a file (`-E`) instead of mixed into the standard error of the remote
     /// command. Otherwise a failure of ssh looks like a remote command that exits with 255.
     pub fn log_to(&self, path: &OsStr) -> Vec<OsString> {
@@ -106,13 +115,14 @@ pub(super) const FAST_CIPHER: &str = "^aes256-gcm@openssh.com";
 /// The first version of ssh that understands `^` in `Ciphers`.
 const PREFERS_SINCE: (u32, u32) = (8, 1);
 
+/// [`FAST_CIPHER`], if this ssh understands it.
 pub(super) fn fast_cipher(program: &std::path::Path) -> Option<&'static str> {
     version(program)
         .filter(|&version| version >= PREFERS_SINCE)
         .map(|_| FAST_CIPHER)
 }
 
-/// ssh refuses it together with `-N`, which starts a control master.
+/// ssh refuses this option together with `-N`, which starts a control master.
 const SESSION_TYPE: &str = "SessionType";
 
 impl Ssh {
@@ -140,12 +150,12 @@ impl Ssh {
     }
 
     pub(crate) fn has_option(&self, key: &str) -> bool {
-        let is = |option: &String| {
+        let sets_key = |option: &String| {
             option
                 .split_once('=')
-                .is_some_and(|(own, _)| own.eq_ignore_ascii_case(key))
+                .is_some_and(|(name, _)| name.eq_ignore_ascii_case(key))
         };
-        self.options.iter().any(is)
+        self.options.iter().any(sets_key)
     }
 
     /// Whether the options ask for something that a session on a shared connection does not have.
@@ -187,11 +197,11 @@ impl Ssh {
             option(more.clone());
         }
 
-        // Only one connection could have a forwarded port that ssh_config names for all hosts.
-        if !["LocalForward", "RemoteForward", "DynamicForward"]
+        // Only one connection could bind a port that ssh_config forwards for all hosts.
+        let forwards_ports = ["LocalForward", "RemoteForward", "DynamicForward"]
             .iter()
-            .any(|key| self.has_option(key))
-        {
+            .any(|key| self.has_option(key));
+        if !forwards_ports {
             option("ClearAllForwardings=yes".into());
         }
         for undo in self.undone(|key| key != SESSION_TYPE) {
@@ -204,13 +214,13 @@ impl Ssh {
         // Notices a dead peer within a minute.
         option("ServerAliveInterval=15".into());
         option("ServerAliveCountMax=3".into());
-        let flags = [("-T", "RequestTTY"), ("-a", "ForwardAgent"), ("-x", "ForwardX11")];
-        argv.extend(
-            flags
-                .iter()
-                .filter(|(_, key)| !self.has_option(key))
-                .map(|(flag, _)| OsString::from(flag)),
-        );
+
+        // Each flag turns off what its option would turn on.
+        for (flag, key) in [("-T", "RequestTTY"), ("-a", "ForwardAgent"), ("-x", "ForwardX11")] {
+            if !self.has_option(key) {
+                argv.push(flag.into());
+            }
+        }
         if let Some(port) = host.port {
             argv.extend([OsString::from("-p"), port.to_string().into()]);
         }
@@ -259,10 +269,5 @@ pub fn local(command: &[OsString]) -> Launch {
         _ => PathBuf::from("/bin/sh"),
     };
     let text = command.join(OsStr::new(" "));
-    Launch {
-        argv: vec![shell.into(), "-c".into(), text],
-        ssh: false,
-        mux: None,
-        env: Vec::new(),
-    }
+    Launch::plain(vec![shell.into(), "-c".into(), text])
 }

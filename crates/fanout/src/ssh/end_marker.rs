@@ -51,13 +51,13 @@ pub struct EndMarkerFilter {
 
 impl EndMarkerFilter {
     /// Passes bytes on that are not part of a marker. At the marker: gives the status in it, and drops what follows.
-    pub fn feed(&mut self, mark: &[u8], bytes: &[u8], give: &mut dyn FnMut(&[u8])) -> Option<u8> {
+    pub fn feed(&mut self, mark: &[u8], bytes: &[u8], output: &mut dyn FnMut(&[u8])) -> Option<u8> {
         if self.held.is_empty() {
-            return self.look(mark, bytes, give);
+            return self.scan(mark, bytes, output);
         }
         let mut all = std::mem::take(&mut self.held);
         all.extend_from_slice(bytes);
-        self.look(mark, &all, give)
+        self.scan(mark, &all, output)
     }
 
     /// What was held back, at the end of the output.
@@ -65,21 +65,20 @@ impl EndMarkerFilter {
         std::mem::take(&mut self.held)
     }
 
-    fn look(&mut self, mark: &[u8], bytes: &[u8], give: &mut dyn FnMut(&[u8])) -> Option<u8> {
+    fn scan(&mut self, mark: &[u8], bytes: &[u8], output: &mut dyn FnMut(&[u8])) -> Option<u8> {
         let mut from = 0;
         while let Some(at) = bytes[from..].find(mark).map(|at| from + at) {
             match status(&bytes[at + mark.len()..]) {
-                Ok(status) => {
-                    pass(&bytes[..at], give);
+                Status::Complete(status) => {
+                    pass(&bytes[..at], output);
                     return Some(status);
                 }
-                // The status is not complete yet.
-                Err(true) => {
-                    pass(&bytes[..at], give);
+                Status::Incomplete => {
+                    pass(&bytes[..at], output);
                     self.held = bytes[at..].to_vec();
                     return None;
                 }
-                Err(false) => from = at + 1,
+                Status::Invalid => from = at + 1,
             }
         }
 
@@ -88,29 +87,38 @@ impl EndMarkerFilter {
         let end = (tail..bytes.len())
             .find(|&at| mark.starts_with(&bytes[at..]))
             .unwrap_or(bytes.len());
-        pass(&bytes[..end], give);
+        pass(&bytes[..end], output);
         self.held = bytes[end..].to_vec();
         None
     }
 }
 
-fn pass(bytes: &[u8], give: &mut dyn FnMut(&[u8])) {
+fn pass(bytes: &[u8], output: &mut dyn FnMut(&[u8])) {
     if !bytes.is_empty() {
-        give(bytes);
+        output(bytes);
     }
 }
 
-/// The status after the marker's text. `Err(true)`: it may not be complete yet.
-fn status(after: &[u8]) -> Result<u8, bool> {
+/// What follows the random text of a marker.
+enum Status {
+    Complete(u8),
+    /// Further bytes may complete the status.
+    Incomplete,
+    /// The text is ordinary output.
+    Invalid,
+}
+
+/// Reads the digits and the full stop after the random text.
+fn status(after: &[u8]) -> Status {
     let digits = after.iter().take_while(|byte| byte.is_ascii_digit()).count();
     match after.get(digits) {
-        None => Err(digits <= 3),
+        None if digits <= 3 => Status::Incomplete,
         Some(b'.') => after[..digits]
             .to_str()
             .ok()
             .and_then(|text| text.parse().ok())
-            .ok_or(false),
-        Some(_) => Err(false),
+            .map_or(Status::Invalid, Status::Complete),
+        _ => Status::Invalid,
     }
 }
 

@@ -7,11 +7,11 @@ use std::sync::{Arc, OnceLock};
 use super::user_config;
 use super::version::version;
 
-/// Options that every version has, and the first version that has the others. An older ssh would refuse them.
+/// The first version of ssh that has an option, its key and its value. An older ssh would refuse the option.
 const OPTIONS: &[((u32, u32), &str, &str)] = &[
-    // Its output would be taken for that of the host.
+    // The output of a `LocalCommand` would be taken for that of the host.
     ((0, 0), "PermitLocalCommand", "no"),
-    // Only one connection could have the device.
+    // Only one connection could have the tunnel device.
     ((0, 0), "Tunnel", "no"),
     ((7, 6), "RemoteCommand", "none"),
     ((8, 7), "SessionType", "default"),
@@ -41,7 +41,7 @@ impl InteractiveSettings {
     }
 }
 
-// What it holds follows from the program, which is compared.
+// The settings follow from the program, which `Ssh` compares itself.
 impl PartialEq for InteractiveSettings {
     fn eq(&self, _: &Self) -> bool {
         true

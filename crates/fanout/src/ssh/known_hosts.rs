@@ -27,6 +27,7 @@ impl PublicKey {
         let kind = words.next()?;
         let blob = words.next()?;
         let bytes = from_base64(blob.as_bytes())?;
+        // The blob begins with the length of the type, and the type.
         let size = usize::try_from(u32::from_be_bytes(bytes.get(..4)?.try_into().ok()?)).ok()?;
         (bytes.get(4..4 + size)? == kind.as_bytes()).then(|| PublicKey {
             kind: kind.to_string(),
@@ -68,7 +69,9 @@ pub fn scanned(output: &str) -> Vec<PublicKey> {
         let key = line
             .split_once(char::is_whitespace)
             .and_then(|(_, key)| PublicKey::parse(key));
-        if let Some(key) = key.filter(|key| !keys.contains(key)) {
+        if let Some(key) = key
+            && !keys.contains(&key)
+        {
             keys.push(key);
         }
     }
@@ -88,13 +91,13 @@ pub struct Pinned(HashSet<Vec<u8>>);
 impl Pinned {
     /// Reads the known_hosts files of the user with this home directory, those of csshsetup and those of the machine.
     pub fn look(home: &Path) -> Self {
-        let own = home.join(".ssh");
-        let groups = fs::read_dir(own.join("dsau/known_hosts.d"))
+        let ssh_dir = home.join(".ssh");
+        let groups = fs::read_dir(ssh_dir.join("dsau/known_hosts.d"))
             .into_iter()
             .flatten()
             .flatten()
             .map(|entry| entry.path());
-        let files = ["known_hosts", "known_hosts2"].map(|name| own.join(name));
+        let files = ["known_hosts", "known_hosts2"].map(|name| ssh_dir.join(name));
         let system = ["ssh_known_hosts", "ssh_known_hosts2"].map(|name| Path::new("/etc/ssh").join(name));
         let mut pinned = Pinned::default();
         for file in files.into_iter().chain(system).chain(groups) {
@@ -105,15 +108,17 @@ impl Pinned {
 
     fn read(&mut self, text: &[u8]) {
         for line in text.lines() {
-            // A marker (`@revoked`, `@cert-authority`).
-            let names = line.fields().next().filter(|word| !word.starts_with_str("@"));
-            self.0.extend(
-                names
-                    .into_iter()
-                    .flat_map(|names| names.split_str(","))
-                    .filter(|name| name.find_byteset(b"#|*?!").is_none())
-                    .map(<[u8]>::to_ascii_lowercase),
-            );
+            let Some(names) = line.fields().next() else {
+                continue;
+            };
+            // Lines with a marker, such as `@revoked` or `@cert-authority`, pin no name.
+            if names.starts_with_str("@") {
+                continue;
+            }
+            let plain_names = names
+                .split_str(",")
+                .filter(|name| name.find_byteset(b"#|*?!").is_none());
+            self.0.extend(plain_names.map(<[u8]>::to_ascii_lowercase));
         }
     }
 

@@ -24,8 +24,9 @@ pub(super) fn has_locked_key() -> bool {
                 .arg(user.dir.join(".ssh").join(name));
             child::output(&mut command, TIMEOUT).is_ok_and(|output| output.stderr.contains_str("passphrase"))
         };
-        let listed = || child::output(Command::new("ssh-add").arg("-l"), TIMEOUT);
-        ["id_ed25519", "id_ecdsa", "id_rsa"].iter().any(is_locked) && !listed().is_ok_and(|keys| keys.status.success())
+        let agent_has_key =
+            || child::output(Command::new("ssh-add").arg("-l"), TIMEOUT).is_ok_and(|keys| keys.status.success());
+        ["id_ed25519", "id_ecdsa", "id_rsa"].iter().any(is_locked) && !agent_has_key()
     });
     *ANSWER
 }

@@ -116,22 +116,23 @@ fn with_hidden_text(command: &[OsString], marker: Option<&EndMarker>, program: &
     // Decoding takes a process. Most commands need none: no login shell changes them within single quotes.
     let plain = bytes.iter().all(|b| (b' '..=b'~').contains(b) && !b"'!\\".contains(b));
     let separator = b"~#|^;,:@+%".iter().copied().find(|b| !bytes.contains(b));
-    let (mut shown, decode, separator) = match separator.filter(|_| plain) {
-        Some(separator) => (bytes.to_vec(), "", separator),
-        None => (encode(bytes), "C=$(printf %b. \"$C\"); C=${C%.}; ", b'~'),
+    let (mut argument, decode, separator) = match separator {
+        Some(separator) if plain => (bytes.to_vec(), "", separator),
+        _ => (encode(bytes), "C=$(printf %b. \"$C\"); C=${C%.}; ", b'~'),
     };
 
+    // `join` is the shell text that puts the command together again. It splits `$1` at the separators, and then restores `$2` and `$3`.
     let mut join = String::from("C=$1; ");
-    if shown.len() <= MAX_HIDDEN {
+    if argument.len() <= MAX_HIDDEN {
         let separator = char::from(separator);
         join = format!(
             "q=$2 g=$3; set -f; IFS=\"{separator}\"; set -- $1; IFS=; C=\"$*\"; unset IFS; set +f; set -- - \"$q\" \"$g\"; "
         );
-        shown = shown.iter().flat_map(|&b| [b, separator as u8]).collect();
+        argument = argument.iter().flat_map(|&b| [b, separator as u8]).collect();
     }
 
     let mut line = format!("exec /bin/sh -c '{join}{decode}{program}' dsau '").into_bytes();
-    line.extend(shown);
+    line.extend(argument);
     line.push(b'\'');
     for word in marker.iter().flat_map(|marker| marker.arguments()) {
         line.push(b' ');

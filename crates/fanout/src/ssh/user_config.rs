@@ -9,6 +9,9 @@ use bstr::{BString, ByteSlice};
 /// How much of a configuration file is read, in bytes.
 const FILE_LIMIT: u64 = 1 << 20;
 
+/// How deeply `Include` lines are followed.
+const MAX_INCLUDE_DEPTH: u32 = 16;
+
 /// The settings that matter here, of ssh_config(5) for this user and this machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UserConfig {
@@ -20,9 +23,9 @@ pub struct UserConfig {
     /// Patterns of the hosts that ssh does not connect to by their plain name (`HostName`, `ProxyJump`, `BindAddress`).
     /// `*`: it may be any host.
     pub indirect: Vec<String>,
-    /// It sets `Ciphers`, or includes a file that may do so.
+    /// The configuration sets `Ciphers`, or includes a file that may do so.
     pub ciphers: bool,
-    /// It makes sessions interactive ones (`RemoteCommand`), or includes a file that may do so.
+    /// The configuration makes sessions interactive (`RemoteCommand`), or includes a file that may do so.
     pub interactive: bool,
     /// The keyword of each `User` and `Port` line, with the patterns of its hosts.
     logins: Vec<(String, Vec<String>)>,
@@ -35,7 +38,7 @@ impl UserConfig {
     pub fn sets(&self, keyword: &str, host: &str) -> bool {
         self.logins
             .iter()
-            .any(|(own, patterns)| own == keyword && selects(patterns, host))
+            .any(|(line_keyword, patterns)| line_keyword == keyword && selects(patterns, host))
     }
 
     /// Whether a section applies to one name of a host, and not to another one.
@@ -48,12 +51,16 @@ impl UserConfig {
     /// Whether ssh would connect to this name and port 22 or the given one, and do nothing else.
     pub fn connects_directly(&self, host: &str) -> bool {
         let host = host.to_lowercase();
-        !self.indirect.iter().any(|pattern| fits(&pattern.to_lowercase(), &host))
+        !self
+            .indirect
+            .iter()
+            .any(|pattern| matches_pattern(&pattern.to_lowercase(), &host))
     }
 }
 
+/// Whether the host matches one of the patterns, and none that is negated with `!`.
 fn selects(patterns: &[String], host: &str) -> bool {
-    let matches = |pattern: &str| fits(&pattern.to_lowercase(), &host.to_lowercase());
+    let matches = |pattern: &str| matches_pattern(&pattern.to_lowercase(), &host.to_lowercase());
     let mut negated = patterns.iter().filter_map(|pattern| pattern.strip_prefix('!'));
     patterns.iter().any(|pattern| matches(pattern)) && !negated.any(matches)
 }
@@ -99,16 +106,16 @@ pub fn read() -> UserConfig {
 #[derive(Clone)]
 struct Scope {
     /// All hosts, without doubt.
-    general: bool,
+    is_general: bool,
     /// Patterns that cover at least those hosts. One that begins with `!` excludes hosts.
-    about: Vec<String>,
+    patterns: Vec<String>,
 }
 
 impl Scope {
     fn all() -> Self {
         Scope {
-            general: true,
-            about: vec!["*".into()],
+            is_general: true,
+            patterns: vec!["*".into()],
         }
     }
 }
@@ -119,11 +126,12 @@ fn read_file(path: &Path, base: &Path, scope: Scope, depth: u32, found: &mut Use
     match opened {
         Ok(_) => scan(&text, path, base, scope, depth, found),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-        Err(_) => note(found, path, 0, UNREADABLE),
+        Err(_) => note_custom_multiplexing(found, path, 0, UNREADABLE),
     }
 }
 
-fn note(found: &mut UserConfig, path: &Path, line: usize, what: &str) {
+/// Records a line because of which connections are left to ssh. A file that cannot be read here may set anything.
+fn note_custom_multiplexing(found: &mut UserConfig, path: &Path, line: usize, what: &str) {
     let unknown = matches!(what, "include" | UNREADABLE);
     found.ciphers |= unknown;
     found.interactive |= unknown;
@@ -133,7 +141,7 @@ fn note(found: &mut UserConfig, path: &Path, line: usize, what: &str) {
 
 /// `scope`: the hosts of the lines before the first Host or Match line.
 fn scan(text: &[u8], path: &Path, base: &Path, mut scope: Scope, depth: u32, found: &mut UserConfig) {
-    let outer = scope.general;
+    let is_file_general = scope.is_general;
     for (number, line) in (1..).zip(text.lines()) {
         let words = words(line);
         let Some((keyword, rest)) = words.split_first() else {
@@ -142,40 +150,44 @@ fn scan(text: &[u8], path: &Path, base: &Path, mut scope: Scope, depth: u32, fou
 
         let keyword = keyword.to_ascii_lowercase();
         if matches!(keyword.as_str(), "user" | "port") {
-            found.logins.push((keyword.clone(), scope.about.clone()));
+            found.logins.push((keyword.clone(), scope.patterns.clone()));
         }
         match keyword.as_str() {
             "host" => {
-                scope.general = outer && rest == ["*"];
-                scope.about = rest.to_vec();
-                found.sections.push(scope.about.clone());
+                scope.is_general = is_file_general && rest == ["*"];
+                scope.patterns = rest.to_vec();
+                found.sections.push(scope.patterns.clone());
             }
             "match" => {
                 // `final all` is every host too, in the second pass of ssh.
                 let words = rest.join(" ").to_ascii_lowercase();
                 scope = Scope::all();
-                scope.general = outer && (words == "all" || words == "final all");
+                scope.is_general = is_file_general && (words == "all" || words == "final all");
                 if let ["host" | "originalhost", patterns, ..] = Vec::from_iter(words.split(' '))[..] {
-                    scope.about = patterns.split(',').map(String::from).collect();
-                    found.sections.push(scope.about.clone());
+                    scope.patterns = patterns.split(',').map(String::from).collect();
+                    found.sections.push(scope.patterns.clone());
                 }
             }
-            special if INDIRECT.contains(&special) => found.indirect.extend(scope.about.iter().cloned()),
+            special if INDIRECT.contains(&special) => found.indirect.extend(scope.patterns.iter().cloned()),
             "remotecommand" | "sessiontype" | "forkafterauthentication" | "stdinnull" => found.interactive = true,
-            "controlmaster" | "controlpath" | "controlpersist" | "setenv" => note(found, path, number, &keyword),
-            "sendenv" if scope.general && !rest.iter().any(|word| word.starts_with('-')) => {
+            "controlmaster" | "controlpath" | "controlpersist" | "setenv" => {
+                note_custom_multiplexing(found, path, number, &keyword)
+            }
+            "sendenv" if scope.is_general && !rest.iter().any(|word| word.starts_with('-')) => {
                 found.send.extend(rest.iter().cloned());
             }
-            "sendenv" => note(found, path, number, &keyword),
+            "sendenv" => note_custom_multiplexing(found, path, number, &keyword),
             "ciphers" => found.ciphers = true,
-            "include" if depth >= 16 => note(found, path, number, &keyword),
+            "include" if depth >= MAX_INCLUDE_DEPTH => note_custom_multiplexing(found, path, number, &keyword),
             "include" => {
                 for word in rest {
                     match included(word, base) {
-                        Some(files) => files
-                            .iter()
-                            .for_each(|file| read_file(file, base, scope.clone(), depth + 1, found)),
-                        None => note(found, path, number, &keyword),
+                        Some(files) => {
+                            for file in files {
+                                read_file(&file, base, scope.clone(), depth + 1, found);
+                            }
+                        }
+                        None => note_custom_multiplexing(found, path, number, &keyword),
                     }
                 }
             }
@@ -184,7 +196,7 @@ fn scan(text: &[u8], path: &Path, base: &Path, mut scope: Scope, depth: u32, fou
     }
 }
 
-/// `keyword value`, `keyword=value`, words in double quotes.
+/// The keyword and the arguments of a line, `keyword value` or `keyword=value`. Double quotes around a word are removed.
 fn words(line: &[u8]) -> Vec<String> {
     let line = line.to_str_lossy();
     let line = line.trim();
@@ -196,17 +208,12 @@ fn words(line: &[u8]) -> Vec<String> {
         .split_once(|c: char| c.is_whitespace() || c == '=')
         .unwrap_or((line, ""));
     let rest = rest.trim_start_matches(|c: char| c.is_whitespace() || c == '=');
-    let mut words: Vec<String> = [keyword]
-        .iter()
+    let arguments = rest.split_whitespace().map(|word| word.trim_matches('"'));
+    std::iter::once(keyword)
+        .chain(arguments)
         .filter(|word| !word.is_empty())
-        .map(ToString::to_string)
-        .collect();
-    words.extend(
-        rest.split_whitespace()
-            .map(|word| word.trim_matches('"').to_string())
-            .filter(|word| !word.is_empty()),
-    );
-    words
+        .map(String::from)
+        .collect()
 }
 
 /// The files that a word after `Include` names. None: only ssh can expand it.
@@ -229,19 +236,21 @@ fn included(word: &str, base: &Path) -> Option<Vec<PathBuf>> {
         return Some(Vec::new());
     };
 
-    let fits = |path: &PathBuf| {
+    let is_included = |path: &PathBuf| {
         path.file_name()
-            .is_some_and(|found| fits(name, &found.to_string_lossy()))
+            .is_some_and(|found| matches_pattern(name, &found.to_string_lossy()))
     };
-    Some(entries.flatten().map(|entry| entry.path()).filter(fits).collect())
+    let paths = entries.flatten().map(|entry| entry.path());
+    Some(paths.filter(is_included).collect())
 }
 
 /// Whether a name matches a pattern of `*` and `?`.
-fn fits(pattern: &str, name: &str) -> bool {
+fn matches_pattern(pattern: &str, name: &str) -> bool {
     let pattern = pattern.as_bytes();
     let name = name.as_bytes();
     let mut p = 0;
     let mut n = 0;
+    // The position of the last `*` in the pattern, and where its match ends in the name.
     let mut star = None;
     while n < name.len() {
         match pattern.get(p) {
@@ -249,11 +258,16 @@ fn fits(pattern: &str, name: &str) -> bool {
                 star = Some((p, n));
                 p += 1;
             }
-            Some(&b) if b == b'?' || b == name[n] => (p, n) = (p + 1, n + 1),
+            Some(&b) if b == b'?' || b == name[n] => {
+                p += 1;
+                n += 1;
+            }
             _ => match star {
                 Some((at, from)) => {
-                    (p, n) = (at + 1, from + 1);
-                    star = Some((at, from + 1));
+                    // The last star takes one more byte.
+                    p = at + 1;
+                    n = from + 1;
+                    star = Some((at, n));
                 }
                 None => return false,
             },
@@ -265,7 +279,11 @@ fn fits(pattern: &str, name: &str) -> bool {
 /// The variables of this process that match a pattern, as `NAME=value`.
 pub fn environment(patterns: &[String]) -> Vec<BString> {
     use std::os::unix::ffi::OsStringExt;
-    let wanted = |name: &std::ffi::OsStr| patterns.iter().any(|pattern| fits(pattern, &name.to_string_lossy()));
+    let wanted = |name: &std::ffi::OsStr| {
+        patterns
+            .iter()
+            .any(|pattern| matches_pattern(pattern, &name.to_string_lossy()))
+    };
     std::env::vars_os()
         .filter(|(name, _)| wanted(name))
         .map(|(name, value)| {
@@ -390,7 +408,7 @@ mod tests {
             ("?", "", false),
             ("*", "", true),
         ] {
-            assert_eq!(fits(pattern, name), yes, "{pattern} {name}");
+            assert_eq!(matches_pattern(pattern, name), yes, "{pattern} {name}");
         }
     }
 }

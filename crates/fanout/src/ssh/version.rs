@@ -4,8 +4,8 @@ use dsau_base::sys::child;
 
 /// The version of an OpenSSH client: `(9, 2)`.
 pub fn version(program: &std::path::Path) -> Option<(u32, u32)> {
-    let told = child::output(std::process::Command::new(program).arg("-V"), child::QUERY_TIMEOUT).ok()?;
-    let text = String::from_utf8_lossy(&told.stderr).into_owned();
+    let output = child::output(std::process::Command::new(program).arg("-V"), child::QUERY_TIMEOUT).ok()?;
+    let text = String::from_utf8_lossy(&output.stderr).into_owned();
     let (_, rest) = text.split_once("OpenSSH_")?;
     let (major, rest) = rest.split_once('.')?;
     let minor: String = rest.chars().take_while(char::is_ascii_digit).collect();

@@ -35,7 +35,9 @@ pub fn exit_all(paths: &Paths) -> io::Result<usize> {
 
         let path = entry.path();
         let exited = exit(&path).is_ok();
-        count += usize::from(exited);
+        if exited {
+            count += 1;
+        }
         // A socket without a master would be in the way of the next one.
         if !exited || !is_alive(&path) {
             match std::fs::remove_file(&path) {
@@ -51,7 +53,7 @@ fn exit(socket: &Path) -> io::Result<()> {
     match ask(socket, &protocol::terminate(1)) {
         Ok(Message::Refused(..)) => Err(io::ErrorKind::PermissionDenied.into()),
         Ok(_) => Ok(()),
-        // It has exited before it could answer.
+        // The master has exited before it could answer.
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
         Err(error) => Err(error),
     }

@@ -58,7 +58,8 @@ impl PendingConnection {
         self.deadline
     }
 
-    /// None: not finished yet. `Some(None)`: it failed or took too long; the thread is left to itself then.
+    /// `None` while the thread is still connecting. `Some(None)` if connecting has failed or taken too long; the thread is not waited
+    /// for.
     pub fn result(&mut self, now: Instant) -> Option<Option<TcpStream>> {
         match self.outcome.try_recv() {
             Ok(connection) => Some(connection.ok()),
@@ -99,9 +100,9 @@ pub fn acknowledge(connection: &TcpStream) {
 pub struct ControlMaster {
     pub process: Process,
     connection: TcpStream,
-    /// Where it makes its socket.
+    /// The path at which ssh makes its socket.
     temporary: PathBuf,
-    /// Where other commands look for it.
+    /// The path at which other commands look for that socket.
     socket: PathBuf,
 }
 
@@ -134,7 +135,7 @@ impl ControlMaster {
         status
     }
 
-    /// Once it is in the background: the path of its socket, and the connection.
+    /// Once ssh is in the background, publishes its socket. Returns the path of the socket, and the connection.
     pub fn ready(&mut self) -> Option<(PathBuf, TcpStream)> {
         if !self.exit_status()?.success() {
             return None;
@@ -159,8 +160,8 @@ fn publish_socket(temporary: &Path, socket: &Path, is_alive: impl Fn(&Path) -> b
         return temporary.to_path_buf();
     }
     if is_alive(temporary) {
-        // Another master has taken the path in between. Its ssh will remove this temporary path when ours exits, so it needs
-        // a new one.
+        // Another master has taken `socket` in between, and the exchange has moved its socket to `temporary`. Our ssh removes that path
+        // when it exits, so the other socket needs a new one.
         let _ = rename(
             temporary,
             &ControlMaster::temporary_socket(socket),

@@ -109,8 +109,8 @@ impl MultiplexOptions {
     /// Makes the directory of the sockets. `forced` ignores the multiplexing settings of the user's ssh configuration.
     pub fn prepare(paths: &Paths, seconds: u32, forced: bool) -> Result<Self, NoMultiplexing> {
         let config = user_config::read();
-        if let (Some(own), false) = (&config.custom_multiplexing, forced) {
-            return Err(NoMultiplexing::Configured(own.to_string()));
+        if !forced && let Some(setting) = &config.custom_multiplexing {
+            return Err(NoMultiplexing::Configured(setting.to_string()));
         }
 
         let dir = socket_dir(paths).ok_or(NoMultiplexing::NoRuntimeDir)?;

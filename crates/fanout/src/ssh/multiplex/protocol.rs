@@ -25,7 +25,8 @@ const EXIT: u32 = 0x8000_0004;
 const ALIVE: u32 = 0x8000_0005;
 const OPENED: u32 = 0x8000_0006;
 
-/// A message of the master. The first number is the id of the request, of the session in `Exit`.
+/// A message of the master. Unless a variant says otherwise, its first number is the id of the request; in `Exit` it is the id of the
+/// session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
     /// Its protocol version, before anything else.

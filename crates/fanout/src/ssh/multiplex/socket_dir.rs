@@ -13,10 +13,14 @@ pub(crate) fn socket_dir(paths: &Paths) -> Option<PathBuf> {
     if uid.is_root() {
         return Some(paths.at("/run/dsau/ssh"));
     }
-    let given = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
+    let configured = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
     let usual = PathBuf::from(format!("/run/user/{uid}"));
-    let own = |dir: &PathBuf| dir.is_absolute() && dir.metadata().is_ok_and(|meta| meta.uid() == uid.as_raw());
-    given.into_iter().chain([usual]).find(own).map(|dir| dir.join("dsau"))
+    let is_ours = |dir: &PathBuf| dir.is_absolute() && dir.metadata().is_ok_and(|meta| meta.uid() == uid.as_raw());
+    configured
+        .into_iter()
+        .chain([usual])
+        .find(is_ours)
+        .map(|dir| dir.join("dsau"))
 }
 
 /// Makes the directory with mode 0700. Fails when one is there that somebody else owns or can enter: whoever can reach a
