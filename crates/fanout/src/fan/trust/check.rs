@@ -22,10 +22,10 @@ const LOOK: &str = include_str!("look.sh");
 const MARK: &str = "dsau-is-here";
 
 /// How many connections are timed. The cheapest one counts.
-const TIMES: usize = 3;
+const TIMED_CONNECTIONS: usize = 3;
 
 /// The cost of known_hosts files is measured from this size on, in bytes.
-const LARGE: u64 = 64 * 1024;
+const LARGE_KNOWN_HOSTS: u64 = 64 * 1024;
 
 /// Key exchanges that may cost less processor time than the default, and whether they are post-quantum.
 pub const CHEAP: [(&str, bool); 4] = [
@@ -78,68 +78,70 @@ impl Diagnosis {
 
     /// Reads the messages of ssh at `LogLevel=DEBUG2`, and the standard output.
     pub fn parse(err: &[u8], out: &[u8]) -> Self {
-        let mut seen = Diagnosis::default();
-        let mut theirs = false;
-        let mut rest = Vec::new();
+        let mut diagnosis = Diagnosis::default();
+        let mut is_server_proposal = false;
+        let mut errors = Vec::new();
         for line in String::from_utf8_lossy(err).lines() {
             let line = line.trim_end();
-            let Some(said) = line.strip_prefix("debug1: ").or_else(|| line.strip_prefix("debug2: ")) else {
+            let Some(message) = line.strip_prefix("debug1: ").or_else(|| line.strip_prefix("debug2: ")) else {
+                // ssh names the line of a conflicting key with "Offending" or "offending".
                 if let Some(at) = line.find("ffending ")
                     && line.contains(" in /")
                 {
-                    seen.offending = line[at..].rsplit(" in ").next().map(str::to_string);
+                    diagnosis.offending = line[at..].rsplit(" in ").next().map(str::to_string);
                 }
                 if !line.starts_with("OpenSSH_") && !line.starts_with("Authenticated to ") {
-                    rest.extend_from_slice(line.as_bytes());
-                    rest.push(b'\n');
+                    errors.extend_from_slice(line.as_bytes());
+                    errors.push(b'\n');
                 }
                 continue;
             };
 
-            let after = |start: &str| said.strip_prefix(start).map(str::to_string);
+            let after = |start: &str| message.strip_prefix(start).map(str::to_string);
             if let Some(to) = after("Connecting to ") {
-                seen.address = to
+                diagnosis.address = to
                     .split_once('[')
-                    .and_then(|(_, rest)| rest.split_once(']'))
+                    .and_then(|(_, errors)| errors.split_once(']'))
                     .map(|(address, port)| format!("{address}{}", port.trim_end_matches('.')));
-            } else if said == "Connection established." {
-                seen.answered = true;
-            } else if let Some((_, software)) = said.split_once("remote software version ") {
-                seen.answered = true;
-                seen.software = software.split_whitespace().next().map(str::to_string);
-            } else if said == "peer server KEXINIT proposal" {
-                theirs = true;
+            } else if message == "Connection established." {
+                diagnosis.answered = true;
+            } else if let Some((_, software)) = message.split_once("remote software version ") {
+                diagnosis.answered = true;
+                diagnosis.software = software.split_whitespace().next().map(str::to_string);
+            } else if message == "peer server KEXINIT proposal" {
+                is_server_proposal = true;
             } else if let Some(list) = after("KEX algorithms: ")
-                && theirs
-                && seen.offers.is_empty()
+                && is_server_proposal
+                && diagnosis.offers.is_empty()
             {
-                seen.offers = list.split(',').map(str::to_string).collect();
+                diagnosis.offers = list.split(',').map(str::to_string).collect();
             } else if let Some(name) = after("kex: algorithm: ") {
-                seen.kex = Some(name);
+                diagnosis.kex = Some(name);
             } else if let Some(key) = after("Server host key: ") {
-                seen.host_key = Some(key);
-            } else if let Some(place) = after("Found key in ") {
-                seen.pinned = Some(place);
+                diagnosis.host_key = Some(key);
+            } else if let Some(address) = after("Found key in ") {
+                diagnosis.pinned = Some(address);
             } else if let Some(key) = after("Offering public key: ") {
-                seen.keys
+                diagnosis
+                    .keys
                     .push(key.split_whitespace().next().unwrap_or_default().to_string());
             }
         }
 
         let text = String::from_utf8_lossy(out);
         match text.find(MARK) {
-            Some(0) => seen.login = true,
+            Some(0) => diagnosis.login = true,
             Some(at) => {
-                seen.login = true;
+                diagnosis.login = true;
                 let line = text[..at]
                     .lines()
                     .find(|line| !line.trim().is_empty())
                     .unwrap_or_default();
-                seen.junk = Some((at, line.chars().take(60).collect()));
+                diagnosis.junk = Some((at, line.chars().take(60).collect()));
             }
-            None => seen.trouble = explain(&rest),
+            None => diagnosis.trouble = explain(&errors),
         }
-        seen
+        diagnosis
     }
 }
 
@@ -188,8 +190,8 @@ impl Trust<'_> {
     }
 
     fn judge(&self, answer: &HostOutput, host: &Host, effective: &HostConfig) -> Diagnosis {
-        let mut seen = Diagnosis::parse(&answer.err, &answer.out);
-        seen.seconds = answer.report.took.as_secs_f64();
+        let mut diagnosis = Diagnosis::parse(&answer.err, &answer.out);
+        diagnosis.seconds = answer.report.took.as_secs_f64();
         let name = &effective.hostname;
         let through = if host.name.eq_ignore_ascii_case(name) {
             String::new()
@@ -197,60 +199,63 @@ impl Trust<'_> {
             format!(" (the ssh configuration maps {} to it)", host.name)
         };
 
-        if let Some((size, line)) = &seen.junk {
-            seen.why.push(format!(
+        if let Some((size, line)) = &diagnosis.junk {
+            diagnosis.why.push(format!(
                 "its login prints {size} bytes before the output of every command: '{line}'; startup files must print only to terminals (see .bashrc, .profile, .cshrc there)"
             ));
         }
-        if seen.login {
-            return seen;
+        if diagnosis.login {
+            return diagnosis;
         }
 
-        let said = seen
+        let cause = diagnosis.trouble.as_ref().map(|trouble| trouble.cause);
+        let said = diagnosis
             .trouble
             .as_ref()
             .map(|trouble| trouble.said.clone())
             .unwrap_or_default();
-        let fresh = seen.host_key.clone().unwrap_or_else(|| "no key".into());
-        seen.why.push(match (seen.trouble.as_ref().map(|trouble| trouble.cause), &answer.report.state) {
-            (Some(Cause::Resolve), _) => format!("cannot resolve {name}{through}: {said}"),
-            (Some(Cause::Connect | Cause::TimeOut | Cause::Busy), _) if seen.answered => {
-                format!("{} answers, but the connection failed: {said}", place(&seen, effective))
+        let presented = diagnosis.host_key.as_deref().unwrap_or("no key");
+        let address = address(&diagnosis, effective);
+        let why = match cause {
+            Some(Cause::Resolve) => format!("cannot resolve {name}{through}: {said}"),
+            Some(Cause::Connect | Cause::TimeOut | Cause::Busy) if diagnosis.answered => {
+                format!("{address} answers, but the connection failed: {said}")
             }
-            (Some(Cause::Connect | Cause::TimeOut), _) => {
-                format!("{} does not answer{through}: {said}", place(&seen, effective))
+            Some(Cause::Connect | Cause::TimeOut) => format!("{address} does not answer{through}: {said}"),
+            Some(Cause::HostKeyUnknown) => {
+                format!("its host key is not known here; it presents {presented}; 'csshsetup {host}' pins it")
             }
-            (Some(Cause::HostKeyUnknown), _) => {
-                format!("its host key is not known here; it presents {fresh}; 'csshsetup {host}' pins it")
-            }
-            (Some(Cause::HostKeyChanged), _) => {
-                let pinned = seen.offending.clone().unwrap_or_else(|| "the known_hosts files".into());
+            Some(Cause::HostKeyChanged) => {
+                let pinned = diagnosis.offending.as_deref().unwrap_or("the known_hosts files");
                 format!(
-                    "its host key has changed: it presents {fresh}, but a different one is pinned in {pinned}; investigate before removing it"
+                    "its host key has changed: it presents {presented}, but a different one is pinned in {pinned}; \
+                     investigate before removing it"
                 )
             }
-            (Some(Cause::Auth), _) => if seen.keys.is_empty() { format!("there is no local key to offer: {said}; 'csshsetup {host}' creates one") } else { format!("it rejects our key ({}): {said}", seen.keys.join(", ")) },
-            (Some(_), _) => said,
-            (None, State::Exited(255)) => "ssh failed without an error message".into(),
-            (None, State::Exited(code)) => {
-                format!("its login shell exited with status {code} before any command was run: {}", last_line(&answer.out))
+            Some(Cause::Auth) if diagnosis.keys.is_empty() => {
+                format!("there is no local key to offer: {said}; 'csshsetup {host}' creates one")
             }
-            (None, other) => other.to_string(),
-        });
+            Some(Cause::Auth) => format!("it rejects our key ({}): {said}", diagnosis.keys.join(", ")),
+            Some(_) => said,
+            None => match &answer.report.state {
+                State::Exited(255) => "ssh failed without an error message".into(),
+                State::Exited(code) => format!(
+                    "its login shell exited with status {code} before any command was run: {}",
+                    last_line(&answer.out)
+                ),
+                other => other.to_string(),
+            },
+        };
+        diagnosis.why.push(why);
 
-        if seen
-            .trouble
-            .as_ref()
-            .is_some_and(|trouble| trouble.cause == Cause::Auth)
-        {
-            let local = self.local(effective);
-            seen.why.extend(local);
+        if cause == Some(Cause::Auth) {
+            diagnosis.why.extend(self.local_key_problems(effective));
         }
-        seen
+        diagnosis
     }
 
     /// Problems with the user's keys on this side.
-    fn local(&self, effective: &HostConfig) -> Vec<String> {
+    fn local_key_problems(&self, effective: &HostConfig) -> Vec<String> {
         let mut why = Vec::new();
         for file in effective.identities.iter().filter(|file| file.exists()) {
             let Ok(meta) = file.metadata() else { continue };
@@ -271,20 +276,26 @@ impl Trust<'_> {
         why
     }
 
+    /// Whether a private key has a passphrase.
     pub(super) fn locked(&self, file: &Path) -> bool {
-        let told = self.keygen(&["-y".into(), "-P".into(), "".into(), "-f".into(), file.into()]);
-        told.is_err_and(|error| error.to_string().contains("passphrase"))
+        let public_key = self.keygen(&["-y".into(), "-P".into(), "".into(), "-f".into(), file.into()]);
+        public_key.is_err_and(|error| error.to_string().contains("passphrase"))
     }
 
-    /// Looks on the host for the reason why it refuses our key: logs in with the password, or as root.
-    pub(super) fn inside(&self, offer: &PasswordLogin<'_>, program: &Path) -> io::Result<Result<Vec<String>, String>> {
+    /// Looks on the host for the reasons why it refuses our key: logs in with the password, or as root. The inner error says why that has
+    /// not worked. `program` is the askpass helper.
+    pub(super) fn diagnose_on_host(
+        &self,
+        offer: &PasswordLogin<'_>,
+        program: &Path,
+    ) -> io::Result<Result<Vec<String>, String>> {
         let user = login(&offer.host, offer.effective, &self.ssh);
         let keys = self.own_keys(&offer.effective.identities).join("\n") + "\n";
         let command = ssh::multiline_script(LOOK, &[user.as_bytes()]);
         let input = Input::Spool(Arc::new(Spool::of(keys.as_bytes())?));
         let answer = match offer.password {
             Some(_) => {
-                let (launch, _sealed) = self.with_password(offer, &command, program)?;
+                let (launch, _pipe) = self.with_password(offer, &command, program)?;
                 let job = Job {
                     host: offer.host.clone(),
                     start: launch.into(),
@@ -323,8 +334,8 @@ impl Trust<'_> {
         launch.mux = None;
 
         let mut best: Option<Cost> = None;
-        for _ in 0..TIMES {
-            let before = children()?;
+        for _ in 0..TIMED_CONNECTIONS {
+            let before = children_cpu_millis()?;
             let begun = Instant::now();
             let job = Job {
                 host: host.clone(),
@@ -336,7 +347,7 @@ impl Trust<'_> {
             }
 
             let wall = begun.elapsed().as_secs_f64() * 1e3;
-            let cpu = children()? - before;
+            let cpu = children_cpu_millis()? - before;
             if best.is_none_or(|best| cpu < best.cpu) {
                 best = Some(Cost { cpu, wall });
             }
@@ -353,7 +364,7 @@ impl Trust<'_> {
             .filter_map(|file| file.metadata().ok())
             .map(|meta| meta.len())
             .sum();
-        if key_location(effective) != KeyLocation::Default || size < LARGE {
+        if key_location(effective) != KeyLocation::Default || size < LARGE_KNOWN_HOSTS {
             return Ok(None);
         }
 
@@ -382,23 +393,24 @@ impl Trust<'_> {
     }
 }
 
-fn place(seen: &Diagnosis, effective: &HostConfig) -> String {
-    match &seen.address {
+fn address(diagnosis: &Diagnosis, effective: &HostConfig) -> String {
+    match &diagnosis.address {
         Some(address) => address.clone(),
         None => format!("{} port {}", effective.hostname, effective.port),
     }
 }
 
 /// Milliseconds of processor time that the children of this process have used.
-fn children() -> io::Result<f64> {
+fn children_cpu_millis() -> io::Result<f64> {
     let usage = getrusage(UsageWho::RUSAGE_CHILDREN)?;
     let micros = usage.user_time().num_microseconds() + usage.system_time().num_microseconds();
     Ok(micros as f64 / 1e3)
 }
 
 /// Whether a host that refused the key accepts passwords.
-pub fn takes_password(seen: &Diagnosis) -> bool {
-    seen.trouble
+pub fn takes_password(diagnosis: &Diagnosis) -> bool {
+    diagnosis
+        .trouble
         .as_ref()
         .filter(|trouble| trouble.cause == Cause::Auth)
         .is_some_and(|trouble| password_method(&trouble.said) != super::password::PasswordMethod::None)
@@ -420,14 +432,17 @@ mod tests {
 
     #[test]
     fn debug_messages_are_read() {
-        let seen = Diagnosis::parse(GOOD.as_bytes(), format!("{MARK}\n").as_bytes());
-        assert!(seen.login && seen.junk.is_none() && seen.trouble.is_none());
-        assert_eq!(seen.address.as_deref(), Some("10.78.1.2 port 22"));
-        assert_eq!(seen.offers, ["sntrup761x25519-sha512@openssh.com", "curve25519-sha256"]);
-        assert_eq!(seen.pinned.as_deref(), Some("/root/.ssh/known_hosts:7"));
-        assert_eq!(seen.keys, ["/root/.ssh/id_ed25519"]);
-        let seen = Diagnosis::parse(GOOD.as_bytes(), format!("\nWelcome!\nx{MARK}\n").as_bytes());
-        assert_eq!(seen.junk, Some((11, "Welcome!".into())));
+        let diagnosis = Diagnosis::parse(GOOD.as_bytes(), format!("{MARK}\n").as_bytes());
+        assert!(diagnosis.login && diagnosis.junk.is_none() && diagnosis.trouble.is_none());
+        assert_eq!(diagnosis.address.as_deref(), Some("10.78.1.2 port 22"));
+        assert_eq!(
+            diagnosis.offers,
+            ["sntrup761x25519-sha512@openssh.com", "curve25519-sha256"]
+        );
+        assert_eq!(diagnosis.pinned.as_deref(), Some("/root/.ssh/known_hosts:7"));
+        assert_eq!(diagnosis.keys, ["/root/.ssh/id_ed25519"]);
+        let diagnosis = Diagnosis::parse(GOOD.as_bytes(), format!("\nWelcome!\nx{MARK}\n").as_bytes());
+        assert_eq!(diagnosis.junk, Some((11, "Welcome!".into())));
     }
 
     #[test]
@@ -435,13 +450,16 @@ mod tests {
         let text = "debug1: Connecting to n1 [10.78.1.2] port 22.\n\
             @    WARNING: REMOTE HOST IDENTIFICATION HAS CHANGED!     @\n\
             Offending ED25519 key in /root/.ssh/known_hosts:1\nHost key verification failed.\n";
-        let seen = Diagnosis::parse(text.as_bytes(), b"");
-        assert_eq!(seen.trouble.map(|trouble| trouble.cause), Some(Cause::HostKeyChanged));
-        assert_eq!(seen.offending.as_deref(), Some("/root/.ssh/known_hosts:1"));
+        let diagnosis = Diagnosis::parse(text.as_bytes(), b"");
+        assert_eq!(
+            diagnosis.trouble.map(|trouble| trouble.cause),
+            Some(Cause::HostKeyChanged)
+        );
+        assert_eq!(diagnosis.offending.as_deref(), Some("/root/.ssh/known_hosts:1"));
         let text =
             "debug1: Connecting to n1 [10.78.1.2] port 22.\nssh: connect to host n1 port 22: Connection refused\n";
-        let seen = Diagnosis::parse(text.as_bytes(), b"");
-        assert!(!seen.answered && !seen.login);
-        assert_eq!(seen.trouble.map(|trouble| trouble.cause), Some(Cause::Connect));
+        let diagnosis = Diagnosis::parse(text.as_bytes(), b"");
+        assert!(!diagnosis.answered && !diagnosis.login);
+        assert_eq!(diagnosis.trouble.map(|trouble| trouble.cause), Some(Cause::Connect));
     }
 }

@@ -1,5 +1,7 @@
 //! Adds lines to the files in `~/.ssh`, here and on hosts, and removes the same lines again. `files.sh` does it on both
 //! sides and describes its input and its journal.
+//!
+//! A *group* is a set of hosts whose keys share a known_hosts file, the *group file*.
 
 use std::ffi::OsString;
 use std::io;
@@ -7,9 +9,9 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{HostOutput, Input, Job, Spool, Trust, reason};
+use super::{HostOutput, Input, Spool, Trust, local_job, reason};
+use crate::ssh;
 use crate::ssh::known_hosts::HostConfig;
-use crate::ssh::{self, Launch};
 use dsau_base::hosts::Host;
 use dsau_base::sys::clock;
 
@@ -51,28 +53,28 @@ pub struct HomeReport {
     pub went: Vec<String>,
     /// One of the keys is still there: csshsetup did not add it, or it was edited since.
     pub left: bool,
-    /// The home directory has the token's file; nothing was done.
+    /// The home directory is that of this process, which has marked it with [`Trust::mark`]. Nothing was done there.
     pub this: bool,
 }
 
 impl HomeReport {
     /// Reads the output of the script.
     pub fn parse(text: &[u8]) -> Self {
-        let mut told = HomeReport::default();
+        let mut report = HomeReport::default();
         for line in String::from_utf8_lossy(text).lines() {
             let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
             match word {
-                "added" | "removed" => told.count = rest.trim().parse().unwrap_or(0),
-                "note:" => told.notes.push(rest.to_string()),
-                "changed" => told.changed.push(rest.to_string()),
-                "took" => told.took.push(rest.to_string()),
-                "went" => told.went.push(rest.to_string()),
-                "left" => told.left = true,
-                "self" => told.this = true,
+                "added" | "removed" => report.count = rest.trim().parse().unwrap_or(0),
+                "note:" => report.notes.push(rest.to_string()),
+                "changed" => report.changed.push(rest.to_string()),
+                "took" => report.took.push(rest.to_string()),
+                "went" => report.went.push(rest.to_string()),
+                "left" => report.left = true,
+                "self" => report.this = true,
                 _ => {}
             }
         }
-        told
+        report
     }
 }
 
@@ -90,7 +92,7 @@ pub enum KeyLocation {
 /// Derives the location from the `UserKnownHostsFile` of the host.
 pub fn key_location(effective: &HostConfig) -> KeyLocation {
     let files = &effective.known_files;
-    let named = |file: &Path, name: &str| {
+    let is_default_file = |file: &Path, name: &str| {
         file.file_name().is_some_and(|found| found == name)
             && file
                 .parent()
@@ -98,15 +100,19 @@ pub fn key_location(effective: &HostConfig) -> KeyLocation {
     };
     match files.as_slice() {
         [] => KeyLocation::Default,
-        [small, ..]
-            if small
+        [first, ..]
+            if first
                 .parent()
                 .is_some_and(|dir| dir.ends_with(".ssh/dsau/known_hosts.d")) =>
         {
-            KeyLocation::GroupFile(small.file_name().unwrap_or_default().to_string_lossy().into_owned())
+            KeyLocation::GroupFile(first.file_name().unwrap_or_default().to_string_lossy().into_owned())
         }
         // With CheckHostIP, ssh also stores the key under the address, which a group file has no entries for.
-        [one, two] if named(one, "known_hosts") && named(two, "known_hosts2") && !effective.check_address => {
+        [one, two]
+            if is_default_file(one, "known_hosts")
+                && is_default_file(two, "known_hosts2")
+                && !effective.check_address =>
+        {
             KeyLocation::Default
         }
         [first, ..] => KeyLocation::Configured(first.clone()),
@@ -137,24 +143,10 @@ impl Trust<'_> {
             argv.push(OsString::from_vec(ssh::encode(&argument)));
         }
 
-        let job = Job {
-            host: Host {
-                name: "localhost".into(),
-                user: None,
-                port: None,
-            },
-            start: Launch {
-                argv,
-                ssh: false,
-                mux: None,
-                env: Vec::new(),
-            }
-            .into(),
-            input: Input::Spool(Arc::new(Spool::of(input.as_bytes())?)),
-        };
+        let job = local_job(argv, Input::Spool(Arc::new(Spool::of(input.as_bytes())?)));
         let answers = self.run_here(&[job])?;
         Ok(match answers.first() {
-            Some(answer) => told(answer),
+            Some(answer) => read_report(answer),
             None => Err("not attempted".into()),
         })
     }
@@ -169,7 +161,7 @@ impl Trust<'_> {
     ) -> io::Result<Vec<Result<HomeReport, String>>> {
         let input = Input::Spool(Arc::new(Spool::of(input.as_bytes())?));
         let answers = self.on_each("changing the files in .ssh", hosts, &self.command(verb, token), input)?;
-        Ok(answers.iter().map(told).collect())
+        Ok(answers.iter().map(read_report).collect())
     }
 
     /// The command for a host.
@@ -184,11 +176,10 @@ impl Trust<'_> {
     pub fn mark(&self) -> io::Result<HomeMarker> {
         let token = format!("{}-{:x}", std::process::id(), clock::now());
         let file = self.home.join(".ssh/dsau").join(format!("busy.{token}"));
-        if file.parent().is_some_and(Path::is_dir) {
-            std::fs::write(&file, "")?
-        } else {
+        if !file.parent().is_some_and(Path::is_dir) {
             return Ok(HomeMarker { token, file: None });
         }
+        std::fs::write(&file, "")?;
         Ok(HomeMarker {
             token,
             file: Some(file),
@@ -211,7 +202,8 @@ impl Drop for HomeMarker {
     }
 }
 
-pub(super) fn told(answer: &HostOutput) -> Result<HomeReport, String> {
+/// The report of the script, or why the script has failed.
+pub(super) fn read_report(answer: &HostOutput) -> Result<HomeReport, String> {
     if answer.report.state.is_ok() {
         Ok(HomeReport::parse(&answer.out))
     } else {

@@ -1,5 +1,8 @@
 //! The ssh keys and host keys by which one machine can run commands on others, and members of a cluster on each other:
 //! checks them and sets them up. Asks no questions; ssh itself may ask for a password.
+//!
+//! To *pin* a host key is to record it in a known_hosts file. A *group file* is a small known_hosts file in `~/.ssh/dsau/known_hosts.d`
+//! for one group of hosts. *Members* are hosts that are to trust each other.
 
 use std::ffi::OsString;
 use std::io;
@@ -21,7 +24,7 @@ use dsau_base::hosts::Host;
 pub const TYPES: [&str; 3] = ["ed25519", "ecdsa", "rsa"];
 
 /// How much output of a host is kept, in bytes: enough for a line for each of 10,000 members.
-const LIMIT: usize = 1 << 20;
+const OUTPUT_LIMIT: usize = 1 << 20;
 
 const COLLECT: &str = include_str!("collect.sh");
 const REACH: &str = include_str!("reach.sh");
@@ -77,7 +80,7 @@ impl Trust<'_> {
     fn run_here(&self, jobs: &[Job]) -> io::Result<Vec<HostOutput>> {
         let mut options = self.options.clone();
         options.own_commands = true;
-        collect(jobs, &options, self.stop, LIMIT)
+        collect(jobs, &options, self.stop, OUTPUT_LIMIT)
     }
 
     /// `step`: what is being done, for the progress.
@@ -88,7 +91,7 @@ impl Trust<'_> {
                 progress(step, done, jobs.len());
             }
         };
-        collect_with_progress(jobs, &options, self.stop, LIMIT, &on_done)
+        collect_with_progress(jobs, &options, self.stop, OUTPUT_LIMIT, &on_done)
     }
 
     fn on_each(&self, step: &str, hosts: &[Host], command: &[OsString], input: Input) -> io::Result<Vec<HostOutput>> {
@@ -122,8 +125,8 @@ impl Trust<'_> {
             let text = String::from_utf8_lossy(&answer.out);
             // For an ssh without `-G`: the host as it was named.
             let fallback = format!("hostname {}\nport {}\n", host.name, host.port.unwrap_or(22));
-            let told = answer.report.state.is_ok() && text.contains("hostname ");
-            HostConfig::parse(if told { &text } else { &fallback }, &self.home)
+            let has_config = answer.report.state.is_ok() && text.contains("hostname ");
+            HostConfig::parse(if has_config { &text } else { &fallback }, &self.home)
         };
         Ok(answers.iter().zip(hosts).map(read).collect())
     }
@@ -134,12 +137,12 @@ impl Trust<'_> {
         let dir = self.home.join(".ssh");
         known_hosts::make_dir(&dir)?;
         let kind = self.key_type.as_deref();
-        let made = preferred_key(&dir, kind, identities);
-        let others = identities.iter().filter(|_| kind.is_none());
-        let mut existing = std::iter::once(&made).chain(others).filter(|file| file.exists());
-        let file = match existing.next() {
+        let preferred = preferred_key(&dir, kind, identities);
+        let others = if kind.is_none() { identities } else { &[] };
+        let existing = std::iter::once(&preferred).chain(others).find(|file| file.exists());
+        let file = match existing {
             Some(file) => file.clone(),
-            None => self.make_first_key(&dir, made)?,
+            None => self.make_first_key(&dir, preferred)?,
         };
         self.public_line(&file)
     }
@@ -168,10 +171,11 @@ impl Trust<'_> {
         Err(error)
     }
 
-    /// The files of the keys to try where a host has refused this one although it is installed, best first: a host in FIPS
-    /// mode accepts no Ed25519 key. They need not exist. None if the user has named a type, or if a passphrase may be the cause.
+    /// The files of the keys to try, best first, where a host has refused the key `refused` although it is installed: a host in FIPS mode
+    /// accepts no Ed25519 key. The files need not exist. There are none if the user has named a type, or if a passphrase may be the
+    /// cause.
     fn substitutes(&self, refused: &str, identities: &[PathBuf]) -> Vec<PathBuf> {
-        let is_refused = |file: &&PathBuf| public(file).is_none_or(|line| line == refused) && file.exists();
+        let is_refused = |file: &&PathBuf| read_public_key(file).is_none_or(|line| line == refused) && file.exists();
         if self.key_type.is_some()
             || !is_ed25519(refused)
             || identities.iter().filter(is_refused).any(|file| self.locked(file))
@@ -180,7 +184,7 @@ impl Trust<'_> {
         }
 
         let usable = |file: &&PathBuf| {
-            file.exists() && public(file).is_some_and(|line| !is_ed25519(&line)) && !self.locked(file)
+            file.exists() && read_public_key(file).is_some_and(|line| !is_ed25519(&line)) && !self.locked(file)
         };
         let missing = TYPES[1..]
             .iter()
@@ -198,7 +202,7 @@ impl Trust<'_> {
     }
 
     fn public_line(&self, file: &Path) -> io::Result<String> {
-        match public(file) {
+        match read_public_key(file) {
             Some(line) => Ok(line),
             None => self.keygen(&["-y".into(), "-P".into(), "".into(), "-f".into(), file.into()]),
         }
@@ -210,7 +214,7 @@ impl Trust<'_> {
             .iter()
             .map(|kind| self.home.join(format!(".ssh/id_{kind}")))
             .chain(identities.iter().cloned())
-            .filter_map(|file| public(&file))
+            .filter_map(|file| read_public_key(&file))
             .collect();
         keys.sort();
         keys.dedup();
@@ -239,29 +243,16 @@ impl Trust<'_> {
         }
     }
 
+    /// Runs ssh-keygen, and returns the last line of its output.
     fn keygen(&self, arguments: &[OsString]) -> io::Result<String> {
         self.keygen_all(arguments).map(|text| last_line(text.as_bytes()))
     }
 
+    /// Runs ssh-keygen, and returns all of its output.
     fn keygen_all(&self, arguments: &[OsString]) -> io::Result<String> {
         let mut argv = vec![ssh::program("DSAU_SSH_KEYGEN", "ssh-keygen").into()];
         argv.extend_from_slice(arguments);
-        let host = Host {
-            name: "localhost".into(),
-            user: None,
-            port: None,
-        };
-        let launch = Launch {
-            argv,
-            ssh: false,
-            mux: None,
-            env: Vec::new(),
-        };
-        let job = Job {
-            host,
-            start: launch.into(),
-            input: Input::Nothing,
-        };
+        let job = local_job(argv, Input::Nothing);
         match self.run_here(&[job])?.pop() {
             Some(answer) if answer.report.state.is_ok() => Ok(String::from_utf8_lossy(&answer.out).into_owned()),
             Some(answer) => Err(io::Error::other(format!("ssh-keygen: {}", reason(&answer)))),
@@ -310,16 +301,16 @@ impl Trust<'_> {
         )?;
         let read = |answer: &HostOutput| {
             let text = String::from_utf8_lossy(&answer.out).into_owned();
-            let good = text.lines().filter(|line| line.starts_with("ok ")).count();
-            let mut bad: Vec<(String, String)> = text
+            let reached = text.lines().filter(|line| line.starts_with("ok ")).count();
+            let mut unreached: Vec<(String, String)> = text
                 .lines()
                 .filter_map(|line| line.strip_prefix("no "))
                 .map(|line| line.split_once(' ').unwrap_or((line, "")))
                 .map(|(name, why)| (name.into(), why.into()))
                 .collect();
-            bad.sort();
-            if answer.report.state.is_ok() && good + bad.len() == hosts.len() {
-                Ok(bad)
+            unreached.sort();
+            if answer.report.state.is_ok() && reached + unreached.len() == hosts.len() {
+                Ok(unreached)
             } else {
                 Err(reason(answer))
             }
@@ -328,7 +319,7 @@ impl Trust<'_> {
     }
 }
 
-/// Input for the script that gives every member the user keys and host keys of all.
+/// The input for files.sh that gives every member the user keys and host keys of all members.
 pub fn shared(members: &[(Host, &HostConfig, Member)]) -> String {
     let mut text = String::new();
     for (host, effective, member) in members {
@@ -342,13 +333,26 @@ pub fn shared(members: &[(Host, &HostConfig, Member)]) -> String {
     text
 }
 
+/// A job that runs a program on this machine.
+fn local_job(argv: Vec<OsString>, input: Input) -> Job {
+    Job {
+        host: Host {
+            name: "localhost".into(),
+            user: None,
+            port: None,
+        },
+        start: Launch::plain(argv).into(),
+        input,
+    }
+}
+
 /// Whether a line of authorized_keys without options has an Ed25519 key.
 fn is_ed25519(key: &str) -> bool {
     key.starts_with("ssh-ed25519 ")
 }
 
-/// Read from the file beside the private key.
-fn public(file: &Path) -> Option<String> {
+/// The line in the `.pub` file beside a private key.
+fn read_public_key(file: &Path) -> Option<String> {
     let mut name = file.to_path_buf().into_os_string();
     name.push(".pub");
     let text = std::fs::read_to_string(Path::new(&name)).ok()?;
@@ -356,6 +360,7 @@ fn public(file: &Path) -> Option<String> {
     PublicKey::parse(line).map(|_| line.to_string())
 }
 
+/// Reads the output of collect.sh.
 fn member(answer: &HostOutput) -> Result<Member, String> {
     if !answer.report.state.is_ok() {
         return Err(reason(answer));
@@ -403,8 +408,11 @@ fn preferred_key(dir: &Path, kind: Option<&str>, identities: &[PathBuf]) -> Path
 /// The type of a key to make: `id_rsa` must hold an RSA key.
 fn type_of(file: &Path) -> &'static str {
     let name = file.file_name().unwrap_or_default().to_string_lossy();
-    let named = |kind: &&&str| name.strip_prefix("id_") == Some(**kind);
-    TYPES.iter().find(named).unwrap_or(&TYPES[0])
+    let named_type = name.strip_prefix("id_");
+    TYPES
+        .into_iter()
+        .find(|&kind| named_type == Some(kind))
+        .unwrap_or(TYPES[0])
 }
 
 #[cfg(test)]

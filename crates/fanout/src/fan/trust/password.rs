@@ -12,22 +12,22 @@ use std::sync::Arc;
 use nix::fcntl::OFlag;
 use nix::unistd::pipe2;
 
-use super::files::{HomeReport, Verb, told};
+use super::files::{HomeReport, Verb, read_report};
 use super::{Input, Job, Spool, State, Trust};
 use crate::ssh::known_hosts::HostConfig;
 use crate::ssh::{Cause, Launch, Ssh};
 use dsau_base::hosts::Host;
 
 /// Variables for the helper: the path of the pipe, and `USER@HOST` that the password is for.
-const PIPE: &str = "DSAU_ASKPASS";
-const FOR: &str = "DSAU_ASKPASS_FOR";
+const PIPE_VARIABLE: &str = "DSAU_ASKPASS";
+const LOGIN_VARIABLE: &str = "DSAU_ASKPASS_FOR";
 /// Set if a prompt without a host name can only come from this host.
-const NAMELESS: &str = "DSAU_ASKPASS_NAMELESS";
+const NAMELESS_VARIABLE: &str = "DSAU_ASKPASS_NAMELESS";
 /// The first version of ssh that puts `(USER@HOST)` before questions of keyboard-interactive.
 const NAMES_HOST_SINCE: (u32, u32) = (8, 5);
 
 /// The longest password, in bytes.
-const LIMIT: u64 = 1024;
+const MAX_PASSWORD: u64 = 1024;
 
 pub(super) struct PasswordPipe {
     pipe: OwnedFd,
@@ -35,7 +35,7 @@ pub(super) struct PasswordPipe {
 
 impl PasswordPipe {
     fn new(password: &[u8]) -> io::Result<Self> {
-        if password.len() as u64 > LIMIT {
+        if password.len() as u64 > MAX_PASSWORD {
             return Err(io::Error::other("the password is too long"));
         }
         let (pipe, end) = pipe2(OFlag::O_CLOEXEC)?;
@@ -49,27 +49,27 @@ impl PasswordPipe {
         vec![
             ("SSH_ASKPASS".into(), helper.into()),
             ("SSH_ASKPASS_REQUIRE".into(), "force".into()),
-            (PIPE.into(), pipe.into()),
-            (FOR.into(), who.into()),
+            (PIPE_VARIABLE.into(), pipe.into()),
+            (LOGIN_VARIABLE.into(), who.into()),
         ]
     }
 }
 
-/// Called in the helper: none when this process is not one, else the answer to ssh's question. Refuses the question for a
-/// passphrase, or for the password of another host on the way.
+/// Acts as the askpass helper. Returns `None` if ssh has not started this process as one, else the answer to ssh's question. Refuses a
+/// question for a passphrase, or for the password of another host on the way.
 pub fn helper(arguments: &[OsString]) -> Option<Result<Vec<u8>, ()>> {
-    let pipe = std::env::var(PIPE).ok()?;
-    let who = std::env::var(FOR).ok()?;
+    let pipe = std::env::var(PIPE_VARIABLE).ok()?;
+    let who = std::env::var(LOGIN_VARIABLE).ok()?;
     let [_, question] = arguments else { return None };
 
-    let inside = pipe.strip_prefix("/proc/").and_then(|rest| rest.split_once("/fd/"))?;
-    let number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
-    if !number(inside.0) || !number(inside.1) {
+    let (pid, fd) = pipe.strip_prefix("/proc/")?.split_once("/fd/")?;
+    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
+    if !is_number(pid) || !is_number(fd) {
         return None;
     }
 
     let question = question.to_string_lossy();
-    let nameless = std::env::var_os(NAMELESS).is_some() && is_nameless(&question);
+    let nameless = std::env::var_os(NAMELESS_VARIABLE).is_some() && is_nameless(&question);
     if !nameless && !is_for(&question, &who) {
         return Some(Err(()));
     }
@@ -79,7 +79,7 @@ pub fn helper(arguments: &[OsString]) -> Option<Result<Vec<u8>, ()>> {
         .read(true)
         .custom_flags(OFlag::O_NONBLOCK.bits())
         .open(&pipe)
-        .and_then(|file| file.take(LIMIT).read_to_end(&mut answer));
+        .and_then(|file| file.take(MAX_PASSWORD).read_to_end(&mut answer));
     // Empty when it was read before: the password was wrong and is not tried again.
     Some(if read.is_ok() && !answer.is_empty() {
         Ok(answer)
@@ -120,10 +120,12 @@ pub fn password_method(said: &str) -> PasswordMethod {
         return PasswordMethod::Unknown;
     };
     let has = |method: &str| list.split([',', ')']).any(|found| found.trim() == method);
-    match () {
-        () if has("password") => PasswordMethod::Password,
-        () if has("keyboard-interactive") => PasswordMethod::KeyboardInteractive,
-        () => PasswordMethod::None,
+    if has("password") {
+        PasswordMethod::Password
+    } else if has("keyboard-interactive") {
+        PasswordMethod::KeyboardInteractive
+    } else {
+        PasswordMethod::None
     }
 }
 
@@ -152,12 +154,13 @@ pub fn who(host: &Host, effective: &HostConfig, ssh: &Ssh) -> String {
     format!("{}@{name}", login(host, effective, ssh))
 }
 
+/// The user whom ssh logs in as on this host.
 pub fn login(host: &Host, effective: &HostConfig, ssh: &Ssh) -> String {
-    let told = effective.user.clone();
+    let configured = effective.user.clone();
     host.user
         .clone()
         .or_else(|| ssh.user.clone())
-        .or(told)
+        .or(configured)
         .unwrap_or_else(|| {
             let user = nix::unistd::User::from_uid(nix::unistd::geteuid()).ok().flatten();
             user.map_or_else(|| "root".into(), |user| user.name)
@@ -204,10 +207,10 @@ impl Trust<'_> {
 
         let pipe = PasswordPipe::new(password)?;
         launch.env = pipe.environment(program, &offer.who(&self.ssh));
-        // Without a proxy nobody else can ask.
+        // An old ssh does not name the host in its question. Without a proxy, only this host can be asking.
         let is_old = || crate::ssh::version(&ssh.program).is_some_and(|found| found < NAMES_HOST_SINCE);
         if offer.way == PasswordMethod::KeyboardInteractive && !offer.effective.proxied && is_old() {
-            launch.env.push((NAMELESS.into(), "1".into()));
+            launch.env.push((NAMELESS_VARIABLE.into(), "1".into()));
         }
         Ok((launch, Some(pipe)))
     }
@@ -223,11 +226,12 @@ impl Trust<'_> {
     ) -> io::Result<Vec<InstallResult>> {
         let input = Arc::new(Spool::of(format!("key - {key}\n").as_bytes())?);
         let command = self.command(Verb::Add, "");
-        let mut sealed = Vec::new();
+        // The pipes must stay open until ssh has ended.
+        let mut pipes = Vec::new();
         let mut jobs = Vec::new();
         for offer in offers {
             let (launch, pipe) = self.with_password(offer, &command, program)?;
-            sealed.extend(pipe);
+            pipes.extend(pipe);
             jobs.push(Job {
                 host: offer.host.clone(),
                 start: launch.into(),
@@ -243,8 +247,8 @@ impl Trust<'_> {
         let answers = self.run("installing the key", &jobs, options)?;
         Ok(answers
             .iter()
-            .map(|answer| match (&answer.report.state, told(answer)) {
-                (_, Ok(told)) => InstallResult::Done(told),
+            .map(|answer| match (&answer.report.state, read_report(answer)) {
+                (_, Ok(report)) => InstallResult::Done(report),
                 (State::Unreachable(trouble), Err(why)) if trouble.cause == Cause::Auth => InstallResult::Refused(why),
                 (State::Unreachable(trouble), Err(why)) if trouble.cause == Cause::Busy => InstallResult::Closed(why),
                 (_, Err(why)) => InstallResult::Failed(why),

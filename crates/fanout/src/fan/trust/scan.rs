@@ -33,6 +33,7 @@ impl Trust<'_> {
         for (n, found) in direct.into_iter().zip(found) {
             keys[n] = found;
         }
+
         let missing: Vec<usize> = (0..hosts.len()).filter(|&n| keys[n].is_empty()).collect();
         let found = self.scan_with_ssh(&missing.iter().map(|&n| &hosts[n]).collect::<Vec<_>>())?;
         for (n, found) in missing.into_iter().zip(found) {
@@ -44,25 +45,20 @@ impl Trust<'_> {
     fn scan_addresses(&self, hosts: &[(&Host, &HostConfig)]) -> io::Result<Vec<Vec<PublicKey>>> {
         let program = ssh::program("DSAU_SSH_KEYSCAN", "ssh-keyscan");
         let seconds = self.ssh.connect_seconds.to_string();
-        let job = |(host, known): &(&Host, &HostConfig)| Job {
+        let job = |(host, config): &(&Host, &HostConfig)| Job {
             host: (*host).clone(),
-            start: Launch {
-                argv: vec![
-                    program.clone().into(),
-                    // Each type is a connection without a login, which OpenSSH 9.8 and later count against this address.
-                    "-t".into(),
-                    TYPES.join(",").into(),
-                    "-T".into(),
-                    seconds.clone().into(),
-                    "-p".into(),
-                    known.port.to_string().into(),
-                    "--".into(),
-                    known.hostname.clone().into(),
-                ],
-                ssh: false,
-                mux: None,
-                env: Vec::new(),
-            }
+            start: Launch::plain(vec![
+                program.clone().into(),
+                // Each type is a connection without a login, which OpenSSH 9.8 and later count against this address.
+                "-t".into(),
+                TYPES.join(",").into(),
+                "-T".into(),
+                seconds.clone().into(),
+                "-p".into(),
+                config.port.to_string().into(),
+                "--".into(),
+                config.hostname.clone().into(),
+            ])
             .into(),
             input: Input::Nothing,
         };

@@ -1,4 +1,4 @@
-//! Why each host works or not, and the processor time of a connection.
+//! `csshsetup --check`: finds out why each host works or not, and measures the processor time of a connection.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -28,34 +28,34 @@ impl Setup<'_> {
     /// Changes nothing. A host that does not work makes the run fail. `ask`: for passwords, to look for the reason on hosts
     /// that refuse our key.
     pub fn diagnose(&mut self, ask: bool) -> io::Result<HostDiagnoses> {
-        let mut seen = self.trust.look(&self.hosts, &self.effective)?;
-        self.check_on_hosts(&mut seen, ask)?;
-        self.measure_known_hosts(&mut seen)?;
-        self.failed |= seen.iter().any(|seen| !seen.works());
-        let exchanges = self.exchanges(&seen)?;
+        let mut diagnoses = self.trust.look(&self.hosts, &self.effective)?;
+        self.check_on_hosts(&mut diagnoses, ask)?;
+        self.measure_known_hosts(&mut diagnoses)?;
+        self.failed |= diagnoses.iter().any(|diagnosis| !diagnosis.works());
+        let exchanges = self.exchanges(&diagnoses)?;
         Ok(HostDiagnoses {
-            hosts: self.hosts.iter().cloned().zip(seen).collect(),
+            hosts: self.hosts.iter().cloned().zip(diagnoses).collect(),
             exchanges,
         })
     }
 
     /// Looks for the reason on hosts that refuse our key: as root, or with a password.
-    fn check_on_hosts(&mut self, seen: &mut [Diagnosis], ask: bool) -> io::Result<()> {
+    fn check_on_hosts(&mut self, diagnoses: &mut [Diagnosis], ask: bool) -> io::Result<()> {
         let program = std::env::current_exe()?;
-        let mut known: BTreeMap<String, Vec<u8>> = BTreeMap::new();
-        for (index, seen) in seen.iter_mut().enumerate() {
-            if seen.works() || !takes_password(seen) && seen.trouble.as_ref().is_none_or(|t| !t.said.contains("denied"))
-            {
-                continue;
-            }
-
-            let said = seen
+        let mut password_of_user: BTreeMap<String, Vec<u8>> = BTreeMap::new();
+        for (index, diagnosis) in diagnoses.iter_mut().enumerate() {
+            let said = diagnosis
                 .trouble
                 .as_ref()
                 .map(|trouble| trouble.said.clone())
                 .unwrap_or_default();
+            let refuses_key = takes_password(diagnosis) || said.contains("denied");
+            if diagnosis.works() || !refuses_key {
+                continue;
+            }
+
             let user = login(&self.hosts[index], &self.effective[index], &self.trust.ssh);
-            if ask && takes_password(seen) && !known.contains_key(&user) {
+            if ask && takes_password(diagnosis) && !password_of_user.contains_key(&user) {
                 let question = format!(
                     "password of {user}, to diagnose the problem on {}: ",
                     self.hosts[index].name
@@ -64,12 +64,12 @@ impl Setup<'_> {
                     self.cancelled = true;
                     return Ok(());
                 };
-                known.insert(user.clone(), answer);
+                password_of_user.insert(user.clone(), answer);
             }
 
-            let password = known
+            let password = password_of_user
                 .get(&user)
-                .filter(|password| !password.is_empty() && takes_password(seen));
+                .filter(|password| !password.is_empty() && takes_password(diagnosis));
             let offer = PasswordLogin {
                 host: self.hosts[index].clone(),
                 effective: &self.effective[index],
@@ -81,22 +81,25 @@ impl Setup<'_> {
                 password: password.map(Vec::as_slice),
             };
 
-            match self.trust.inside(&offer, Path::new(&program))? {
-                Ok(why) if why.is_empty() => seen
+            match self.trust.diagnose_on_host(&offer, Path::new(&program))? {
+                Ok(why) if why.is_empty() => diagnosis
                     .notes
                     .push("no problems were found on the host; see its sshd log".into()),
-                Ok(why) => seen
+                Ok(why) => diagnosis
                     .why
                     .extend(why.into_iter().map(|why| format!("on the host, {why}"))),
                 Err(why) if password.is_some() => {
-                    let hint = self.root_hint(index).filter(|_| why.contains("Permission denied"));
-                    seen.notes.push(format!(
-                        "cannot run diagnostics on the host: {why}{}",
-                        hint.unwrap_or_default()
-                    ));
+                    let hint = match self.root_hint(index) {
+                        Some(hint) if why.contains("Permission denied") => hint,
+                        _ => String::new(),
+                    };
+                    diagnosis
+                        .notes
+                        .push(format!("cannot run diagnostics on the host: {why}{hint}"));
                 }
-                Err(_) if !ask && takes_password(seen) => {
-                    seen.notes
+                Err(_) if !ask && takes_password(diagnosis) => {
+                    diagnosis
+                        .notes
                         .push("use --ask-password to run diagnostics on the host".into());
                 }
                 Err(_) => {}
@@ -106,8 +109,12 @@ impl Setup<'_> {
     }
 
     /// Measures the cost of a large known_hosts with the first host that works.
-    fn measure_known_hosts(&mut self, seen: &mut [Diagnosis]) -> io::Result<()> {
-        for (index, seen) in seen.iter_mut().enumerate().filter(|(_, seen)| seen.works()) {
+    fn measure_known_hosts(&mut self, diagnoses: &mut [Diagnosis]) -> io::Result<()> {
+        for (index, diagnosis) in diagnoses
+            .iter_mut()
+            .enumerate()
+            .filter(|(_, diagnosis)| diagnosis.works())
+        {
             let host = &self.hosts[index];
             let effective = &self.effective[index];
             let Some((size, small)) = self.trust.cost_of_files(host, effective)? else {
@@ -118,7 +125,7 @@ impl Setup<'_> {
             };
 
             if cost.cpu > small.cpu * 1.2 {
-                seen.notes.push(format!(
+                diagnosis.notes.push(format!(
                     "known_hosts ({} KiB) is read on each connection, which takes {:.1} ms of CPU; with a separate \
                      known_hosts file it would take {:.1} ms: 'csshsetup {host}' creates one",
                     size / 1024,
@@ -132,45 +139,42 @@ impl Setup<'_> {
     }
 
     /// The key exchanges in use, with the cost of one connection, and cheaper ones.
-    fn exchanges(&self, seen: &[Diagnosis]) -> io::Result<Vec<ExchangeCost>> {
+    fn exchanges(&self, diagnoses: &[Diagnosis]) -> io::Result<Vec<ExchangeCost>> {
         let mut groups: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
-        for (index, seen) in seen.iter().enumerate().filter(|(_, seen)| seen.works()) {
-            if let Some(kex) = &seen.kex {
+        for (index, diagnosis) in diagnoses.iter().enumerate().filter(|(_, diagnosis)| diagnosis.works()) {
+            if let Some(kex) = &diagnosis.kex {
                 groups.entry(kex).or_default().push(index);
             }
         }
 
         let mut exchanges = Vec::new();
-        for (name, which) in groups {
-            let first = which[0];
+        for (name, indices) in groups {
+            let first = indices[0];
             let host = &self.hosts[first];
             let cost = self.trust.cost(host, &[])?;
             let mut cheaper: Vec<(String, Cost, bool)> = Vec::new();
-            for (other, resists) in CHEAP {
-                let has = |list: &[String]| list.iter().any(|found| found == other);
+            for (other, is_post_quantum) in CHEAP {
+                let is_in = |list: &[String]| list.iter().any(|found| found == other);
+                let is_supported = is_in(&self.effective[first].exchanges) && is_in(&diagnoses[first].offers);
                 // curve25519-sha256 has two names.
-                let again =
+                let is_in_use = other == name || (name.starts_with("curve25519") && other.starts_with("curve25519"));
+                let is_listed =
                     other.ends_with("@libssh.org") && cheaper.iter().any(|(name, ..)| name == "curve25519-sha256");
-                if other == name
-                    || name.starts_with("curve25519") && other.starts_with("curve25519")
-                    || again
-                    || !has(&self.effective[first].exchanges)
-                    || !has(&seen[first].offers)
-                {
+                if is_in_use || is_listed || !is_supported {
                     continue;
                 }
 
                 let option = format!("KexAlgorithms={other}");
-                if let (Some(now), Some(then)) = (cost, self.trust.cost(host, &[option])?)
-                    && then.cpu < now.cpu * 0.9
+                if let (Some(present), Some(other_cost)) = (cost, self.trust.cost(host, &[option])?)
+                    && other_cost.cpu < present.cpu * 0.9
                 {
-                    cheaper.push((other.to_string(), then, resists));
+                    cheaper.push((other.to_string(), other_cost, is_post_quantum));
                 }
             }
 
             exchanges.push(ExchangeCost {
                 name: name.to_string(),
-                hosts: self.hosts_at(&which),
+                hosts: self.hosts_at(&indices),
                 cost,
                 cheaper,
             });

@@ -1,4 +1,7 @@
 //! Host keys: show, confirm and pin them, and keep them in group files.
+//!
+//! To *pin* a key is to record it in a known_hosts file. A *group file* is a small known_hosts file for one group of hosts, which ssh
+//! reads faster than a large one. Hosts are given by their indices.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -24,47 +27,43 @@ impl Setup<'_> {
         }
 
         let pinned = self.pinned_keys();
-        let mut taken = Vec::new();
-        let mut asked = Vec::new();
+        let mut trusted = Vec::new();
+        let mut to_confirm = Vec::new();
         for (&index, keys) in which.iter().zip(scanned) {
-            let named: Vec<PublicKey> = keys
+            let matching: Vec<PublicKey> = keys
                 .iter()
                 .filter(|key| self.options.fingerprints.contains(&key.fingerprint()))
                 .cloned()
                 .collect();
             if keys.is_empty() {
-                self.results[index] = Some(SetupOutcome::Failed(
-                    "cannot fetch its host key with ssh-keyscan or ssh".into(),
-                ));
-            } else if !named.is_empty() {
-                self.print_keys(index, &named, &pinned)?;
-                taken.push((index, named));
+                self.give_up(index, "cannot fetch its host key with ssh-keyscan or ssh");
+            } else if !matching.is_empty() {
+                self.print_keys(index, &matching, &pinned)?;
+                trusted.push((index, matching));
             } else if self.options.accept_any_key {
                 self.print_keys(index, &keys, &pinned)?;
-                taken.push((index, keys));
+                trusted.push((index, keys));
             } else if !self.options.fingerprints.is_empty() {
                 self.print_keys(index, &keys, &pinned)?;
-                self.results[index] = Some(SetupOutcome::Failed(
-                    "none of its host keys matches the given fingerprints".into(),
-                ));
+                self.give_up(index, "none of its host keys matches the given fingerprints");
             } else {
                 self.print_keys(index, &keys, &pinned)?;
-                asked.push((index, keys));
+                to_confirm.push((index, keys));
             }
         }
 
-        let why = if asked.is_empty() {
+        let refusal = if to_confirm.is_empty() {
             None
         } else {
             self.dialog.confirm_host_keys(self.trust.stop)?
         };
-        for (index, keys) in asked {
-            match &why {
-                None => taken.push((index, keys)),
-                Some(why) => self.results[index] = Some(SetupOutcome::Failed(why.clone())),
+        for (index, keys) in to_confirm {
+            match &refusal {
+                None => trusted.push((index, keys)),
+                Some(why) => self.give_up(index, why),
             }
         }
-        self.write_keys(taken)
+        self.write_keys(trusted)
     }
 
     fn scan(&self, which: &[usize]) -> io::Result<Vec<Vec<PublicKey>>> {
@@ -73,12 +72,12 @@ impl Setup<'_> {
     }
 
     fn print_keys(&mut self, index: usize, keys: &[PublicKey], pinned: &PinnedKeys) -> io::Result<()> {
-        let is = if pinned.by_name.contains_key(&self.effective[index].known_as) {
+        let status = if pinned.by_name.contains_key(&self.effective[index].known_as) {
             "has changed"
         } else {
             "is not known here"
         };
-        self.say(index, &format!("its host key {is}; it presents"))?;
+        self.say(index, &format!("its host key {status}; it presents"))?;
         for key in keys {
             let line = format!("  {:<8} {}", key.short_kind(), key.fingerprint());
             self.dialog.say(None, &line)?;
@@ -87,27 +86,27 @@ impl Setup<'_> {
     }
 
     /// Writes confirmed keys. Returns the hosts for which that succeeded.
-    pub(super) fn write_keys(&mut self, taken: Vec<(usize, Vec<PublicKey>)>) -> io::Result<Vec<usize>> {
+    pub(super) fn write_keys(&mut self, trusted: Vec<(usize, Vec<PublicKey>)>) -> io::Result<Vec<usize>> {
         if self.options.replace_keys {
-            self.unpin(taken.iter().map(|(index, _)| *index))?;
+            self.unpin(trusted.iter().map(|(index, _)| *index))?;
             self.replaced
-                .extend(taken.iter().map(|(index, _)| self.hosts[*index].name.clone()));
+                .extend(trusted.iter().map(|(index, _)| self.hosts[*index].name.clone()));
         }
 
         // A host that is already in a group file stays there.
         let mut texts: BTreeMap<String, String> = BTreeMap::new();
         let mut groups = Vec::new();
-        for (index, keys) in &taken {
+        for (index, keys) in &trusted {
             let name = &self.hosts[*index].name;
             let known = &self.effective[*index].known_as;
-            let kept = self.kept(*index);
-            let group = match &kept {
+            let location = self.key_location_of(*index);
+            let group = match &location {
                 KeyLocation::GroupFile(group) => group.clone(),
                 _ => self.trust.group.clone(),
             };
             let text = texts.entry(group.clone()).or_default();
             for key in keys {
-                text.push_str(&match &kept {
+                text.push_str(&match &location {
                     KeyLocation::Default | KeyLocation::GroupFile(_) => format!("host {name} {known} {key}\n"),
                     KeyLocation::Configured(file) => format!("line {name} {} {known} {key}\n", file.display()),
                 });
@@ -115,23 +114,26 @@ impl Setup<'_> {
             groups.push(group);
         }
 
-        let mut told = BTreeMap::new();
+        let mut reports = BTreeMap::new();
         for (group, text) in texts {
             let answer = self.trust.here(Verb::Add, &group, &text)?;
-            told.insert(group, answer);
+            reports.insert(group, answer);
         }
 
         let mut pinned = Vec::new();
-        for ((index, _), group) in taken.into_iter().zip(groups) {
-            match &told[&group] {
-                Ok(told) if told.changed.contains(&self.hosts[index].name) => {
-                    self.results[index] = Some(SetupOutcome::Failed(format!(
-                        "a different host key is pinned for it in ~/.ssh/known_hosts; nothing was changed. {}",
-                        self.replace_hint(index)
-                    )));
+        for ((index, _), group) in trusted.into_iter().zip(groups) {
+            match &reports[&group] {
+                Ok(report) if report.changed.contains(&self.hosts[index].name) => {
+                    self.give_up(
+                        index,
+                        format!(
+                            "a different host key is pinned for it in ~/.ssh/known_hosts; nothing was changed. {}",
+                            self.replace_hint(index)
+                        ),
+                    );
                 }
                 Ok(_) => pinned.push(index),
-                Err(why) => self.results[index] = Some(SetupOutcome::Failed(format!("cannot pin its host key: {why}"))),
+                Err(why) => self.give_up(index, format!("cannot pin its host key: {why}")),
             }
         }
         Ok(pinned)
@@ -150,7 +152,7 @@ impl Setup<'_> {
         )
     }
 
-    /// Removes what is pinned for hosts, under both names of each.
+    /// Removes the keys that are pinned for these hosts, under their names with and without the domain.
     fn unpin(&mut self, which: impl Iterator<Item = usize>) -> io::Result<()> {
         let pinned = self.pinned_keys();
         let text: String = which.map(|index| self.all_names(index, &pinned)).collect();
@@ -161,6 +163,7 @@ impl Setup<'_> {
             }
         }
 
+        // Each line is `host NAME KNOWN`, where KNOWN is the name in known_hosts.
         let names: BTreeSet<&str> = text.lines().filter_map(|line| line.split(' ').nth(2)).collect();
         let usual = ["known_hosts", "known_hosts2"].map(|name| self.trust.home.join(".ssh").join(name));
         let named = self.effective.iter().flat_map(|effective| &effective.known_files);
@@ -175,30 +178,28 @@ impl Setup<'_> {
 
     /// Moves the keys of known hosts from known_hosts to the group file, and back if a connection fails with it.
     pub(super) fn move_keys(&mut self) -> io::Result<()> {
-        let good = |outcome: &Option<SetupOutcome>| outcome.as_ref().is_some_and(SetupOutcome::is_good);
-        let usual: Vec<usize> = (0..self.hosts.len())
-            .filter(|&index| good(&self.results[index]) && self.kept(index) == KeyLocation::Default)
-            .collect();
+        let mut in_known_hosts = self.good_hosts();
+        in_known_hosts.retain(|&index| self.key_location_of(index) == KeyLocation::Default);
         let mut text = String::new();
-        for &index in &usual {
+        for &index in &in_known_hosts {
             text.push_str("move");
-            text.push_str(self.naming(index).trim_start_matches("host"));
+            text.push_str(self.host_line(index).trim_start_matches("host"));
         }
         if text.is_empty() {
             return Ok(());
         }
 
         let group = self.trust.group.clone();
-        let told = match self.trust.here(Verb::Add, &group, &text)? {
-            Ok(told) => told,
+        let report = match self.trust.here(Verb::Add, &group, &text)? {
+            Ok(report) => report,
             Err(why) => {
                 self.dialog.warn(None, &format!("host keys were not moved: {why}"))?;
                 return Ok(());
             }
         };
-        let moved: Vec<usize> = usual
+        let moved: Vec<usize> = in_known_hosts
             .into_iter()
-            .filter(|&index| told.took.contains(&self.hosts[index].name))
+            .filter(|&index| report.took.contains(&self.hosts[index].name))
             .collect();
         let states = self.check(&moved)?;
         if self.stopped() {
@@ -206,25 +207,21 @@ impl Setup<'_> {
             return Ok(());
         }
 
-        let mut back = String::new();
+        let mut to_undo = String::new();
         for (&index, state) in moved.iter().zip(states) {
-            match state.is_ok() {
-                true if self.results[index] == Some(SetupOutcome::Already) => {
-                    self.results[index] = Some(SetupOutcome::Moved)
-                }
-                true => {}
-                false => {
-                    back.push_str(&self.naming(index));
-                    self.warn(
-                        index,
-                        &format!("its host key stays in known_hosts: logging in with a separate known_hosts file fails: {state}"),
-                    )?;
-                }
+            if !state.is_ok() {
+                to_undo.push_str(&self.host_line(index));
+                let text = format!(
+                    "its host key stays in known_hosts: logging in with a separate known_hosts file fails: {state}"
+                );
+                self.warn(index, &text)?;
+            } else if self.results[index] == Some(SetupOutcome::Already) {
+                self.results[index] = Some(SetupOutcome::Moved);
             }
         }
 
-        if !back.is_empty()
-            && let Err(why) = self.trust.here(Verb::Undo, &group, &back)?
+        if !to_undo.is_empty()
+            && let Err(why) = self.trust.here(Verb::Undo, &group, &to_undo)?
         {
             self.dialog
                 .warn(None, &format!("cannot remove host keys from the group file: {why}"))?;

@@ -29,13 +29,13 @@ impl Setup<'_> {
             self.check_pinned(&pinned, &mut states)?;
         }
 
-        let mut asked = with_cause(&states, Cause::HostKeyUnknown);
+        let mut to_pin = with_cause(&states, Cause::HostKeyUnknown);
         if self.options.replace_keys {
-            asked.extend(with_cause(&states, Cause::HostKeyChanged));
+            to_pin.extend(with_cause(&states, Cause::HostKeyChanged));
         }
-        asked.retain(|index| self.results[*index].is_none());
-        if !asked.is_empty() {
-            let pinned = self.pin(&asked)?;
+        to_pin.retain(|index| self.results[*index].is_none());
+        if !to_pin.is_empty() {
+            let pinned = self.pin(&to_pin)?;
             self.check_pinned(&pinned, &mut states)?;
         }
 
@@ -59,12 +59,14 @@ impl Setup<'_> {
             self.move_keys()?;
         }
         if !self.cancelled {
-            let good = |index: &usize| self.results[*index].as_ref().is_some_and(SetupOutcome::is_good);
-            let good: Vec<usize> = all.iter().copied().filter(good).collect();
-            self.pin_other_names(&good)?;
+            self.pin_other_names(&self.good_hosts())?;
         }
 
-        for index in all {
+        self.print_results(report_success)
+    }
+
+    fn print_results(&mut self, report_success: bool) -> io::Result<()> {
+        for index in 0..self.hosts.len() {
             match self.results[index].clone() {
                 Some(SetupOutcome::Failed(why)) => self.failure(index, &why)?,
                 Some(SetupOutcome::Already) if report_success => self.say(index, "already set up")?,

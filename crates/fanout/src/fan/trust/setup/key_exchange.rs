@@ -11,7 +11,7 @@ use crate::fan::trust::files::Verb;
 pub struct ExchangeNotAllowed {
     wanted: String,
     host: String,
-    /// Those that it allows.
+    /// The key exchanges that the configuration allows.
     pub allowed: Vec<String>,
 }
 
@@ -32,10 +32,10 @@ impl Setup<'_> {
                     allowed: effective.exchanges.clone(),
                 });
             }
-            let both = |found: &String| effective.exchanges.contains(found);
+            let is_allowed = |found: &String| effective.exchanges.contains(found);
             allowed = Some(match allowed {
                 None => effective.exchanges.clone(),
-                Some(list) => list.into_iter().filter(both).collect(),
+                Some(list) => list.into_iter().filter(is_allowed).collect(),
             });
         }
 
@@ -55,8 +55,8 @@ impl Setup<'_> {
         };
         for group in self.groups() {
             match self.trust.here(Verb::Add, &group, &format!("kex {order}\n"))? {
-                Ok(told) => {
-                    for note in told.notes {
+                Ok(report) => {
+                    for note in report.notes {
                         self.dialog.warn(None, &note)?;
                     }
                 }

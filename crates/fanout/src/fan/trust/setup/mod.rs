@@ -96,6 +96,7 @@ impl SetupOutcome {
 pub struct Setup<'a> {
     trust: Trust<'a>,
     hosts: Vec<Host>,
+    /// The configuration of ssh for each host. Like `results`, it is indexed as `hosts` is.
     effective: Vec<HostConfig>,
     results: Vec<Option<SetupOutcome>>,
     options: SetupOptions,
@@ -154,6 +155,18 @@ impl<'a> Setup<'a> {
         which.iter().map(|&index| self.hosts[index].clone()).collect()
     }
 
+    /// The hosts that have been set up successfully.
+    fn good_hosts(&self) -> Vec<usize> {
+        (0..self.hosts.len())
+            .filter(|&index| self.results[index].as_ref().is_some_and(SetupOutcome::is_good))
+            .collect()
+    }
+
+    /// Records that a host cannot be set up. The reason is printed with the results of all hosts.
+    fn give_up(&mut self, index: usize, why: impl Into<String>) {
+        self.results[index] = Some(SetupOutcome::Failed(why.into()));
+    }
+
     fn stopped(&self) -> bool {
         self.trust.stop.is_some_and(|stop| stop.signal().is_some())
     }
@@ -161,9 +174,9 @@ impl<'a> Setup<'a> {
     /// Whether each host accepts this user's key.
     fn check(&mut self, which: &[usize]) -> io::Result<Vec<State>> {
         let mut states = self.trust.check(&self.hosts_at(which))?;
-        let closed = |n: &usize| cause(&states[*n]) == Some(Cause::Busy);
-        let closed: Vec<usize> = (0..which.len()).filter(closed).collect();
-        if let Some(patient) = self.wait_for(closed.iter().map(|&n| which[n]))? {
+        let is_closed = |n: &usize| cause(&states[*n]) == Some(Cause::Busy);
+        let closed: Vec<usize> = (0..which.len()).filter(is_closed).collect();
+        if let Some(patient) = self.announce_retry(closed.iter().map(|&n| which[n]))? {
             let hosts: Vec<Host> = closed.iter().map(|&n| self.hosts[which[n]].clone()).collect();
             for (n, state) in closed.into_iter().zip(patient.check(&hosts)?) {
                 states[n] = state;
@@ -174,7 +187,7 @@ impl<'a> Setup<'a> {
 
     /// Reports that hosts which closed the connection before the login are retried for a minute, and returns the settings for
     /// that. None: there are no such hosts, or the user has stopped the run.
-    fn wait_for(&mut self, closed: impl Iterator<Item = usize>) -> io::Result<Option<Trust<'a>>> {
+    fn announce_retry(&mut self, closed: impl Iterator<Item = usize>) -> io::Result<Option<Trust<'a>>> {
         let hosts = self.hosts_at(&closed.collect::<Vec<_>>());
         if hosts.is_empty() || self.stopped() {
             return Ok(None);
@@ -188,7 +201,7 @@ impl<'a> Setup<'a> {
     }
 
     /// The file that holds, or will hold, the keys of a host.
-    fn kept(&self, index: usize) -> KeyLocation {
+    fn key_location_of(&self, index: usize) -> KeyLocation {
         self.location(&self.effective[index])
     }
 
@@ -205,8 +218,8 @@ impl<'a> Setup<'a> {
         groups
     }
 
-    /// The line that names a host in a request to undo.
-    fn naming(&self, index: usize) -> String {
+    /// The line that names a host in the input of files.sh.
+    fn host_line(&self, index: usize) -> String {
         format!("host {} {}\n", self.hosts[index].name, self.effective[index].known_as)
     }
 }

@@ -1,5 +1,7 @@
 //! The other name of a host: `client1` and `client1.example.com`. Host keys are pinned under both, because people type short names
 //! and lists such as cfrun.hosts have full ones.
+//!
+//! To *pin* a key is to record it in a known_hosts file.
 
 use std::collections::{BTreeSet, HashMap};
 use std::fs;
@@ -22,7 +24,7 @@ const RESOLVERS: usize = 16;
 pub(super) struct PinnedKeys {
     /// By the names in known_hosts, such as `[client1]:2222`.
     pub by_name: HashMap<String, Vec<PublicKey>>,
-    /// These names by the first label of the host name.
+    /// The names in `by_name`, by the first label of their host name.
     by_label: HashMap<String, Vec<String>>,
 }
 
@@ -57,7 +59,7 @@ impl PinnedKeys {
     }
 }
 
-/// The parts of a name in known_hosts; no port is the usual one.
+/// The host and the port of a name in known_hosts. The port is empty for the default port.
 fn host_and_port(known: &str) -> (&str, &str) {
     known
         .strip_prefix('[')
@@ -70,19 +72,19 @@ fn first_label(name: &str) -> String {
 }
 
 impl Setup<'_> {
-    /// Pins the keys of hosts under their other names too, unless something is pinned there.
+    /// Pins the keys of hosts under their other names too, unless a key is pinned under that name already.
     pub(super) fn pin_other_names(&mut self, which: &[usize]) -> io::Result<()> {
         let pinned = self.pinned_keys();
         let under_one_name = |index: &usize| {
             let known = &self.effective[*index].known_as;
             pinned.by_name.contains_key(known) && pinned.other_names(known).is_empty()
         };
-        let (others, from) = self.with_other_names(which.iter().copied().filter(under_one_name).collect());
+        let (others, indices) = self.with_other_names(which.iter().copied().filter(under_one_name).collect());
         let mut texts: HashMap<String, String> = HashMap::new();
-        for ((other, effective), index) in others.iter().zip(self.trust.effective(&others)?).zip(from) {
-            let own = &self.effective[index];
-            let is_same = effective.hostname.eq_ignore_ascii_case(&other.name) && effective.port == own.port;
-            if !is_same || pinned.by_name.contains_key(&effective.known_as) {
+        for ((other, effective), index) in others.iter().zip(self.trust.effective(&others)?).zip(indices) {
+            let original = &self.effective[index];
+            let is_same_host = effective.hostname.eq_ignore_ascii_case(&other.name) && effective.port == original.port;
+            if !is_same_host || pinned.by_name.contains_key(&effective.known_as) {
                 continue;
             }
 
@@ -97,7 +99,7 @@ impl Setup<'_> {
                 KeyLocation::Default => (self.trust.group.clone(), format!("host {name} {known}")),
             };
             let text = texts.entry(group).or_default();
-            for key in &pinned.by_name[&own.known_as] {
+            for key in &pinned.by_name[&original.known_as] {
                 text.push_str(&format!("{head} {key}\n"));
             }
         }
@@ -111,17 +113,17 @@ impl Setup<'_> {
         Ok(())
     }
 
-    /// Pins for hosts without a key the one that is pinned under their other name. ssh still checks that they have it. Returns
-    /// these hosts.
+    /// For hosts without a pinned key, pins the keys that are pinned under their other name. ssh still checks that the host has such a
+    /// key. Returns the hosts that have got one.
     pub(super) fn take_from_other_names(&mut self, which: &[usize]) -> io::Result<Vec<usize>> {
         let pinned = self.pinned_keys();
-        let (others, from) = self.with_other_names(which.to_vec());
+        let (others, indices) = self.with_other_names(which.to_vec());
         let mut taken = Vec::new();
-        for ((effective, other), index) in self.trust.effective(&others)?.iter().zip(&others).zip(from) {
-            let is_same =
+        for ((effective, other), index) in self.trust.effective(&others)?.iter().zip(&others).zip(indices) {
+            let is_same_host =
                 effective.hostname.eq_ignore_ascii_case(&other.name) && effective.port == self.effective[index].port;
             if let Some(keys) = pinned.by_name.get(&effective.known_as)
-                && is_same
+                && is_same_host
             {
                 taken.push((index, keys.clone()));
             }
@@ -140,7 +142,7 @@ impl Setup<'_> {
             .aliases(index, pinned)
             .into_iter()
             .map(|(name, known)| format!("host {name} {known}\n"));
-        std::iter::once(self.naming(index)).chain(others).collect()
+        std::iter::once(self.host_line(index)).chain(others).collect()
     }
 
     /// The other names of a host, each with its form in known_hosts.
@@ -153,16 +155,16 @@ impl Setup<'_> {
     }
 
     pub(super) fn pinned_keys(&self) -> PinnedKeys {
-        let small = fs::read_dir(self.trust.home.join(".ssh/dsau/known_hosts.d"))
+        let group_files = fs::read_dir(self.trust.home.join(".ssh/dsau/known_hosts.d"))
             .into_iter()
             .flatten()
             .flatten()
             .map(|entry| entry.path());
-        let named = self
+        let configured = self
             .effective
             .iter()
             .flat_map(|effective| effective.known_files.iter().cloned());
-        let files: BTreeSet<PathBuf> = small.chain(named).collect();
+        let files: BTreeSet<PathBuf> = group_files.chain(configured).collect();
         PinnedKeys::read(
             files
                 .iter()
@@ -171,9 +173,9 @@ impl Setup<'_> {
         )
     }
 
-    /// The other names of hosts as hosts, and whose they are.
+    /// For each of these hosts that has another name: the host under that name and, in the second list, the index of the original.
     fn with_other_names(&self, which: Vec<usize>) -> (Vec<Host>, Vec<usize>) {
-        // An alias in ssh_config is no name that a resolver knows.
+        // A resolver does not know an alias from ssh_config, so such hosts are left out.
         let mut plain = which;
         plain.retain(|&index| {
             self.effective[index]
@@ -189,6 +191,7 @@ impl Setup<'_> {
             .unzip()
     }
 
+    /// As [`key_location`], but if the options rule out group files, the default is the first known_hosts file.
     pub(super) fn location(&self, effective: &crate::ssh::known_hosts::HostConfig) -> KeyLocation {
         match key_location(effective) {
             KeyLocation::Default if !self.options.small_files => KeyLocation::Configured(
@@ -203,6 +206,7 @@ impl Setup<'_> {
     }
 }
 
+/// [`other_name`] of each host, resolved in several threads.
 fn other_names(hosts: &[Host]) -> Vec<Option<String>> {
     let mut found = vec![None; hosts.len()];
     let share = hosts.len().div_ceil(RESOLVERS).max(1);

@@ -1,9 +1,11 @@
 //! Installs keys with passwords: one password for all hosts of a user, then one for each host that refused it.
+//!
+//! Hosts are given by their indices, each with the way in which it takes a password.
 
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::{Setup, SetupOutcome, cause};
 use crate::fan::trust::password::{InstallResult, PasswordLogin, PasswordMethod, login, password_method, who};
@@ -16,7 +18,7 @@ const TRIES: usize = 3;
 
 /// Who asks the user for passwords.
 enum Asker {
-    /// This process, on the terminal.
+    /// This process asks on the terminal. The path is its program, which ssh starts as the askpass helper.
     Terminal(PathBuf),
     /// The SSH_ASKPASS program of the user.
     Askpass,
@@ -33,11 +35,12 @@ struct Refusals {
     key_refused: Vec<(usize, PasswordMethod)>,
 }
 
-fn choose_prompt(version: Option<(u32, u32)>) -> Asker {
+fn choose_asker(version: Option<(u32, u32)>) -> Asker {
     let set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     let required = std::env::var("SSH_ASKPASS_REQUIRE").unwrap_or_default();
     let terminal = OpenOptions::new().read(true).write(true).open("/dev/tty").is_ok();
-    let wanted = required == "force" || required == "prefer" || !terminal && (set("DISPLAY") || set("WAYLAND_DISPLAY"));
+    let has_display = set("DISPLAY") || set("WAYLAND_DISPLAY");
+    let wanted = required == "force" || required == "prefer" || (!terminal && has_display);
     match (terminal, std::env::current_exe()) {
         _ if set("SSH_ASKPASS") && wanted => Asker::Askpass,
         (false, _) => Asker::Nobody,
@@ -56,16 +59,16 @@ impl Setup<'_> {
             match self.trust.own_key(&self.effective[index].identities) {
                 Ok(key) => by_key.entry(key).or_default().push((index, said)),
                 Err(error) => {
-                    self.results[index] = Some(SetupOutcome::Failed(format!("no key to install: {error}")));
+                    self.give_up(index, format!("no key to install: {error}"));
                 }
             }
         }
 
         for (key, refused) in by_key {
             if self.cancelled {
-                refused
-                    .iter()
-                    .for_each(|(index, _)| self.results[*index] = Some(SetupOutcome::Failed("stopped".into())));
+                for (index, _) in refused {
+                    self.give_up(index, "stopped");
+                }
             } else {
                 self.install_key(&key, refused)?;
             }
@@ -74,99 +77,97 @@ impl Setup<'_> {
     }
 
     fn install_key(&mut self, key: &str, refused: Vec<(usize, String)>) -> io::Result<()> {
-        let mut rows = Vec::new();
+        let mut pending = Vec::new();
         for (index, said) in refused {
             match password_method(&said) {
                 PasswordMethod::None => {
                     let user = login(&self.hosts[index], &self.effective[index], &self.trust.ssh);
-                    self.results[index] = Some(SetupOutcome::Failed(format!(
+                    self.give_up(index, format!(
                         "it rejects our key and does not accept passwords; add this line to {user}'s .ssh/authorized_keys on \
                          that host: {key}"
-                    )));
+                    ));
                 }
-                way => rows.push((index, way)),
+                way => pending.push((index, way)),
             }
         }
 
-        if rows.is_empty() {
+        if pending.is_empty() {
             return Ok(());
         }
 
-        let mut serial = false;
-        let program = match choose_prompt(ssh::version(&self.trust.ssh.program)) {
-            Asker::Terminal(program) => program,
-            Asker::Askpass => return self.offer(&rows, &BTreeMap::new(), key, None, false).map(drop),
-            Asker::Ssh => {
-                serial = true;
-                PathBuf::new()
-            }
+        match choose_asker(ssh::version(&self.trust.ssh.program)) {
+            Asker::Terminal(program) => self.ask_and_install(&pending, key, &program),
+            Asker::Askpass => self.offer(&pending, &BTreeMap::new(), key, None, false).map(drop),
+            Asker::Ssh => self.offer(&pending, &BTreeMap::new(), key, None, true).map(drop),
             Asker::Nobody => {
-                for (index, _) in rows {
-                    self.results[index] = Some(SetupOutcome::Failed(
+                for (index, _) in pending {
+                    self.give_up(
+                        index,
                         "its password is needed, but there is no terminal; set SSH_ASKPASS to a program \
-                         that supplies it"
-                            .into(),
-                    ));
+                         that supplies it",
+                    );
                 }
-                return Ok(());
+                Ok(())
             }
-        };
-
-        if serial {
-            return self.offer(&rows, &BTreeMap::new(), key, None, true).map(drop);
         }
+    }
 
-        let Some(passwords) = self.ask_together(&rows)? else {
-            return self.cancel(&rows);
+    /// Asks for passwords on the terminal and installs the key with them, in at most [`TRIES`] rounds.
+    fn ask_and_install(&mut self, pending: &[(usize, PasswordMethod)], key: &str, program: &Path) -> io::Result<()> {
+        let Some(passwords) = self.ask_together(pending)? else {
+            return self.cancel(pending);
         };
 
-        let (with, mut alone): (Vec<_>, Vec<_>) = rows.iter().partition(|(index, _)| passwords.contains_key(index));
-        let mut again = self.offer(&with, &passwords, key, Some(&program), false)?;
-        // Before the same password is typed again.
-        if let Some(hint) = again.iter().find_map(|(index, _)| self.root_hint(*index)) {
+        let (answered, mut alone): (Vec<_>, Vec<_>) =
+            pending.iter().partition(|(index, _)| passwords.contains_key(index));
+        let mut remaining = self.offer(&answered, &passwords, key, Some(program), false)?;
+        // The user should read this hint before typing the same password again.
+        if let Some(hint) = remaining.iter().find_map(|(index, _)| self.root_hint(*index)) {
             self.dialog
                 .warn(None, &format!("the password of root was rejected{hint}"))?;
         }
 
         let mut tries = 1;
-        if again.len() > 1 {
+        if remaining.len() > 1 {
             // A password that several hosts refuse was mistyped, or these have another one in common.
-            let Some(passwords) = self.ask_together(&again)? else {
-                return self.cancel(&again);
+            let Some(passwords) = self.ask_together(&remaining)? else {
+                return self.cancel(&remaining);
             };
-            let (with, without): (Vec<_>, Vec<_>) = again.iter().partition(|(index, _)| passwords.contains_key(index));
-            again = self.offer(&with, &passwords, key, Some(&program), false)?;
-            alone.extend(without);
+            let (answered, unanswered): (Vec<_>, Vec<_>) =
+                remaining.iter().partition(|(index, _)| passwords.contains_key(index));
+            remaining = self.offer(&answered, &passwords, key, Some(program), false)?;
+            alone.extend(unanswered);
             tries += 1;
         }
 
-        again.extend(alone);
+        remaining.extend(alone);
         for _ in tries..TRIES {
-            again.sort_by_key(|(index, _)| *index);
-            if again.is_empty() {
+            remaining.sort_by_key(|(index, _)| *index);
+            if remaining.is_empty() {
                 break;
             }
-            let Some(passwords) = self.ask_each(&again)? else {
-                return self.cancel(&again);
+            let Some(passwords) = self.ask_each(&remaining)? else {
+                return self.cancel(&remaining);
             };
-            again.retain(|(index, _)| passwords.contains_key(index));
-            again = self.offer(&again, &passwords, key, Some(&program), false)?;
+            remaining.retain(|(index, _)| passwords.contains_key(index));
+            remaining = self.offer(&remaining, &passwords, key, Some(program), false)?;
         }
         Ok(())
     }
 
-    fn cancel(&mut self, rows: &[(usize, PasswordMethod)]) -> io::Result<()> {
+    fn cancel(&mut self, pending: &[(usize, PasswordMethod)]) -> io::Result<()> {
         self.cancelled = true;
-        for (index, _) in rows {
-            self.results[*index] = Some(SetupOutcome::Failed("stopped".into()));
+        for (index, _) in pending {
+            self.give_up(*index, "stopped");
         }
         Ok(())
     }
 
-    /// Asks one question per user name. `None` if the user cancels. Hosts without an entry are asked for one by one.
-    fn ask_together(&mut self, rows: &[(usize, PasswordMethod)]) -> io::Result<Option<BTreeMap<usize, Vec<u8>>>> {
+    /// Asks one question per user name, and returns the passwords by host. A host has no entry if the answer was empty. `None` if the
+    /// user cancels.
+    fn ask_together(&mut self, pending: &[(usize, PasswordMethod)]) -> io::Result<Option<BTreeMap<usize, Vec<u8>>>> {
         let mut users: BTreeMap<String, Vec<usize>> = BTreeMap::new();
-        for (index, _) in rows {
+        for (index, _) in pending {
             let user = login(&self.hosts[*index], &self.effective[*index], &self.trust.ssh);
             users.entry(user).or_default().push(*index);
         }
@@ -181,11 +182,11 @@ impl Setup<'_> {
             let question = match which.as_slice() {
                 [one] => format!("{refused}password of {user} on {}: ", self.hosts[*one].name),
                 several => {
-                    let bare: Vec<_> = self.hosts_at(several).into_iter().map(bare).collect();
+                    let names: Vec<_> = self.hosts_at(several).into_iter().map(without_user).collect();
                     format!(
                         "{refused}password of {user} on {} hosts, {} (press Enter to be asked for each): ",
                         several.len(),
-                        hosts::fold(&bare)
+                        hosts::fold(&names)
                     )
                 }
             };
@@ -199,9 +200,9 @@ impl Setup<'_> {
         Ok(Some(passwords))
     }
 
-    fn ask_each(&mut self, rows: &[(usize, PasswordMethod)]) -> io::Result<Option<BTreeMap<usize, Vec<u8>>>> {
+    fn ask_each(&mut self, pending: &[(usize, PasswordMethod)]) -> io::Result<Option<BTreeMap<usize, Vec<u8>>>> {
         let mut passwords = BTreeMap::new();
-        for (index, _) in rows {
+        for (index, _) in pending {
             let user = login(&self.hosts[*index], &self.effective[*index], &self.trust.ssh);
             let name = &self.hosts[*index].name;
             let refused = if self.results[*index].is_some() {
@@ -225,7 +226,7 @@ impl Setup<'_> {
 
     /// What to add to the message about a rejected password, if it is that of root.
     pub(super) fn root_hint(&self, index: usize) -> Option<String> {
-        let host = bare(self.hosts[index].clone());
+        let host = without_user(self.hosts[index].clone());
         (login(&self.hosts[index], &self.effective[index], &self.trust.ssh) == "root").then(|| {
             format!(
                 "; by default sshd rejects even the correct password of root (PermitRootLogin prohibit-password): log in as a \
@@ -234,38 +235,38 @@ impl Setup<'_> {
         })
     }
 
-    /// Tries the passwords on all hosts at once. Returns the hosts that refused theirs. A host that does not accept the
-    /// installed key gets others, as long as there are substitutes.
+    /// Tries the passwords on the hosts, and returns the hosts that refused theirs. A host that does not accept the installed key gets
+    /// others, as long as there are substitutes. `program` is the askpass helper that hands `passwords` to ssh. With `serial`, one host
+    /// is tried at a time, because ssh asks on the terminal.
     fn offer(
         &mut self,
-        rows: &[(usize, PasswordMethod)],
+        pending: &[(usize, PasswordMethod)],
         passwords: &BTreeMap<usize, Vec<u8>>,
         key: &str,
-        program: Option<&PathBuf>,
+        program: Option<&Path>,
         serial: bool,
     ) -> io::Result<Vec<(usize, PasswordMethod)>> {
-        let first = self.offer_key(rows, passwords, key, program, serial)?;
+        let first = self.offer_key(pending, passwords, key, program, serial)?;
         let mut by_identities: BTreeMap<Vec<PathBuf>, Vec<(usize, PasswordMethod)>> = BTreeMap::new();
-        for row in first.key_refused {
-            by_identities
-                .entry(self.effective[row.0].identities.clone())
-                .or_default()
-                .push(row);
+        for (index, way) in first.key_refused {
+            let identities = self.effective[index].identities.clone();
+            by_identities.entry(identities).or_default().push((index, way));
         }
 
-        for (identities, mut rows) in by_identities {
+        for (identities, mut pending) in by_identities {
             for file in self.trust.substitutes(key, &identities) {
-                if rows.is_empty() || self.stopped() {
+                if pending.is_empty() || self.stopped() {
                     break;
                 }
                 let Ok(substitute) = self.trust.substitute_key(&file) else {
                     continue;
                 };
-                let names = hosts::fold(&self.hosts_at(&rows.iter().map(|row| row.0).collect::<Vec<_>>()));
+                let indices: Vec<usize> = pending.iter().map(|(index, _)| *index).collect();
+                let names = hosts::fold(&self.hosts_at(&indices));
                 let text = format!("{names}: the Ed25519 key is not accepted; trying {}", file.display());
                 self.dialog.say(None, &text)?;
-                rows = self
-                    .offer_key(&rows, passwords, &substitute, program, serial)?
+                pending = self
+                    .offer_key(&pending, passwords, &substitute, program, serial)?
                     .key_refused;
             }
         }
@@ -275,14 +276,17 @@ impl Setup<'_> {
     /// Installs one key, and tests it.
     fn offer_key(
         &mut self,
-        rows: &[(usize, PasswordMethod)],
+        pending: &[(usize, PasswordMethod)],
         passwords: &BTreeMap<usize, Vec<u8>>,
         key: &str,
-        program: Option<&PathBuf>,
+        program: Option<&Path>,
         serial: bool,
     ) -> io::Result<Refusals> {
-        let effective: Vec<HostConfig> = rows.iter().map(|(index, _)| self.effective[*index].clone()).collect();
-        let offers: Vec<PasswordLogin<'_>> = rows
+        let effective: Vec<HostConfig> = pending
+            .iter()
+            .map(|(index, _)| self.effective[*index].clone())
+            .collect();
+        let offers: Vec<PasswordLogin<'_>> = pending
             .iter()
             .zip(&effective)
             .map(|(&(index, way), effective)| PasswordLogin {
@@ -293,44 +297,43 @@ impl Setup<'_> {
             })
             .collect();
 
-        let nothing = PathBuf::new();
-        let program = program.unwrap_or(&nothing);
+        let program = program.unwrap_or(Path::new(""));
         let mut installed = self.trust.install(&offers, key, program, serial)?;
-        let closed = |n: &usize| matches!(installed[*n], InstallResult::Closed(_));
-        let closed: Vec<usize> = (0..rows.len()).filter(closed).collect();
-        if let Some(patient) = self.wait_for(closed.iter().map(|&n| rows[n].0))? {
+        let is_closed = |n: &usize| matches!(installed[*n], InstallResult::Closed(_));
+        let closed: Vec<usize> = (0..pending.len()).filter(is_closed).collect();
+        if let Some(patient) = self.announce_retry(closed.iter().map(|&n| pending[n].0))? {
             let offers: Vec<PasswordLogin<'_>> = closed.iter().map(|&n| offers[n].clone()).collect();
             for (n, result) in closed.into_iter().zip(patient.install(&offers, key, program, serial)?) {
                 installed[n] = result;
             }
         }
 
-        let mut fine = Vec::new();
+        let mut with_key = Vec::new();
         let mut refusals = Refusals::default();
-        for (&(index, way), installed) in rows.iter().zip(installed) {
+        for (&(index, way), installed) in pending.iter().zip(installed) {
             match installed {
-                InstallResult::Done(told) => fine.push((index, way, told.notes)),
+                InstallResult::Done(report) => with_key.push((index, way, report.notes)),
                 InstallResult::Refused(why) => {
                     let user = who(&self.hosts[index], &self.effective[index], &self.trust.ssh);
                     refusals.password_refused.push((index, way));
                     let hint = self.root_hint(index).unwrap_or_default();
-                    self.results[index] = Some(SetupOutcome::Failed(format!(
-                        "the key could not be installed: the password for {user} was rejected: {}{hint}",
-                        if hint.is_empty() {
-                            &why
-                        } else {
-                            why.trim_end_matches('.')
-                        }
-                    )));
+                    let why = if hint.is_empty() {
+                        &why
+                    } else {
+                        why.trim_end_matches('.')
+                    };
+                    let text =
+                        format!("the key could not be installed: the password for {user} was rejected: {why}{hint}");
+                    self.give_up(index, text);
                 }
                 InstallResult::Closed(why) | InstallResult::Failed(why) => {
-                    self.results[index] = Some(SetupOutcome::Failed(format!("the key could not be installed: {why}")));
+                    self.give_up(index, format!("the key could not be installed: {why}"));
                 }
             }
         }
 
-        let which: Vec<usize> = fine.iter().map(|(index, ..)| *index).collect();
-        for ((index, way, notes), state) in fine.into_iter().zip(self.check(&which)?) {
+        let which: Vec<usize> = with_key.iter().map(|(index, ..)| *index).collect();
+        for ((index, way, notes), state) in with_key.into_iter().zip(self.check(&which)?) {
             if notes.is_empty() && cause(&state) == Some(Cause::Auth) {
                 refusals.key_refused.push((index, way));
             }
@@ -349,7 +352,7 @@ impl Setup<'_> {
 }
 
 /// The host without its user, which the question names already.
-fn bare(mut host: hosts::Host) -> hosts::Host {
+fn without_user(mut host: hosts::Host) -> hosts::Host {
     host.user = None;
     host
 }

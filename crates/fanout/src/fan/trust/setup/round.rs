@@ -1,15 +1,15 @@
-//! `--round-robin`: trust between all hosts.
+//! `--round-robin`: trust between all hosts, which are then called *members*. Hosts are given by their indices.
 
 use std::collections::BTreeSet;
 use std::io;
 
-use super::{Setup, SetupOutcome};
+use super::Setup;
 use crate::fan::trust;
 use crate::fan::trust::files::{HomeReport, Verb};
 use dsau_base::hosts::HostName;
 use dsau_base::text::counted;
 
-/// The members that one does not reach, each with the reason; or why that is unknown.
+/// The members that a member does not reach, each with the reason. The error says why that is unknown.
 type Unreached = Result<Vec<(String, String)>, String>;
 
 /// Leaves out the full name of a host whose short name is there too.
@@ -21,128 +21,137 @@ fn once_each(names: &[String]) -> impl Iterator<Item = &String> {
     })
 }
 
+/// A wider table of connections does not fit a screen.
+const MAX_MATRIX_HOSTS: usize = 24;
+
+/// The keys of the members.
+#[derive(Default)]
+struct CollectedKeys {
+    /// The hosts whose keys have been collected.
+    members: Vec<usize>,
+    /// The members whose user has an Ed25519 key.
+    with_ed25519: Vec<usize>,
+    /// The input for files.sh that installs all keys.
+    input: String,
+}
+
 impl Setup<'_> {
     /// Collects the keys of all hosts, distributes them, and tests every connection.
     pub fn between_all(&mut self) -> io::Result<()> {
-        let ready: Vec<usize> = (0..self.hosts.len())
-            .filter(|&index| self.results[index].as_ref().is_some_and(SetupOutcome::is_good))
-            .collect();
-        let mut members = Vec::new();
-        let mut whole = Vec::new();
-        let mut alias_pins = String::new();
-        let told = self.trust.collect(&self.hosts_at(&ready), None)?;
-        let pinned = self.pinned_keys();
-        for (&index, told) in ready.iter().zip(told) {
-            let proven = pinned.by_name.get(&self.effective[index].known_as);
-            match told {
-                Ok(mut member) => {
-                    // With `HostKey` in sshd_config(5) the usual files may be missing or left over.
-                    if let Some(proven) =
-                        proven.filter(|proven| !member.host_keys.iter().any(|key| proven.contains(key)))
-                    {
-                        member.host_keys.clone_from(proven);
-                    }
-                    if member.host_keys.is_empty() {
-                        self.failure(
-                            index,
-                            "cannot collect its keys: its host keys in /etc/ssh cannot be read",
-                        )?;
-                        continue;
-                    }
+        let mut keys = self.collect_keys()?;
+        if let Some(kex) = &self.options.key_exchange {
+            keys.input.push_str(&format!("kex {kex}\n"));
+        }
+        let members = self.install_on_members(&keys)?;
 
-                    for (name, known) in self.aliases(index, &pinned) {
-                        alias_pins.extend(
-                            member
-                                .host_keys
-                                .iter()
-                                .map(|key| format!("host {name} {known} {key}\n")),
-                        );
-                    }
-                    members.push((self.hosts[index].clone(), member));
-                    whole.push(index);
+        let rows = self.test_connections(&members, &keys.with_ed25519)?;
+        for (&index, row) in members.iter().zip(&rows) {
+            match row {
+                Ok(failed) if failed.is_empty() => self.say(index, &format!("reaches all {} hosts", members.len()))?,
+                Ok(failed) => {
+                    let list: Vec<String> = failed.iter().map(|(name, why)| format!("{name}: {why}")).collect();
+                    self.failure(index, &format!("does not reach {}", list.join("; ")))?;
                 }
-                Err(why) => self.failure(index, &format!("cannot collect its keys: {why}"))?,
+                Err(why) => self.failure(index, &format!("cannot test connections from it: {why}"))?,
             }
         }
+        self.print_matrix(&members, &rows)
+    }
 
-        let with_ed25519: Vec<usize> = whole
-            .iter()
-            .zip(&members)
-            .filter(|(_, (_, member))| trust::is_ed25519(&member.key))
-            .map(|(&index, _)| index)
-            .collect();
-        let text = {
-            let effective = whole.iter().map(|&index| &self.effective[index]);
-            let rows: Vec<_> = members
-                .into_iter()
-                .zip(effective)
-                .map(|((host, member), effective)| (host, effective, member))
-                .collect();
-            trust::shared(&rows)
-        };
-        let mut text = text + &alias_pins;
-        if let Some(kex) = &self.options.key_exchange {
-            text.push_str(&format!("kex {kex}\n"));
+    /// Collects the user key and the host keys of each host that is set up, and reports the hosts where that fails.
+    fn collect_keys(&mut self) -> io::Result<CollectedKeys> {
+        let ready = self.good_hosts();
+        let answers = self.trust.collect(&self.hosts_at(&ready), None)?;
+        let pinned = self.pinned_keys();
+
+        let mut keys = CollectedKeys::default();
+        let mut members = Vec::new();
+        let mut alias_pins = String::new();
+        for (&index, answer) in ready.iter().zip(answers) {
+            let mut member = match answer {
+                Ok(member) => member,
+                Err(why) => {
+                    self.failure(index, &format!("cannot collect its keys: {why}"))?;
+                    continue;
+                }
+            };
+
+            // With `HostKey` in sshd_config(5) the usual files may be missing or left over.
+            if let Some(proven) = pinned.by_name.get(&self.effective[index].known_as)
+                && !member.host_keys.iter().any(|key| proven.contains(key))
+            {
+                member.host_keys.clone_from(proven);
+            }
+            if member.host_keys.is_empty() {
+                self.failure(
+                    index,
+                    "cannot collect its keys: its host keys in /etc/ssh cannot be read",
+                )?;
+                continue;
+            }
+
+            for (name, known) in self.aliases(index, &pinned) {
+                for key in &member.host_keys {
+                    alias_pins.push_str(&format!("host {name} {known} {key}\n"));
+                }
+            }
+            if trust::is_ed25519(&member.key) {
+                keys.with_ed25519.push(index);
+            }
+            keys.members.push(index);
+            members.push((index, member));
         }
 
-        let given = self.distribute(&whole, &text)?;
-        let mut reached = Vec::new();
-        for (&index, given) in whole.iter().zip(given) {
-            match given {
-                Ok(told) => {
-                    if !told.notes.is_empty() {
-                        self.warn(index, &told.notes.join("; "))?;
+        let rows: Vec<_> = members
+            .into_iter()
+            .map(|(index, member)| (self.hosts[index].clone(), &self.effective[index], member))
+            .collect();
+        keys.input = trust::shared(&rows) + &alias_pins;
+        Ok(keys)
+    }
+
+    /// Distributes the keys and reports what the members answer. Returns the members on which the script has succeeded.
+    fn install_on_members(&mut self, keys: &CollectedKeys) -> io::Result<Vec<usize>> {
+        let reports = self.distribute(&keys.members, &keys.input)?;
+        let mut installed = Vec::new();
+        for (&index, report) in keys.members.iter().zip(reports) {
+            match report {
+                Ok(report) => {
+                    if !report.notes.is_empty() {
+                        self.warn(index, &report.notes.join("; "))?;
                     }
-                    for name in once_each(&told.changed) {
+                    for name in once_each(&report.changed) {
                         let why = format!(
                             "rejects the host key of {name}: a different one is pinned there; if {name} was reinstalled, use --new-host-key"
                         );
                         self.failure(index, &why)?;
                     }
-                    reached.push(index);
+                    installed.push(index);
                 }
                 Err(why) => self.failure(index, &format!("cannot install the keys of the other hosts: {why}"))?,
             }
         }
-
-        let rows = self.test_connections(&reached, &with_ed25519)?;
-        let mut bad = Vec::new();
-        for (&index, row) in reached.iter().zip(rows) {
-            match row {
-                Ok(failed) if failed.is_empty() => {
-                    self.say(index, &format!("reaches all {} hosts", reached.len()))?;
-                    bad.push(Some(failed));
-                }
-                Ok(failed) => {
-                    let list: Vec<String> = failed.iter().map(|(name, why)| format!("{name}: {why}")).collect();
-                    self.failure(index, &format!("does not reach {}", list.join("; ")))?;
-                    bad.push(Some(failed));
-                }
-                Err(why) => {
-                    self.failure(index, &format!("cannot test connections from it: {why}"))?;
-                    bad.push(None);
-                }
-            }
-        }
-        self.matrix(&reached, &bad)
+        Ok(installed)
     }
 
     /// Gives the keys to the members. With `--new-host-key`, they first forget the keys that a reinstalled member had.
     fn distribute(&self, members: &[usize], keys: &str) -> io::Result<Vec<Result<HomeReport, String>>> {
         let hosts = self.hosts_at(members);
-        let given = self.trust.there(&hosts, Verb::Add, "", keys)?;
+        let reports = self.trust.there(&hosts, Verb::Add, "", keys)?;
         let mut outdated = Vec::new();
         let mut changed = BTreeSet::new();
-        for (host, told) in hosts.iter().zip(&given) {
-            if let Some(told) = told.as_ref().ok().filter(|told| !told.changed.is_empty()) {
+        for (host, report) in hosts.iter().zip(&reports) {
+            if let Ok(report) = report
+                && !report.changed.is_empty()
+            {
                 outdated.push(host.clone());
-                changed.extend(told.changed.iter().cloned());
+                changed.extend(report.changed.iter().cloned());
             }
         }
 
         let reinstalled = &changed | &self.replaced;
         if reinstalled.is_empty() || !self.options.replace_keys {
-            return Ok(given);
+            return Ok(reports);
         }
 
         let pins: String = changed.iter().map(|name| format!("host {name}\n")).collect();
@@ -153,14 +162,14 @@ impl Setup<'_> {
                 _ => None,
             });
 
-        // A member that keeps an old host key says so again.
+        // The result is not needed: a member that keeps an old host key reports that again when the keys are added.
         self.trust.there(&outdated, Verb::Undo, "", &pins)?;
         let undone = self.trust.there(&hosts, Verb::Undo, "", &String::from_iter(former))?;
-        let given = self.trust.there(&hosts, Verb::Add, "", keys)?;
+        let reports = self.trust.there(&hosts, Verb::Add, "", keys)?;
         Ok(undone
             .into_iter()
-            .zip(given)
-            .map(|(undone, given)| undone.and(given))
+            .zip(reports)
+            .map(|(undone, report)| undone.and(report))
             .collect())
     }
 
@@ -168,13 +177,18 @@ impl Setup<'_> {
     fn test_connections(&self, members: &[usize], with_ed25519: &[usize]) -> io::Result<Vec<Unreached>> {
         let hosts = self.hosts_at(members);
         let mut rows = self.trust.matrix(&hosts)?;
-        for kind in trust::TYPES[1..].iter().filter(|_| self.trust.key_type.is_none()) {
+        if self.trust.key_type.is_some() {
+            return Ok(rows);
+        }
+
+        for kind in &trust::TYPES[1..] {
             let is_refused = |row: &Unreached| row.iter().flatten().any(|(_, why)| why.contains("Permission denied"));
-            let refused = members
+            let refused: Vec<_> = members
                 .iter()
                 .zip(&rows)
-                .filter(|(index, row)| with_ed25519.contains(index) && is_refused(row));
-            let refused = self.hosts_at(&refused.map(|(&index, _)| index).collect::<Vec<_>>());
+                .filter(|(index, row)| with_ed25519.contains(index) && is_refused(row))
+                .map(|(&index, _)| self.hosts[index].clone())
+                .collect();
             let text: String = refused
                 .iter()
                 .zip(self.trust.collect(&refused, Some(kind))?)
@@ -190,22 +204,23 @@ impl Setup<'_> {
     }
 
     /// Prints which hosts reach which, unless all do. Rows are the origins.
-    fn matrix(&mut self, reached: &[usize], bad: &[Option<Vec<(String, String)>>]) -> io::Result<()> {
-        // A wider table does not fit a screen; the lines above have the same facts.
-        if reached.len() > 24 || bad.iter().flatten().all(Vec::is_empty) && bad.iter().all(Option::is_some) {
+    fn print_matrix(&mut self, members: &[usize], rows: &[Unreached]) -> io::Result<()> {
+        let is_all_reached = rows.iter().all(|row| row.as_ref().is_ok_and(Vec::is_empty));
+        // Without the table nothing is lost: the lines before it have the same facts.
+        if members.len() > MAX_MATRIX_HOSTS || is_all_reached {
             return Ok(());
         }
 
-        let names: Vec<String> = self.hosts_at(reached).iter().map(|host| host.name.clone()).collect();
+        let names: Vec<String> = self.hosts_at(members).iter().map(|host| host.name.clone()).collect();
         let width = names.iter().map(String::len).max().unwrap_or(0);
         let head: String = (1..=names.len()).map(|n| format!(" {n:>2}")).collect();
         let title = format!("     {:width$}{head}   + reachable, x unreachable, ? unknown", "from");
         self.dialog.say(None, &title)?;
-        for (n, (name, row)) in names.iter().zip(bad).enumerate() {
+        for (n, (name, row)) in names.iter().zip(rows).enumerate() {
             let sign = |to: &String| match row {
-                None => '?',
-                Some(failed) if failed.iter().any(|(other, _)| other == to) => 'x',
-                Some(_) => '+',
+                Err(_) => '?',
+                Ok(failed) if failed.iter().any(|(other, _)| other == to) => 'x',
+                Ok(_) => '+',
             };
             let signs: String = names.iter().map(|to| format!("  {}", sign(to))).collect();
             let row = format!("  {:>2} {name:width$}{signs}", n + 1);
@@ -220,30 +235,24 @@ impl Setup<'_> {
         let pinned = self.pinned_keys();
         for (index, host) in self.hosts.iter().enumerate() {
             text.push_str(&format!("stay {}\n", host.name));
-            text.extend(
-                self.aliases(index, &pinned)
-                    .iter()
-                    .map(|(name, _)| format!("stay {name}\n")),
-            );
+            for (name, _) in self.aliases(index, &pinned) {
+                text.push_str(&format!("stay {name}\n"));
+            }
         }
 
-        let good: Vec<usize> = (0..self.hosts.len())
-            .filter(|&index| self.results[index].as_ref().is_some_and(SetupOutcome::is_good))
-            .collect();
+        let good = self.good_hosts();
         let mut gone = BTreeSet::new();
-        for (&index, told) in good
-            .iter()
-            .zip(self.trust.there(&self.hosts_at(&good), Verb::Prune, "", &text)?)
-        {
-            match told {
-                Ok(told) => gone.extend(told.went),
+        let reports = self.trust.there(&self.hosts_at(&good), Verb::Prune, "", &text)?;
+        for (&index, report) in good.iter().zip(reports) {
+            match report {
+                Ok(report) => gone.extend(report.went),
                 Err(why) => self.failure(index, &format!("cannot remove the keys of former members: {why}"))?,
             }
         }
 
         let group = self.trust.group.clone();
         match self.trust.here(Verb::Prune, &group, &text)? {
-            Ok(told) => gone.extend(told.went),
+            Ok(report) => gone.extend(report.went),
             Err(why) => {
                 self.failed = true;
                 let text = format!("cannot remove the keys of former members on this machine: {why}");
