@@ -18,12 +18,30 @@ pub(super) struct Header<'a> {
     pub mtime: u64,
 }
 
-const BLOCK: usize = 512;
+pub(super) const BLOCK: usize = 512;
+
+/// Where the fields are in a header block; see tar(5).
+pub(super) mod field {
+    use std::ops::Range;
+
+    pub const PATH: Range<usize> = 0..100;
+    pub const MODE: Range<usize> = 100..108;
+    pub const UID: Range<usize> = 108..116;
+    pub const GID: Range<usize> = 116..124;
+    pub const SIZE: Range<usize> = 124..136;
+    pub const MTIME: Range<usize> = 136..148;
+    pub const CHECKSUM: Range<usize> = 148..156;
+    pub const KIND: usize = 156;
+    pub const LINK: Range<usize> = 157..257;
+    pub const MAGIC: Range<usize> = 257..265;
+    pub const USER: Range<usize> = 265..296;
+    pub const GROUP: Range<usize> = 297..328;
+}
 
 /// Writes a header, after the extra members for a long path or link.
 pub(super) fn header(to: &mut dyn Write, entry: &Header<'_>) -> io::Result<()> {
     for (kind, text) in [(b'L', entry.path), (b'K', entry.link)] {
-        if text.len() > 100 {
+        if text.len() > field::PATH.len() {
             let long = Header {
                 path: b"././@LongLink".as_bstr(),
                 kind,
@@ -59,20 +77,22 @@ pub(super) fn end(to: &mut dyn Write) -> io::Result<()> {
 
 fn block(to: &mut dyn Write, entry: &Header<'_>) -> io::Result<()> {
     let mut block = [0u8; BLOCK];
-    text(&mut block[..100], entry.path);
-    number(&mut block[100..108], u64::from(entry.mode));
-    number(&mut block[108..116], u64::from(entry.owner.0));
-    number(&mut block[116..124], u64::from(entry.group.0));
-    number(&mut block[124..136], entry.size);
-    number(&mut block[136..148], entry.mtime);
-    block[156] = entry.kind;
-    text(&mut block[157..257], entry.link);
-    block[257..265].copy_from_slice(b"ustar  \0");
-    text(&mut block[265..296], entry.owner.1.as_bytes());
-    text(&mut block[297..328], entry.group.1.as_bytes());
-    block[148..156].fill(b' ');
+    text(&mut block[field::PATH], entry.path);
+    number(&mut block[field::MODE], u64::from(entry.mode));
+    number(&mut block[field::UID], u64::from(entry.owner.0));
+    number(&mut block[field::GID], u64::from(entry.group.0));
+    number(&mut block[field::SIZE], entry.size);
+    number(&mut block[field::MTIME], entry.mtime);
+    block[field::KIND] = entry.kind;
+    text(&mut block[field::LINK], entry.link);
+    block[field::MAGIC].copy_from_slice(b"ustar  \0");
+    text(&mut block[field::USER], entry.owner.1.as_bytes());
+    text(&mut block[field::GROUP], entry.group.1.as_bytes());
+
+    // The checksum counts its own field as blanks.
+    block[field::CHECKSUM].fill(b' ');
     let sum: u64 = block.iter().map(|&b| u64::from(b)).sum();
-    block[148..156].copy_from_slice(format!("{sum:06o}\0 ").as_bytes());
+    block[field::CHECKSUM].copy_from_slice(format!("{sum:06o}\0 ").as_bytes());
     to.write_all(&block)
 }
 

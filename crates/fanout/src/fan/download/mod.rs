@@ -1,5 +1,8 @@
 //! Copies from many hosts, each under a name of its own. Nothing a host sends is trusted: no file leaves the target
 //! directory, no link is followed, and no set-user-ID bit is kept.
+//!
+//! This is one side of a dialogue with `download.sh`. For each source, the host sends an archive and then the digests of its files. The
+//! archive is unpacked into a staging directory, and moved into place once the digests have been compared.
 
 mod plain_reader;
 mod staging;
@@ -33,7 +36,7 @@ const MARK: &[u8] = b"dsau-ccp ";
 const HELLO: &[u8] = b"dsau-ccp ready";
 
 /// The longest line, in bytes.
-const LINE: usize = 16 * 1024;
+const MAX_LINE: usize = 16 * 1024;
 
 /// Files that one pattern may match on a host.
 const MAX_MATCHES: usize = 10_000;
@@ -49,8 +52,8 @@ pub struct Download {
 }
 
 impl Download {
-    /// `sources`: paths or shell patterns on the hosts, each with the name here to which `.` and the suffix of the host are added. `place`:
-    /// an existing directory. `keep`: keep the times of the source.
+    /// Each of `sources` is a path or shell pattern on the hosts, and a local name. A copy gets that name, a dot, and the entry of
+    /// `suffixes` for its host. `place` is an existing directory. With `keep`, a copy gets the times of its source.
     pub fn new(
         sources: Vec<(BString, BString)>,
         place: &Path,
@@ -118,10 +121,14 @@ impl ProtocolFactory for Download {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
+    /// The script has not sent [`HELLO`] yet.
     Hello,
+    /// The host lists the matches of a pattern.
     Listing,
+    /// A source has been requested, and the host has not answered yet.
     Wait,
     Archive,
+    /// The host sends the digests of the files in the archive.
     Sums,
     Over,
 }
@@ -150,7 +157,7 @@ struct Source {
 }
 
 impl Source {
-    /// From a `match` line of a host.
+    /// Decodes the hexadecimal path in a `match` line of a host.
     fn matched(hex: &[u8]) -> Option<Source> {
         let byte = |pair: &[u8]| {
             u8::from_str_radix(pair.to_str().ok()?, 16)
@@ -177,8 +184,9 @@ struct HostDownload {
     queue: VecDeque<Source>,
     /// The matches of the pattern that is being listed.
     matches: Vec<Source>,
-    /// The name here of the source being received, and those of all that were requested.
+    /// The local name of the source that is being received, without the suffix.
     name: BString,
+    /// The local names of all sources that have been requested.
     names: HashSet<BString>,
     reader: ArchiveReader,
     stage: Option<StagingDir>,
@@ -203,7 +211,8 @@ impl HostDownload {
             } else {
                 (Phase::Wait, "get ")
             };
-            (self.phase, self.name) = (phase, name);
+            self.phase = phase;
+            self.name = name;
             return reply.send_bytes([verb.as_bytes(), &ssh::encode(&path), b"\n"].concat());
         }
         self.phase = Phase::Over;
@@ -218,9 +227,9 @@ impl HostDownload {
         reply.close();
     }
 
-    fn take(&mut self, line: &[u8], reply: &mut Reply) -> io::Result<()> {
-        let said = line.strip_prefix(MARK);
-        match (self.phase, said) {
+    fn handle_line(&mut self, line: &[u8], reply: &mut Reply) -> io::Result<()> {
+        let message = line.strip_prefix(MARK);
+        match (self.phase, message) {
             (Phase::Hello, _) if line.contains_str(HELLO) => {
                 // The output of a login shell may end without a newline.
                 let at = line.find(HELLO).unwrap_or_default();
@@ -236,7 +245,7 @@ impl HostDownload {
                 }
                 self.request_next(reply);
             }
-            (Phase::Listing, Some(said)) => {
+            (Phase::Listing, Some(message)) => {
                 if self.matches.len() >= MAX_MATCHES {
                     return Err(io::Error::other(format!(
                         "a pattern matches more than {MAX_MATCHES} files"
@@ -244,10 +253,10 @@ impl HostDownload {
                 }
                 // `.` and `..`, which some shells give for `.*`, have no file name.
                 self.matches
-                    .extend(said.strip_prefix(b"match ").and_then(Source::matched));
+                    .extend(message.strip_prefix(b"match ").and_then(Source::matched));
             }
-            (Phase::Wait, Some(said @ (b"archive" | b"plain archive"))) => {
-                self.reader = if said == b"archive" {
+            (Phase::Wait, Some(message @ (b"archive" | b"plain archive"))) => {
+                self.reader = if message == b"archive" {
                     ArchiveReader::Tar(TarReader::default())
                 } else {
                     ArchiveReader::Plain(PlainReader::default())
@@ -276,7 +285,7 @@ impl HostDownload {
         Ok(())
     }
 
-    /// The name of the present source here.
+    /// The local name of the present source, with the suffix of the host.
     fn name(&self) -> BString {
         let suffix = &self.download.suffixes[self.job];
         [self.name.as_bytes(), b".", suffix.as_bytes()].concat().into()
@@ -304,7 +313,7 @@ impl HostProtocol for HostDownload {
 
             let Some(end) = bytes.find_byte(b'\n') else {
                 self.line.extend_from_slice(bytes);
-                if self.line.len() > LINE {
+                if self.line.len() > MAX_LINE {
                     self.fail("unexpected reply from the host", reply);
                 }
                 return;
@@ -313,14 +322,14 @@ impl HostProtocol for HostDownload {
             let mut line = std::mem::take(&mut self.line);
             line.extend_from_slice(&bytes[..end]);
             bytes = &bytes[end + 1..];
-            if let Err(error) = self.take(&line, reply) {
+            if let Err(error) = self.handle_line(&line, reply) {
                 return self.fail(error.to_string(), reply);
             }
         }
     }
 
-    fn end(&mut self, well: bool) -> Vec<String> {
-        if well && self.phase != Phase::Over {
+    fn end(&mut self, succeeded: bool) -> Vec<String> {
+        if succeeded && self.phase != Phase::Over {
             self.troubles
                 .push("the connection closed before everything was sent".into());
         }

@@ -6,16 +6,18 @@
 use std::io;
 
 use bstr::{BString, ByteSlice};
+use nix::libc::{S_IFDIR, S_IFIFO, S_IFLNK, S_IFMT, S_IFREG};
 
 use super::tar_reader::{Member, MemberKind, MemberSink, bad};
 
 /// The longest field, in bytes.
-const FIELD: usize = 4096;
+const MAX_FIELD: usize = 4096;
 
 #[derive(Default)]
 pub(super) struct PlainReader {
     /// The fields of the next member so far, with their NULs.
     header: Vec<u8>,
+    /// How many fields of `header` are complete.
     fields: usize,
     /// Bytes of the present file that are still to come.
     left: u64,
@@ -37,6 +39,7 @@ impl PlainReader {
         self.ended
     }
 
+    /// Consumes content of the present file, or at most one field of a header. Returns the number of bytes consumed.
     fn step(&mut self, bytes: &[u8], sink: &mut dyn MemberSink) -> io::Result<usize> {
         if self.left > 0 {
             let used = usize::try_from(self.left).unwrap_or(usize::MAX).min(bytes.len());
@@ -50,17 +53,20 @@ impl PlainReader {
 
         let end = bytes.find_byte(0);
         let used = end.map_or(bytes.len(), |end| end + 1);
-        if self.header.len() + used > 3 * FIELD {
+        if self.header.len() + used > 3 * MAX_FIELD {
             return Err(bad("a name is too long"));
         }
         self.header.extend_from_slice(&bytes[..used]);
-        self.fields += usize::from(end.is_some());
+        if end.is_some() {
+            self.fields += 1;
+        }
         self.ended = self.header == [0];
 
         if self.fields == 3 {
             let member = member(&self.header).ok_or_else(|| bad("a header is damaged"))?;
             self.header.clear();
-            (self.fields, self.left) = (0, member.size);
+            self.fields = 0;
+            self.left = member.size;
             sink.member(&member)?;
             if member.what == MemberKind::File && member.size == 0 {
                 sink.close()?;
@@ -76,11 +82,11 @@ fn member(header: &[u8]) -> Option<Member> {
     let mode = u32::from_str_radix(numbers.next()?, 16).ok()?;
     let size: u64 = numbers.next()?.parse().ok()?;
     let mtime: i64 = numbers.next()?.parse().ok()?;
-    let what = match mode & 0o170_000 {
-        0o100_000 => MemberKind::File,
-        0o040_000 => MemberKind::Dir,
-        0o120_000 => MemberKind::Link,
-        0o010_000 => MemberKind::Fifo,
+    let what = match mode & S_IFMT {
+        S_IFREG => MemberKind::File,
+        S_IFDIR => MemberKind::Dir,
+        S_IFLNK => MemberKind::Link,
+        S_IFIFO => MemberKind::Fifo,
         _ => MemberKind::Device,
     };
     Some(Member {

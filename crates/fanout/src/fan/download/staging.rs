@@ -11,31 +11,43 @@ use bstr::{BStr, BString, ByteSlice};
 use super::tar_reader::{Member, MemberKind, MemberSink};
 use crate::fan::sha256sum;
 use dsau_base::digest::{Sha256, hex};
-use dsau_base::sys::at::{Dir, Meta, Node};
+use dsau_base::sys::at::{Dir, Node};
 
 /// A block of this many zero bytes becomes a hole in the file.
 const HOLE: usize = 4096;
 
-/// Is beside the target, so that a rename puts files in place. Removed when dropped.
+/// A directory beside the target, so that a rename puts files in place. It is removed when dropped.
 pub(super) struct StagingDir {
     parent: Dir,
     name: BString,
     dir: Dir,
-    keep: bool,
+    keep_times: bool,
     /// The first component of all paths.
     top: Option<BString>,
-    file: Option<(File, u64, u64, Sha256)>,
+    file: Option<IncomingFile>,
+    /// The path of the latest member.
     member: BString,
+    /// The time and mode of the latest file.
     mtime: i64,
     mode: u32,
     /// SHA-256 of each file that arrived, to be compared with what the host says.
     sums: HashMap<BString, String>,
-    wrong: Vec<BString>,
+    /// The files for which the host has reported another digest.
+    mismatched: Vec<BString>,
+    /// The path, mode and time of each directory, for [`StagingDir::finish`].
     dirs: Vec<(BString, u32, i64)>,
 }
 
+/// The file whose content is arriving.
+struct IncomingFile {
+    file: File,
+    offset: u64,
+    size: u64,
+    digest: Sha256,
+}
+
 impl StagingDir {
-    pub fn new(place: &Dir, keep: bool) -> io::Result<Self> {
+    pub fn new(place: &Dir, keep_times: bool) -> io::Result<Self> {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         loop {
             let number = COUNT.fetch_add(1, Ordering::Relaxed);
@@ -49,14 +61,14 @@ impl StagingDir {
                 parent: place.try_clone()?,
                 dir: place.dir(name.as_bstr())?,
                 name,
-                keep,
+                keep_times,
                 top: None,
                 file: None,
                 member: BString::default(),
                 mtime: 0,
                 mode: 0,
                 sums: HashMap::new(),
-                wrong: Vec::new(),
+                mismatched: Vec::new(),
                 dirs: Vec::new(),
             });
         }
@@ -100,27 +112,27 @@ impl StagingDir {
             && let Some(ours) = self.sums.remove(&path)
             && ours.as_bytes() != digest
         {
-            self.wrong.push(path);
+            self.mismatched.push(path);
         }
     }
 
     /// Moves everything that is complete to the target.
     pub fn finish(self, place: &Dir, name: &BStr, troubles: &mut Vec<String>) -> io::Result<()> {
-        let wrong = self.wrong.iter().chain(self.sums.keys());
-        for path in wrong {
+        // The files that remain in `sums` have got no digest from the host.
+        for path in self.mismatched.iter().chain(self.sums.keys()) {
             let shown = path.strip_prefix(b"f").unwrap_or(path).as_bstr();
             troubles.push(format!("{name}{shown}: file changed while being copied; skipped"));
-            let (dir, own) = self.dir.parent_of(path.as_bstr())?;
-            dir.unlink(own)?;
+            let (dir, file_name) = self.dir.parent_of(path.as_bstr())?;
+            dir.unlink(file_name)?;
         }
 
         // Inner directories first: changes in a directory set its time.
         for (path, mode, mtime) in self.dirs.iter().rev() {
-            let (dir, own) = self.dir.parent_of(path.as_bstr())?;
+            let (dir, file_name) = self.dir.parent_of(path.as_bstr())?;
             let mtime = i128::from(*mtime) * 1_000_000_000;
-            dir.object(own)?.chmod(mode & 0o777 | 0o700)?;
-            if self.keep {
-                dir.set_times(own, mtime, mtime)?;
+            dir.object(file_name)?.chmod((mode & 0o777) | 0o700)?;
+            if self.keep_times {
+                dir.set_times(file_name, mtime, mtime)?;
             }
         }
 
@@ -134,17 +146,20 @@ impl StagingDir {
     }
 }
 
-/// Moves a file or directory. Merges into an existing directory; never follows a link.
-fn merge(from: &Dir, own: &BStr, to: &Dir, name: &BStr, shown: &BStr, troubles: &mut Vec<String>) {
+/// Moves `file_name` in `from` to `name` in `to`. Merges into an existing directory, and never follows a link. `shown` is the path for
+/// messages.
+fn merge(from: &Dir, file_name: &BStr, to: &Dir, name: &BStr, shown: &BStr, troubles: &mut Vec<String>) {
     let mut trouble = |why: &str| troubles.push(format!("{shown}: {why}"));
-    let (ours, theirs) = match (from.meta(own), to.look(name)) {
+    let (ours, theirs) = match (from.meta(file_name), to.look(name)) {
         (Ok(ours), Ok(theirs)) => (ours, theirs),
         (Err(error), _) | (_, Err(error)) => return trouble(&error.to_string()),
     };
-    let is_dir = |meta: &Meta| meta.is_dir();
+
     match (ours.is_dir(), theirs.as_ref()) {
-        (true, Some(there)) if is_dir(there) => {
-            let opened = from.dir(own).and_then(|from| Ok((from.names()?, from, to.dir(name)?)));
+        (true, Some(there)) if there.is_dir() => {
+            let opened = from
+                .dir(file_name)
+                .and_then(|from| Ok((from.names()?, from, to.dir(name)?)));
             match opened {
                 Ok((names, from, to)) => {
                     for inner in names {
@@ -157,9 +172,9 @@ fn merge(from: &Dir, own: &BStr, to: &Dir, name: &BStr, shown: &BStr, troubles: 
             }
         }
         (true, Some(_)) => trouble("a non-directory is in the way"),
-        (false, Some(there)) if is_dir(there) => trouble("a directory is in the way"),
+        (false, Some(there)) if there.is_dir() => trouble("a directory is in the way"),
         _ => {
-            if let Err(error) = from.rename(own, to, name) {
+            if let Err(error) = from.rename(file_name, to, name) {
                 trouble(&error.to_string());
             }
         }
@@ -171,22 +186,28 @@ impl MemberSink for StagingDir {
         let path = self.path(member.path.as_bstr())?;
         let stage = self.dir.try_clone()?;
         // A link in the path is refused, so this stays below the directory.
-        let (dir, own) = stage.parent_of(path.as_bstr())?;
+        let (dir, file_name) = stage.parent_of(path.as_bstr())?;
 
         // Without set-user-ID, set-group-ID and sticky bit: a host must not give rights on this machine.
         let mode = member.mode & 0o777;
         match member.what {
             MemberKind::File => {
-                let file = dir.create_new(own, 0o600)?;
-                self.file = Some((file, 0, member.size, Sha256::new()));
-                (self.mode, self.mtime) = (mode, member.mtime);
+                let file = dir.create_new(file_name, 0o600)?;
+                self.file = Some(IncomingFile {
+                    file,
+                    offset: 0,
+                    size: member.size,
+                    digest: Sha256::new(),
+                });
+                self.mode = mode;
+                self.mtime = member.mtime;
             }
             MemberKind::Dir => {
-                dir.mkdir(own, 0o700)?;
+                dir.mkdir(file_name, 0o700)?;
                 self.dirs.push((path.clone(), mode, member.mtime));
             }
-            MemberKind::Link => dir.symlink(member.link.as_bstr(), own)?,
-            MemberKind::Fifo => dir.mknod(own, Node::Fifo, mode)?,
+            MemberKind::Link => dir.symlink(member.link.as_bstr(), file_name)?,
+            MemberKind::Fifo => dir.mknod(file_name, Node::Fifo, mode)?,
             MemberKind::Device => {}
         }
         self.member = path;
@@ -194,31 +215,37 @@ impl MemberSink for StagingDir {
     }
 
     fn content(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let Some((file, at, _, digest)) = &mut self.file else {
+        let Some(IncomingFile {
+            file, offset, digest, ..
+        }) = &mut self.file
+        else {
             return Ok(());
         };
         digest.update(bytes);
         for piece in bytes.chunks(HOLE) {
-            // Not written: `close` sets the size, which leaves a hole.
+            // A whole block of zeros is not written: `close` sets the size, which leaves a hole.
             if piece.len() < HOLE || piece.iter().any(|&b| b != 0) {
-                file.write_all_at(piece, *at)?;
+                file.write_all_at(piece, *offset)?;
             }
-            *at += piece.len() as u64;
+            *offset += piece.len() as u64;
         }
         Ok(())
     }
 
     fn close(&mut self) -> io::Result<()> {
-        let Some((mut file, _, size, digest)) = self.file.take() else {
+        let Some(IncomingFile {
+            mut file, size, digest, ..
+        }) = self.file.take()
+        else {
             return Ok(());
         };
         file.set_len(size)?;
         file.flush()?;
-        let (dir, own) = self.dir.parent_of(self.member.as_bstr())?;
-        dir.object(own)?.chmod(self.mode)?;
-        if self.keep {
+        let (dir, file_name) = self.dir.parent_of(self.member.as_bstr())?;
+        dir.object(file_name)?.chmod(self.mode)?;
+        if self.keep_times {
             let mtime = i128::from(self.mtime) * 1_000_000_000;
-            dir.set_times(own, mtime, mtime)?;
+            dir.set_times(file_name, mtime, mtime)?;
         }
         self.sums.insert(self.member.clone(), hex(&digest.finish()));
         Ok(())

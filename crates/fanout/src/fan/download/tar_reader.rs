@@ -5,13 +5,13 @@ use std::io;
 
 use bstr::{BString, ByteSlice};
 
-const BLOCK: usize = 512;
+use crate::fan::tar::{BLOCK, field};
 
 /// The size of a record, in bytes. The end of the archive is padded to a whole one.
 const RECORD: u64 = 10240;
 
 /// The longest path, in bytes.
-const NAME: u64 = 4096;
+const MAX_PATH: u64 = 4096;
 
 /// The type of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,16 +50,22 @@ pub(super) trait MemberSink {
 
 #[derive(Default)]
 pub(super) struct TarReader {
+    /// The part of the next header block that has arrived.
     block: Vec<u8>,
+    /// Bytes of the archive that have been consumed.
     read: u64,
+    /// Bytes of the present member that are still to come: its content, and the padding after it.
     left: u64,
     pad: u64,
     what: Content,
+    /// The path and link target of the next member, if they are too long for its header.
     long_path: Option<Vec<u8>>,
     long_link: Option<Vec<u8>>,
-    zeros: usize,
+    /// Two blocks of zeros mark the end of the archive.
+    zero_blocks: usize,
 }
 
+/// What the content of the present member is.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Content {
     #[default]
@@ -87,9 +93,10 @@ impl TarReader {
 
     /// Whether the archive has ended.
     pub fn ended(&self) -> bool {
-        self.zeros >= 2 && self.read.is_multiple_of(RECORD)
+        self.zero_blocks >= 2 && self.read.is_multiple_of(RECORD)
     }
 
+    /// Consumes content, padding or a part of a header. Returns the number of bytes consumed.
     fn step(&mut self, bytes: &[u8], sink: &mut dyn MemberSink) -> io::Result<usize> {
         let most = |left: u64| usize::try_from(left).unwrap_or(usize::MAX).min(bytes.len());
         if self.left > 0 {
@@ -124,35 +131,38 @@ impl TarReader {
 
     fn header(&mut self, block: &[u8], sink: &mut dyn MemberSink) -> io::Result<()> {
         if block.iter().all(|&b| b == 0) {
-            self.zeros += 1;
+            self.zero_blocks += 1;
             return Ok(());
         }
-        if self.zeros > 0 {
+        if self.zero_blocks > 0 {
             return Err(bad("trailing data"));
         }
 
         let sum: u64 = block
             .iter()
             .enumerate()
-            .map(|(at, &b)| if (148..156).contains(&at) { 32 } else { u64::from(b) })
+            .map(|(at, &b)| if field::CHECKSUM.contains(&at) { b' ' } else { b })
+            .map(u64::from)
             .sum();
-        if number(&block[148..156])? != sum {
+        if number(&block[field::CHECKSUM])? != sum {
             return Err(bad("a header is damaged"));
         }
 
-        let size = number(&block[124..136])?;
-        let kind = block[156];
+        let size = number(&block[field::SIZE])?;
+        let kind = block[field::KIND];
         self.left = size;
         self.pad = (BLOCK as u64 - size % BLOCK as u64) % BLOCK as u64;
+        // The content of such a member is the long path (`L`) or link target (`K`) of the next member.
         if let b'L' | b'K' = kind {
-            if size > NAME + 1 {
+            if size > MAX_PATH + 1 {
                 return Err(bad("a name is too long"));
             }
             let (into, place) = match kind {
                 b'L' => (Content::Path, &mut self.long_path),
                 _ => (Content::Link, &mut self.long_link),
             };
-            (self.what, *place) = (into, Some(Vec::new()));
+            self.what = into;
+            *place = Some(Vec::new());
             return Ok(());
         }
 
@@ -171,10 +181,10 @@ impl TarReader {
         };
         let member = Member {
             what,
-            path: text(self.long_path.take(), &block[..100]),
-            link: text(self.long_link.take(), &block[157..257]),
-            mode: u32::try_from(number(&block[100..108])? & 0o7777).unwrap_or(0),
-            mtime: i64::try_from(number(&block[136..148])?).unwrap_or(0),
+            path: text(self.long_path.take(), &block[field::PATH]),
+            link: text(self.long_link.take(), &block[field::LINK]),
+            mode: u32::try_from(number(&block[field::MODE])? & 0o7777).unwrap_or(0),
+            mtime: i64::try_from(number(&block[field::MTIME])?).unwrap_or(0),
             size,
         };
 
@@ -196,15 +206,16 @@ fn number(field: &[u8]) -> io::Result<u64> {
         return Ok(0);
     }
     if field[0] & 0x80 != 0 {
+        // Only the last eight bytes fit into the result. Apart from the first bit, all bits before them must be zero.
         let (head, tail) = field.split_at(field.len().saturating_sub(8));
         let high = match head {
             [] => tail[0] & 0x7f,
-            [first, rest @ ..] => first & 0x7f | rest.iter().fold(0, |all, b| all | b),
+            [first, rest @ ..] => (first & 0x7f) | rest.iter().fold(0, |all, b| all | b),
         };
         if high != 0 {
             return Err(bad("a number is too large"));
         }
-        return Ok(tail.iter().fold(0, |all, &b| all << 8 | u64::from(b)) & (u64::MAX >> 1));
+        return Ok(tail.iter().fold(0, |all, &b| (all << 8) | u64::from(b)) & (u64::MAX >> 1));
     }
 
     let digits = field.trim_with(|c| c == ' ' || c == '\0');

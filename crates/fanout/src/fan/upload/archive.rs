@@ -17,7 +17,7 @@ use dsau_base::digest::Sha256;
 use dsau_base::text::error_text;
 
 /// How many archives are kept for further hosts that need the same files.
-const PLANS: usize = 8;
+const CACHED_ARCHIVES: usize = 8;
 
 /// The format of an archive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -36,8 +36,8 @@ pub(super) struct ArchiveCache {
     size: u64,
     /// Where the packed entries are in the spool.
     packed: HashMap<(usize, Format), ArchivedEntry>,
-    /// The latest archives, each by a digest of the entries in it.
-    plans: VecDeque<(([u8; 32], Format), Arc<Archive>)>,
+    /// The latest archives, each by a digest of the indices of its entries, and its format.
+    archives: VecDeque<(([u8; 32], Format), Arc<Archive>)>,
     users: HashMap<u32, String>,
     groups: HashMap<u32, String>,
 }
@@ -61,24 +61,23 @@ pub(super) struct Archive {
 impl ArchiveCache {
     /// The archive of these entries, given by ascending index. `keys`: the temporary names of large files on the host.
     /// Fails only when there is no room here.
-    pub fn plan(
+    pub fn archive(
         &mut self,
         files: &FileList,
         wanted: &[usize],
         keys: &[(usize, String)],
         format: Format,
     ) -> io::Result<Arc<Archive>> {
-        let mut name = Sha256::new();
+        let mut indices = Sha256::new();
         for number in wanted {
-            name.update(&number.to_be_bytes());
+            indices.update(&number.to_be_bytes());
+        }
+        let cache_key = (indices.finish(), format);
+        if let Some((_, archive)) = self.archives.iter().find(|(known, _)| *known == cache_key) {
+            return Ok(Arc::clone(archive));
         }
 
-        let name = (name.finish(), format);
-        if let Some((_, plan)) = self.plans.iter().find(|(known, _)| *known == name) {
-            return Ok(Arc::clone(plan));
-        }
-
-        let mut plan = Archive::default();
+        let mut archive = Archive::default();
         let mut ranges: Vec<(u64, u64)> = Vec::new();
         let mut manifest = Vec::new();
         let mut attributes = Attributes::default();
@@ -89,11 +88,12 @@ impl ArchiveCache {
                 None => match self.pack(files, entry, format)? {
                     Ok(packed) => *self.packed.entry((number, format)).or_insert(packed),
                     Err(why) => {
-                        plan.troubles.push(format!("{}: {why}", entry.path));
+                        archive.troubles.push(format!("{}: {why}", entry.path));
                         continue;
                     }
                 },
             };
+            // Entries that follow each other in the spool become one range.
             match ranges.last_mut() {
                 Some((at, size)) if *at + *size == packed.at => *size += packed.size,
                 _ => ranges.push((packed.at, packed.size)),
@@ -107,8 +107,9 @@ impl ArchiveCache {
             }
         }
 
-        let mut rest = Vec::new();
-        attributes.write(&mut rest);
+        // After the entries come their attributes, the names of the large files (`r`) and the digests of all files (`m`).
+        let mut trailer = Vec::new();
+        attributes.write(&mut trailer);
         let large: Vec<u8> = keys
             .iter()
             .flat_map(|(number, key)| {
@@ -117,26 +118,26 @@ impl ArchiveCache {
             })
             .collect();
         if !large.is_empty() {
-            Self::small(&mut rest, b"r", &large, format)?;
+            Self::script_file(&mut trailer, b"r", &large, format)?;
         }
-        Self::small(&mut rest, b"m", &manifest, format)?;
+        Self::script_file(&mut trailer, b"m", &manifest, format)?;
         match format {
-            Format::Tar => tar::end(&mut rest)?,
-            Format::Plain { .. } => rest.extend_from_slice(plain_archive::END),
+            Format::Tar => tar::end(&mut trailer)?,
+            Format::Plain { .. } => trailer.extend_from_slice(plain_archive::END),
         }
 
-        // In a file: there may be one archive for each host.
-        ranges.push((self.append(&rest)?, rest.len() as u64));
+        // The trailer goes into the spool too, because there may be one archive for each host.
+        ranges.push((self.append(&trailer)?, trailer.len() as u64));
         let spool = self.spool()?;
-        plan.pieces = ranges
+        archive.pieces = ranges
             .into_iter()
             .map(|(at, size)| Piece::Part(Arc::clone(&spool), at, size))
             .collect();
 
-        let plan = Arc::new(plan);
-        self.plans.truncate(PLANS - 1);
-        self.plans.push_front((name, Arc::clone(&plan)));
-        Ok(plan)
+        let archive = Arc::new(archive);
+        self.archives.truncate(CACHED_ARCHIVES - 1);
+        self.archives.push_front((cache_key, Arc::clone(&archive)));
+        Ok(archive)
     }
 
     fn spool(&mut self) -> io::Result<Arc<Spool>> {
@@ -156,7 +157,7 @@ impl ArchiveCache {
         Ok(at)
     }
 
-    /// The inner error says why the file cannot be read.
+    /// Appends the header and the content of an entry to the spool. The inner error says why the file cannot be read.
     fn pack(
         &mut self,
         files: &FileList,
@@ -260,8 +261,8 @@ impl ArchiveCache {
         (user.clone(), group.clone())
     }
 
-    /// A file for the script on the host, not one of the user's.
-    fn small(to: &mut Vec<u8>, name: &[u8], bytes: &[u8], format: Format) -> io::Result<()> {
+    /// Appends a member that the script on the host reads itself, and does not install.
+    fn script_file(to: &mut Vec<u8>, name: &[u8], bytes: &[u8], format: Format) -> io::Result<()> {
         if format != Format::Tar {
             to.extend(plain_archive::file_header(name, bytes.len() as u64));
             return to.write_all(bytes);

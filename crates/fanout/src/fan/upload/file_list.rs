@@ -18,29 +18,30 @@ use dsau_base::text::error_text;
 pub(super) const BUFFER: usize = 128 * 1024;
 
 /// The deepest directory that is copied, counted from the source.
-const DEPTH: usize = 256;
+const MAX_DEPTH: usize = 256;
 
 /// Files from this size on, in bytes, are sent outside the archive, so that a later copy can resume them.
-const LARGE: u64 = 16 << 20;
+const LARGE_SIZE: u64 = 16 << 20;
 
 /// Files with holes are sent outside the archive from this size on, in bytes.
-const SPARSE: u64 = 128 << 10;
+const SPARSE_SIZE: u64 = 128 << 10;
 
 /// How many files may be sent outside the archive: each stays open during the whole copy.
-const MOST_LARGE: usize = 64;
+const MAX_LARGE_FILES: usize = 64;
 
 /// The most ranges of data in a file with holes.
-const MOST_PIECES: usize = 256;
+const MAX_PIECES: usize = 256;
 
 /// Sources and everything below them.
 #[derive(Debug, Default)]
 pub struct FileList {
     pub(super) entries: Vec<FileEntry>,
     pub(super) sources: Vec<FileSource>,
+    /// The paths of what could not be read, or is not copied.
     pub(super) left_out: Vec<BString>,
     troubles: Vec<String>,
     notes: Vec<String>,
-    large: usize,
+    large_files: usize,
 }
 
 /// A source from the command line.
@@ -50,7 +51,8 @@ pub(super) struct FileSource {
     pub name: BString,
     /// The directory it is in.
     dir: Dir,
-    own: BString,
+    /// Its name in `dir`.
+    local_name: BString,
 }
 
 /// A file, directory, link or pipe.
@@ -67,7 +69,8 @@ pub(super) struct FileEntry {
     pub size: u64,
     /// SHA-256 of a file, else zeros.
     pub digest: [u8; 32],
-    top: usize,
+    /// The index of its source in [`FileList::sources`].
+    source: usize,
 }
 
 #[derive(Debug)]
@@ -118,6 +121,7 @@ impl FileList {
         &self.notes
     }
 
+    /// The number of sources.
     pub fn count(&self) -> usize {
         self.sources.len()
     }
@@ -134,33 +138,34 @@ impl FileList {
     fn source(&mut self, path: &Path, name: Option<&BStr>, recursive: bool, shown: &str) -> Result<(), String> {
         let real = std::fs::canonicalize(path).map_err(|e| error_text(&e))?;
         // A link keeps its own name; `.` gets the name of the directory.
-        let own = path
+        let default_name = path
             .file_name()
             .or(real.file_name())
             .map(|name| name.as_bytes().as_bstr());
-        let (Some(name), Some(parent), Some(own)) = (name.or(own), real.parent(), real.file_name()) else {
+        let (Some(name), Some(parent), Some(local_name)) = (name.or(default_name), real.parent(), real.file_name())
+        else {
             return Err("the root directory cannot be copied as a whole".into());
         };
-        if self.sources.iter().any(|top| top.name == name) {
+        if self.sources.iter().any(|source| source.name == name) {
             return Err(format!("more than one source is named {name}"));
         }
 
-        let own = own.as_bytes().as_bstr();
+        let local_name = local_name.as_bytes().as_bstr();
         let dir = Dir::open(parent).map_err(|e| error_text(&e))?;
-        let meta = dir.meta(own).map_err(|e| error_text(&e))?;
+        let meta = dir.meta(local_name).map_err(|e| error_text(&e))?;
         if meta.is_dir() && !recursive {
             return Err("a directory, not copied without -r".into());
         }
 
-        let again = dir.try_clone().map_err(|e| error_text(&e))?;
+        let parent_dir = dir.try_clone().map_err(|e| error_text(&e))?;
         self.sources.push(FileSource {
             name: name.to_owned(),
             dir,
-            own: own.to_owned(),
+            local_name: local_name.to_owned(),
         });
 
         let before = self.entries.len();
-        self.visit(&again, own, name, shown, &meta, 0);
+        self.visit(&parent_dir, local_name, name, shown, &meta, 0);
         if self.entries.len() == before {
             self.sources.pop();
             // The user named it, so leaving it out is a failure and not just a note.
@@ -174,38 +179,43 @@ impl FileList {
         self.troubles.push(format!("{shown}: {why}"));
     }
 
-    fn visit(&mut self, dir: &Dir, own: &BStr, path: &BStr, shown: &str, meta: &Meta, depth: usize) {
-        let taken = match () {
-            () if meta.is_dir() => return self.directory(dir, own, path, shown, meta, depth),
-            () if meta.is_file() => self.file(dir, own, path),
-            () if meta.is_link() => dir.read_link(own).map(|to| {
-                self.keep(path, FileKind::Link(to), meta, [0; 32]);
-            }),
-            () if meta.is_fifo() => {
-                self.keep(path, FileKind::Fifo, meta, [0; 32]);
-                Ok(())
-            }
-            () => {
-                self.left_out.push(path.to_owned());
-                return self.notes.push(format!("{shown}: a socket or device, not copied"));
-            }
+    /// Adds `local_name` in `dir`, and everything below it. `path` is its path relative to the target, and `shown` its path in messages.
+    fn visit(&mut self, dir: &Dir, local_name: &BStr, path: &BStr, shown: &str, meta: &Meta, depth: usize) {
+        if meta.is_dir() {
+            return self.directory(dir, local_name, path, shown, meta, depth);
+        }
+
+        let result = if meta.is_file() {
+            self.file(dir, local_name, path)
+        } else if meta.is_link() {
+            dir.read_link(local_name)
+                .map(|to| self.push_entry(path, FileKind::Link(to), meta, [0; 32]))
+        } else if meta.is_fifo() {
+            self.push_entry(path, FileKind::Fifo, meta, [0; 32]);
+            Ok(())
+        } else {
+            self.left_out.push(path.to_owned());
+            self.notes.push(format!("{shown}: a socket or device, not copied"));
+            Ok(())
         };
-        if let Err(error) = taken {
+        if let Err(error) = result {
             self.trouble(path, shown, &error_text(&error));
         }
     }
 
-    fn directory(&mut self, dir: &Dir, own: &BStr, path: &BStr, shown: &str, meta: &Meta, depth: usize) {
-        if depth >= DEPTH {
-            return self.trouble(path, shown, &format!("more than {DEPTH} levels of directories"));
+    fn directory(&mut self, dir: &Dir, local_name: &BStr, path: &BStr, shown: &str, meta: &Meta, depth: usize) {
+        if depth >= MAX_DEPTH {
+            return self.trouble(path, shown, &format!("more than {MAX_DEPTH} levels of directories"));
         }
 
-        let opened = dir.dir(own).and_then(|dir| dir.names().map(|names| (dir, names)));
+        let opened = dir
+            .dir(local_name)
+            .and_then(|dir| dir.names().map(|names| (dir, names)));
         let (inside, names) = match opened {
             Ok(opened) => opened,
             Err(error) => return self.trouble(path, shown, &error_text(&error)),
         };
-        self.keep(path, FileKind::Dir, meta, [0; 32]);
+        self.push_entry(path, FileKind::Dir, meta, [0; 32]);
         for name in names {
             let below = BString::from([path.as_bytes(), b"/", &name].concat());
             let shown = format!("{shown}/{name}");
@@ -216,26 +226,26 @@ impl FileList {
         }
     }
 
-    fn file(&mut self, dir: &Dir, own: &BStr, path: &BStr) -> io::Result<()> {
-        let mut file = dir.read(own)?;
+    fn file(&mut self, dir: &Dir, local_name: &BStr, path: &BStr) -> io::Result<()> {
+        let mut file = dir.read(local_name)?;
         let meta = at::file_meta(&file)?;
         let size = meta.size();
         let pieces = match size {
-            SPARSE.. if self.large < MOST_LARGE => pieces(&file, size)?,
+            SPARSE_SIZE.. if self.large_files < MAX_LARGE_FILES => pieces(&file, size)?,
             _ => vec![(0, size)],
         };
         let digest = digest(&mut file, size)?;
-        let kind = if (size >= LARGE || pieces != [(0, size)]) && self.large < MOST_LARGE {
-            self.large += 1;
+        let kind = if (size >= LARGE_SIZE || pieces != [(0, size)]) && self.large_files < MAX_LARGE_FILES {
+            self.large_files += 1;
             FileKind::Large(Arc::new(Spool { file }), pieces)
         } else {
             FileKind::File
         };
-        self.keep(path, kind, &meta, digest);
+        self.push_entry(path, kind, &meta, digest);
         Ok(())
     }
 
-    fn keep(&mut self, path: &BStr, kind: FileKind, meta: &Meta, digest: [u8; 32]) {
+    fn push_entry(&mut self, path: &BStr, kind: FileKind, meta: &Meta, digest: [u8; 32]) {
         self.entries.push(FileEntry {
             path: path.to_owned(),
             size: if meta.is_file() { meta.size() } else { 0 },
@@ -245,18 +255,18 @@ impl FileList {
             mtime: meta.mtime(),
             kind,
             digest,
-            top: self.sources.len() - 1,
+            source: self.sources.len() - 1,
         });
     }
 
     /// Opens a file again, without following links.
     pub(super) fn open(&self, entry: &FileEntry) -> io::Result<File> {
-        let top = &self.sources[entry.top];
-        match entry.path.strip_prefix(top.name.as_bytes()) {
-            Some(b"") => top.dir.read(top.own.as_bstr()),
+        let source = &self.sources[entry.source];
+        match entry.path.strip_prefix(source.name.as_bytes()) {
+            Some(b"") => source.dir.read(source.local_name.as_bstr()),
             Some(below) => {
-                let path = BString::from([top.own.as_bytes(), below].concat());
-                let (dir, name) = top.dir.parent_of(path.as_bstr())?;
+                let path = BString::from([source.local_name.as_bytes(), below].concat());
+                let (dir, name) = source.dir.parent_of(path.as_bstr())?;
                 dir.read(name)
             }
             None => Err(io::ErrorKind::NotFound.into()),
@@ -287,7 +297,7 @@ fn digest(file: &mut File, size: u64) -> io::Result<[u8; 32]> {
 
 /// The ranges (offset, size) between the holes of a file. Where there are too many, small holes count as data.
 fn pieces(file: &File, size: u64) -> io::Result<Vec<(u64, u64)>> {
-    let mut smallest = 4096;
+    let mut smallest_hole = 4096;
     loop {
         let mut found: Vec<(u64, u64)> = Vec::new();
         let mut at = 0;
@@ -305,16 +315,16 @@ fn pieces(file: &File, size: u64) -> io::Result<Vec<(u64, u64)>> {
                 break;
             }
             match found.last_mut() {
-                Some((from, long)) if begin - (*from + *long) < smallest => *long = end - *from,
-                None if begin < smallest => found.push((0, end)),
+                Some((from, length)) if begin - (*from + *length) < smallest_hole => *length = end - *from,
+                None if begin < smallest_hole => found.push((0, end)),
                 _ => found.push((begin, end - begin)),
             }
             at = end;
         }
 
-        if found.len() <= MOST_PIECES {
+        if found.len() <= MAX_PIECES {
             return Ok(found);
         }
-        smallest *= 4;
+        smallest_hole *= 4;
     }
 }

@@ -1,4 +1,7 @@
 //! The dialogue with one host: asks what it has, then sends what differs. `upload.sh` is the other side.
+//!
+//! An *entry* is a file, directory, link or pipe of the source, and is given by its index. The script answers a question with a line for
+//! each name, and then `end`. The module `plan` decides what follows from the answers.
 
 mod plan;
 
@@ -7,6 +10,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bstr::{BString, ByteSlice};
+use nix::libc::{S_IFDIR, S_IFIFO, S_IFLNK, S_IFMT, S_IFREG};
 
 use super::archive::Format;
 use super::file_list::{FileEntry, FileKind};
@@ -17,10 +21,10 @@ use crate::ssh::encode;
 use dsau_base::digest::hex;
 
 /// The longest line of an answer, in bytes. A path has at most 4096, each escaped to at most four.
-const LINE: usize = 16 * 1024;
+const MAX_LINE: usize = 16 * 1024;
 
 /// How much a host may list of files that are not in the source, in bytes.
-const LIST: usize = 64 << 20;
+const MAX_LISTED: usize = 64 << 20;
 
 /// Up to this many names, and bytes, a question is a single line.
 const FEW: (usize, usize) = (16, 2048);
@@ -43,18 +47,24 @@ const MARK: &[u8] = b"dsau-ccp ";
 pub(super) const RECORD: u64 = 128 << 10;
 
 /// The report of tar for one record.
-const READ: u8 = b'.';
+const TAR_REPORT: u8 = b'.';
 
 /// What the next lines from the host are about.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
+    /// The script has not reported that it is ready.
     Hello,
+    /// The attributes of what the host has in the place of each entry.
     Look,
+    /// All names in the copied directories, for `--delete`.
     List,
+    /// The targets of links.
     Links,
+    /// The digests of files.
     Hash,
+    /// How much of each large file an interrupted copy has left.
     Parts,
-    /// tar has started. Data that arrives earlier would fill the buffer of sshd, see [`SendWindow`].
+    /// The archive is held back until tar has started. Data that arrives earlier would fill the buffer of sshd, see [`SendWindow`].
     Go,
     Done,
 }
@@ -76,24 +86,32 @@ pub(super) struct HostUpload {
     phase: Phase,
     greeting: LoginOutput,
     line: Vec<u8>,
+    /// The single source gets the name of the target.
     renamed: bool,
     format: Format,
     has_xargs: bool,
+    /// The user ID and group ID of the script on the host.
     ids: (u32, u32),
-    has: Vec<Remote>,
+    /// What the host has, by the index of the entry.
+    remote: Vec<Remote>,
     /// The index of the next entry that a record may be about.
     next: usize,
     /// Files that differ only in their time.
-    late: Vec<usize>,
+    wrong_time: Vec<usize>,
     /// Directories whose mode, owner or time differ.
     dirs: BTreeSet<usize>,
     /// Owner and group of files that are replaced, where they are not those of the login.
     owners: HashMap<usize, (u32, u32)>,
+    /// The entries of the present question about links or digests.
     asked: Vec<usize>,
+    /// The targets of the links in `asked`.
     answers: Vec<BString>,
+    /// The names that the host has listed. After the decision, only those that are to be removed.
     besides: Vec<BString>,
-    heard: usize,
+    listed_bytes: usize,
+    /// The entries to send.
     wanted: Vec<usize>,
+    /// How many bytes the host has already of each large file, by its temporary name.
     parts: HashMap<String, u64>,
     archive: Vec<Piece>,
     /// Set once tar has started.
@@ -112,15 +130,15 @@ impl HostUpload {
             format: Format::Tar,
             has_xargs: true,
             ids: (0, 0),
-            has: vec![Remote::Missing; upload.files.entries.len()],
+            remote: vec![Remote::Missing; upload.files.entries.len()],
             next: 0,
-            late: Vec::new(),
+            wrong_time: Vec::new(),
             dirs: BTreeSet::new(),
             owners: HashMap::new(),
             asked: Vec::new(),
             answers: Vec::new(),
             besides: Vec::new(),
-            heard: 0,
+            listed_bytes: 0,
             wanted: Vec::new(),
             parts: HashMap::new(),
             archive: Vec::new(),
@@ -142,11 +160,15 @@ impl HostUpload {
     }
 
     /// Takes the reports of tar off the beginning of what was read.
-    fn take_read<'a>(&mut self, bytes: &'a [u8], reply: &mut Reply) -> &'a [u8] {
-        let Some(window) = self.window.as_mut().filter(|_| self.line.is_empty()) else {
+    fn take_tar_reports<'a>(&mut self, bytes: &'a [u8], reply: &mut Reply) -> &'a [u8] {
+        // Reports come only at the beginning of a line.
+        if !self.line.is_empty() {
+            return bytes;
+        }
+        let Some(window) = &mut self.window else {
             return bytes;
         };
-        let rest = bytes.trim_start_with(|c| c == char::from(READ));
+        let rest = bytes.trim_start_with(|c| c == char::from(TAR_REPORT));
         let records = (bytes.len() - rest.len()) as u64;
         if records > 0 {
             window.acknowledge(records * RECORD, Instant::now());
@@ -155,9 +177,9 @@ impl HostUpload {
         rest
     }
 
-    fn take(&mut self, line: &[u8], reply: &mut Reply) {
-        if let Some(said) = line.strip_prefix(MARK) {
-            return self.handle_message(said, reply);
+    fn handle_line(&mut self, line: &[u8], reply: &mut Reply) {
+        if let Some(message) = line.strip_prefix(MARK) {
+            return self.handle_message(message, reply);
         }
         match self.phase {
             // The output of a login shell may end without a newline.
@@ -170,8 +192,8 @@ impl HostUpload {
             Phase::Done => reply.show(line),
             Phase::Look => self.look(line),
             Phase::List | Phase::Links => {
-                self.heard += line.len();
-                if self.heard > LIST {
+                self.listed_bytes += line.len();
+                if self.listed_bytes > MAX_LISTED {
                     return self.fail("the host sent too much data", reply);
                 }
                 let name = BString::from(line.replace(b"\0", b"\n"));
@@ -186,8 +208,8 @@ impl HostUpload {
     }
 
     /// Handles a line with [`MARK`], without it.
-    fn handle_message(&mut self, said: &[u8], reply: &mut Reply) {
-        let text = String::from_utf8_lossy(said);
+    fn handle_message(&mut self, message: &[u8], reply: &mut Reply) {
+        let text = String::from_utf8_lossy(message);
         let words: Vec<&str> = text.split(' ').collect();
         match (self.phase, words.as_slice()) {
             (Phase::Hello, ["started"]) => self.record(UploadStats::default()),
@@ -196,7 +218,8 @@ impl HostUpload {
                 let Some((Ok(uid), Ok(gid))) = ids else {
                     return self.fail("unexpected reply from the host", reply);
                 };
-                (self.ids, self.renamed) = ((uid, gid), *how == "as");
+                self.ids = (uid, gid);
+                self.renamed = *how == "as";
                 if lacks.contains(&"no-tar") {
                     let keep = self.upload.options.keep;
                     self.format = Format::Plain { keep };
@@ -207,36 +230,40 @@ impl HostUpload {
             }
             (Phase::Look, ["end"]) if self.upload.options.delete => {
                 self.phase = Phase::List;
-                let tops = self
+                let source_dirs = self
                     .upload
                     .files
                     .entries
                     .iter()
                     .enumerate()
                     .filter(|(_, entry)| matches!(entry.kind, FileKind::Dir) && entry.parent().is_empty());
-                let names = self.names(tops.map(|(number, _)| number));
+                let names = self.names(source_dirs.map(|(number, _)| number));
                 self.ask("list", &names.into(), reply);
             }
             (Phase::Look | Phase::List, ["end"]) => self.ask_links(reply),
             (Phase::Links, ["end"]) => {
-                let same = self.answers.len() == self.asked.len();
+                let is_complete = self.answers.len() == self.asked.len();
                 for (&number, answer) in self.asked.iter().zip(&self.answers) {
                     let to = &self.upload.files.entries[number].kind;
-                    if same && matches!(to, FileKind::Link(to) if to == answer) {
-                        self.has[number] = Remote::Same;
+                    if is_complete && matches!(to, FileKind::Link(to) if to == answer) {
+                        self.remote[number] = Remote::Same;
                     }
                 }
                 self.ask_hashes(reply);
             }
             (Phase::Hash, ["end"]) => self.decide(reply),
             (Phase::Parts, ["part", key, size]) => {
-                let large = self.wanted.iter().filter_map(|number| self.upload.keys.get(number));
-                if let (true, Ok(size)) = (large.into_iter().any(|known| known == key), size.parse()) {
+                let is_wanted = self
+                    .wanted
+                    .iter()
+                    .filter_map(|number| self.upload.keys.get(number))
+                    .any(|known| known == key);
+                if is_wanted && let Ok(size) = size.parse() {
                     self.parts.insert((*key).to_string(), size);
                 }
             }
             (Phase::Parts, ["end"]) => self.send(reply),
-            (Phase::Go, ["go"]) => self.give(reply),
+            (Phase::Go, ["go"]) => self.send_archive(reply),
             _ => {}
         }
     }
@@ -263,23 +290,24 @@ impl HostUpload {
     fn names(&self, numbers: impl Iterator<Item = usize>) -> Vec<u8> {
         let mut names = Vec::new();
         for number in numbers {
-            names.extend_from_slice(&self.upload.far(number, self.renamed));
+            names.extend_from_slice(&self.upload.remote_path(number, self.renamed));
             names.push(0);
         }
         names
     }
 
-    /// The entry with this name. Answers come in the order of the question, but some may be missing.
+    /// The entry with this name, among those with the given indices or else among all. Answers come in the order of the question, but
+    /// some may be missing.
     fn find(&mut self, name: &[u8], among: Option<&[usize]>) -> Option<usize> {
-        let most = among.map_or(self.has.len(), <[usize]>::len);
+        let most = among.map_or(self.remote.len(), <[usize]>::len);
         let at = |next: usize| among.map_or(next, |numbers| numbers[next]);
-        let found = (self.next..most).find(|&next| self.upload.far(at(next), self.renamed) == name);
+        let found = (self.next..most).find(|&next| self.upload.remote_path(at(next), self.renamed) == name);
         // Once an answer does not match the question, the rest is ignored.
         self.next = found.map_or(most, |found| found + 1);
         found.map(at)
     }
 
-    /// A record of what a host has: mode, size, uid, gid, user, group, time and name.
+    /// Compares an entry with the record of what the host has in its place: `MODE SIZE UID GID USER:GROUP:TIME NAME`.
     fn look(&mut self, line: &[u8]) {
         // The names of users and groups may contain blanks, and end with a colon.
         let mut fields: Vec<&[u8]> = line.splitn(5, |&b| b == b' ').collect();
@@ -302,15 +330,16 @@ impl HostUpload {
             return;
         };
 
-        let seconds = time.split(|&b| b == b'.').next().unwrap_or_default();
-        let seconds: Option<i128> = seconds.to_str().ok().and_then(|text| text.parse().ok());
+        let whole_seconds = time.split(|&b| b == b'.').next().unwrap_or_default();
+        let seconds: Option<i128> = whole_seconds.to_str().ok().and_then(|text| text.parse().ok());
         let upload = Arc::clone(&self.upload);
         let entry = self.entry(at);
         let keep = upload.options.keep;
         let same_mode = mode & 0o7777 == u64::from(entry.mode);
         let same_time = seconds == Some(entry.mtime.div_euclid(1_000_000_000));
+        // Only root can change an owner. Names are compared where both sides have one, else the IDs.
         let same_owner = self.ids.0 != 0 || {
-            let (our_user, our_group) = upload.pack().owner(entry.uid, entry.gid);
+            let (our_user, our_group) = upload.archives().owner(entry.uid, entry.gid);
             let same = |name: &str, number: u32, theirs: &[u8], id: u64| {
                 if name.is_empty() || theirs == b"UNKNOWN" {
                     u64::from(number) == id
@@ -320,32 +349,38 @@ impl HostUpload {
             };
             same(&our_user, entry.uid, user, uid) && same(&our_group, entry.gid, group, gid)
         };
-        self.has[at] = match (&entry.kind, mode & 0o170_000) {
-            (FileKind::Dir, 0o040_000) => {
+
+        let file_type = (mode & u64::from(S_IFMT)) as u32;
+        self.remote[at] = match (&entry.kind, file_type) {
+            (FileKind::Dir, S_IFDIR) => {
                 if keep && !(same_mode && same_time && same_owner) {
                     self.dirs.insert(at);
                 }
                 Remote::Same
             }
-            (FileKind::File | FileKind::Large(..), 0o100_000) => {
-                let like = size == entry.size && same_mode && (!keep || same_owner);
+            (FileKind::File | FileKind::Large(..), S_IFREG) => {
+                let may_be_same = size == entry.size && same_mode && (!keep || same_owner);
                 if !keep && (uid, gid) != (u64::from(self.ids.0), u64::from(self.ids.1)) {
                     let id = |id: u64| u32::try_from(id).unwrap_or(u32::MAX);
                     self.owners.insert(at, (id(uid), id(gid)));
                 }
-                if like && keep && !same_time {
-                    self.late.push(at);
+                if may_be_same && keep && !same_time {
+                    self.wrong_time.push(at);
                 }
-                if like { Remote::MaybeSame } else { Remote::Different }
+                if may_be_same {
+                    Remote::MaybeSame
+                } else {
+                    Remote::Different
+                }
             }
-            (FileKind::Link(_), 0o120_000) => Remote::MaybeSame,
-            (FileKind::Fifo, 0o010_000) if same_mode => Remote::Same,
+            (FileKind::Link(_), S_IFLNK) => Remote::MaybeSame,
+            (FileKind::Fifo, S_IFIFO) if same_mode => Remote::Same,
             _ => Remote::Different,
         };
     }
 
     fn ask_links(&mut self, reply: &mut Reply) {
-        self.asked = self.like(|entry| matches!(entry.kind, FileKind::Link(_)));
+        self.asked = self.undecided(|entry| matches!(entry.kind, FileKind::Link(_)));
         if self.asked.is_empty() {
             return self.ask_hashes(reply);
         }
@@ -354,7 +389,7 @@ impl HostUpload {
     }
 
     fn ask_hashes(&mut self, reply: &mut Reply) {
-        self.asked = self.like(FileEntry::is_file);
+        self.asked = self.undecided(FileEntry::is_file);
         self.next = 0;
         if self.asked.is_empty() {
             return self.decide(reply);
@@ -365,9 +400,10 @@ impl HostUpload {
         self.ask(verb, &self.names(self.asked.iter().copied()).into(), reply);
     }
 
-    fn like(&self, wanted: impl Fn(&FileEntry) -> bool) -> Vec<usize> {
-        let like = |&number: &usize| self.has[number] == Remote::MaybeSame && wanted(self.entry(number));
-        (0..self.has.len()).filter(like).collect()
+    /// The entries of the wanted kind for which a digest or the target of a link must decide.
+    fn undecided(&self, wanted: impl Fn(&FileEntry) -> bool) -> Vec<usize> {
+        let is_undecided = |&number: &usize| self.remote[number] == Remote::MaybeSame && wanted(self.entry(number));
+        (0..self.remote.len()).filter(is_undecided).collect()
     }
 
     /// A line of sha256sum.
@@ -379,14 +415,14 @@ impl HostUpload {
         if let Some(number) = self.find(&name, Some(&asked))
             && digest == hex(&self.entry(number).digest).as_bytes()
         {
-            self.has[number] = Remote::Same;
+            self.remote[number] = Remote::Same;
         }
         self.asked = asked;
     }
 }
 
-/// Asks about names, each of which ends with NUL. In the first two forms a newline ends an answer, so names that contain
-/// one need the third.
+/// Asks a host with xargs about names, each of which ends with NUL. The names go into the line of the question, follow it a line each, or
+/// follow it as they are; see `upload.sh`. Names that contain a newline need the third form.
 fn list(verb: &str, names: &Arc<[u8]>, reply: &mut Reply) {
     let each = || names.split(|&b| b == 0).filter(|name| !name.is_empty());
     let fit = |(most, bytes): (usize, usize)| names.len() <= bytes && each().count() <= most;
@@ -416,16 +452,16 @@ impl HostProtocol for HostUpload {
     }
 
     fn receive(&mut self, bytes: &[u8], reply: &mut Reply) {
-        let mut bytes = self.take_read(bytes, reply);
+        let mut bytes = self.take_tar_reports(bytes, reply);
         while let Some(end) = bytes.find_byte(b'\n') {
             let mut line = std::mem::take(&mut self.line);
             line.extend_from_slice(&bytes[..end]);
-            self.take(&line, reply);
-            bytes = self.take_read(&bytes[end + 1..], reply);
+            self.handle_line(&line, reply);
+            bytes = self.take_tar_reports(&bytes[end + 1..], reply);
         }
         self.line.extend_from_slice(bytes);
 
-        if self.line.len() > LINE {
+        if self.line.len() > MAX_LINE {
             self.line.clear();
             if self.phase != Phase::Hello {
                 self.fail("unexpected reply from the host", reply);
@@ -433,8 +469,8 @@ impl HostProtocol for HostUpload {
         }
     }
 
-    fn end(&mut self, well: bool) -> Vec<String> {
-        if well && self.phase != Phase::Done {
+    fn end(&mut self, succeeded: bool) -> Vec<String> {
+        if succeeded && self.phase != Phase::Done {
             self.troubles
                 .push("the connection closed before the copy was complete".into());
         }

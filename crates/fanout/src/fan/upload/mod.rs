@@ -23,7 +23,7 @@ use super::wrapper::Sudo;
 use host_upload::HostUpload;
 
 impl Upload {
-    /// The dialogue with that command. `first`: the index of the run's first job among all hosts of the copy.
+    /// The dialogue with [`Upload::command`]. `first` is the index of the run's first job among all hosts of the copy.
     pub fn input(self: &Arc<Self>, first: usize) -> Input {
         Input::Protocol(Arc::new(UploadBatch(Arc::clone(self), first)))
     }
@@ -42,7 +42,7 @@ impl Upload {
     }
 }
 
-/// The hosts from this index on.
+/// One batch of an upload, with the index of its first host among all hosts.
 #[derive(Debug)]
 struct UploadBatch(Arc<Upload>, usize);
 

@@ -37,26 +37,35 @@ pub(super) fn file_header(path: &[u8], size: u64) -> Vec<u8> {
     [format!("file {size} ").as_bytes(), path, b"\n"].concat()
 }
 
+/// The escaped path of an entry in the staging directory on the host.
 fn staged(entry: &FileEntry) -> Vec<u8> {
     [b"d/", encode(&entry.path).as_slice()].concat()
+}
+
+/// The order in which attributes are set. Modes come last: a change of owner clears the set-user-ID bit.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Step {
+    Time,
+    Owner,
+    Mode,
 }
 
 /// The attributes of all entries. Those with the same value share a line, and so a process on the host.
 #[derive(Default)]
 pub(super) struct Attributes {
-    /// The paths by step and beginning of the line. Modes come last: a change of owner clears the set-user-ID bit.
-    paths: BTreeMap<(u8, Vec<u8>), Vec<Vec<u8>>>,
+    /// The paths, by the step and the beginning of their line.
+    paths: BTreeMap<(Step, Vec<u8>), Vec<Vec<u8>>>,
 }
 
 impl Attributes {
-    /// Adds the mode of an entry; with `owner`, the names of its user and group, also these and its time.
+    /// Adds the mode of an entry. If `owner` gives the names of its user and group, also adds its owner and its time.
     pub fn add(&mut self, entry: &FileEntry, owner: Option<(String, String)>) {
         let mut set = |step, start: Vec<u8>| self.paths.entry((step, start)).or_default().push(staged(entry));
         if let Some((user, group)) = owner {
-            set(0, format!("time {}", entry.seconds()).into_bytes());
+            set(Step::Time, format!("time {}", entry.seconds()).into_bytes());
             for (verb, id, name) in [("user", entry.uid, user), ("group", entry.gid, group)] {
                 set(
-                    1,
+                    Step::Owner,
                     [format!("{verb} {id}:").into_bytes(), encode(name.as_bytes())].concat(),
                 );
             }
@@ -64,7 +73,7 @@ impl Attributes {
 
         if !matches!(entry.kind, FileKind::Link(_)) {
             // With fewer than five digits chmod(1) keeps the set-group-ID bit that a directory has inherited.
-            set(2, format!("mode {:05o}", entry.mode).into_bytes());
+            set(Step::Mode, format!("mode {:05o}", entry.mode).into_bytes());
         }
     }
 

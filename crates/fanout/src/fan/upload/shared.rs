@@ -60,9 +60,11 @@ pub struct Upload {
     pub(super) options: UploadOptions,
     /// The temporary names of large files on the hosts, by the index of the entry.
     pub(super) keys: HashMap<usize, String>,
-    /// The paths of all entries, each with NUL at its end: as they are, and with the source renamed to the target.
-    pub(super) names: [OnceLock<Arc<[u8]>>; 2],
-    pub(super) pack: Mutex<ArchiveCache>,
+    /// The remote paths of all entries, each with NUL at its end.
+    names: OnceLock<Arc<[u8]>>,
+    /// The same where the source gets the name of the target.
+    renamed_names: OnceLock<Arc<[u8]>>,
+    pub(super) archives: Mutex<ArchiveCache>,
     pub(super) outcomes: Mutex<HashMap<usize, UploadStats>>,
     pub(super) written: Arc<AtomicU64>,
     pub(super) to_write: AtomicU64,
@@ -76,8 +78,8 @@ impl Upload {
         for (number, entry) in files.entries.iter().enumerate() {
             if let FileKind::Large(..) = entry.kind {
                 // Two files may have the same content.
-                let twin = count.entry(entry.digest).and_modify(|n| *n += 1).or_insert(0);
-                keys.insert(number, format!("{}.{twin}", hex(&entry.digest)));
+                let duplicates = count.entry(entry.digest).and_modify(|n| *n += 1).or_insert(0);
+                keys.insert(number, format!("{}.{duplicates}", hex(&entry.digest)));
             }
         }
 
@@ -85,8 +87,9 @@ impl Upload {
             files,
             options,
             keys,
-            names: Default::default(),
-            pack: Mutex::default(),
+            names: OnceLock::new(),
+            renamed_names: OnceLock::new(),
+            archives: Mutex::default(),
             outcomes: Mutex::default(),
             written: Arc::default(),
             to_write: AtomicU64::new(0),
@@ -121,7 +124,8 @@ impl Upload {
 
     /// Bytes sent, and bytes to send as far as that is known.
     pub fn progress(&self) -> (u64, u64) {
-        let [done, all] = [&*self.written, &self.to_write].map(|n| n.load(Ordering::Relaxed));
+        let done = self.written.load(Ordering::Relaxed);
+        let all = self.to_write.load(Ordering::Relaxed);
         (done.min(all), all)
     }
 
@@ -134,32 +138,34 @@ impl Upload {
         self.outcomes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn pack(&self) -> MutexGuard<'_, ArchiveCache> {
-        self.pack.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn archives(&self) -> MutexGuard<'_, ArchiveCache> {
+        self.archives.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The path of an entry, relative to the directory where the copy runs. `renamed`: the source gets the name of the
     /// target.
-    pub(super) fn far(&self, number: usize, renamed: bool) -> BString {
+    pub(super) fn remote_path(&self, number: usize, renamed: bool) -> BString {
         let path = &self.files.entries[number].path;
-        let mut far = BString::from("./");
+        let mut remote_path = BString::from("./");
         if !renamed {
-            far.extend_from_slice(path);
-            return far;
+            remote_path.extend_from_slice(path);
+            return remote_path;
         }
         let target = &self.options.target;
-        far.extend_from_slice(&target[target.rfind_byte(b'/').map_or(0, |at| at + 1)..]);
+        let name_start = target.rfind_byte(b'/').map_or(0, |at| at + 1);
+        remote_path.extend_from_slice(&target[name_start..]);
         if let Some(at) = path.find_byte(b'/') {
-            far.extend_from_slice(&path[at..]);
+            remote_path.extend_from_slice(&path[at..]);
         }
-        far
+        remote_path
     }
 
     pub(super) fn names(&self, renamed: bool) -> Arc<[u8]> {
-        let names = self.names[usize::from(renamed)].get_or_init(|| {
+        let cache = if renamed { &self.renamed_names } else { &self.names };
+        let names = cache.get_or_init(|| {
             (0..self.files.entries.len())
                 .flat_map(|number| {
-                    let mut name = Vec::from(self.far(number, renamed));
+                    let mut name = Vec::from(self.remote_path(number, renamed));
                     name.push(0);
                     name
                 })

@@ -1,4 +1,7 @@
 //! Decides what to send, remove or only show, once it is known what the host has.
+//!
+//! An *entry* is a file, directory, link or pipe of the source, and is given by its index. *Large* files are sent outside the archive,
+//! under a temporary name (their *key*), so that an interrupted copy can be resumed.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -9,7 +12,7 @@ use bstr::{BStr, BString, ByteSlice};
 use super::{HostUpload, MUCH, Phase, Remote};
 use crate::fan::protocol::{Piece, Reply, SendWindow};
 use crate::fan::upload::archive::Format;
-use crate::fan::upload::file_list::{FileKind, parent};
+use crate::fan::upload::file_list::{FileEntry, FileKind, parent};
 use crate::fan::upload::shared::UploadStats;
 use crate::ssh::encode;
 use dsau_base::text::error_text;
@@ -25,44 +28,46 @@ impl HostUpload {
         }
 
         let upload = &self.upload;
-        let known: HashSet<BString> = (0..self.has.len())
-            .map(|number| upload.far(number, self.renamed))
+        let known: HashSet<BString> = (0..self.remote.len())
+            .map(|number| upload.remote_path(number, self.renamed))
             .collect();
         let left_out = &upload.files.left_out;
         let mut extra: Vec<BString> = Vec::new();
         for name in &self.besides {
-            let below = |other: &BString| {
+            let is_below = |other: &BString| {
                 name.strip_prefix(other.as_bytes())
                     .is_some_and(|rest| rest.starts_with(b"/"))
             };
-            let safe = name.starts_with(b"./")
+            let is_safe = name.starts_with(b"./")
                 && name
                     .split(|&b| b == b'/')
                     .skip(1)
                     .all(|part| !part.is_empty() && part != b".." && part != b"." && !part.starts_with(b".ccp."));
 
             // What could not be read or copied here is not missing: neither it nor what is below it may be removed.
-            let kept = left_out.iter().any(|path| {
-                let far = match (self.renamed, path.find_byte(b'/')) {
-                    (true, Some(at)) => [&upload.far(0, true), &path[at..]].concat(),
+            let is_left_out = left_out.iter().any(|path| {
+                let remote_path = match (self.renamed, path.find_byte(b'/')) {
+                    (true, Some(at)) => [&upload.remote_path(0, true), &path[at..]].concat(),
                     _ => [b"./", path.as_bytes()].concat(),
                 };
-                name.strip_prefix(far.as_slice())
+                name.strip_prefix(remote_path.as_slice())
                     .is_some_and(|rest| rest.is_empty() || rest.starts_with(b"/"))
             });
 
-            let inside = known.contains(&BString::from(parent(name.as_bstr()))) || extra.last().is_some_and(below);
-            if safe && !kept && inside && !known.contains(name) && !extra.last().is_some_and(below) {
+            let is_topmost =
+                known.contains(&BString::from(parent(name.as_bstr()))) && !extra.last().is_some_and(is_below);
+            if is_safe && !is_left_out && is_topmost && !known.contains(name) {
                 extra.push(name.clone());
             }
         }
         extra
     }
 
+    /// Decides what the host needs. Then ends the dialogue, asks for the parts of large files, or sends the data.
     pub(super) fn decide(&mut self, reply: &mut Reply) {
         let upload = Arc::clone(&self.upload);
         let entries = &upload.files.entries;
-        let mut wanted: BTreeSet<usize> = (0..entries.len()).filter(|&n| self.has[n] != Remote::Same).collect();
+        let mut wanted: BTreeSet<usize> = (0..entries.len()).filter(|&n| self.remote[n] != Remote::Same).collect();
         let extra = self.extra();
         let sent = wanted.len();
 
@@ -75,12 +80,12 @@ impl HostUpload {
             .collect();
         for number in wanted.clone() {
             let mut path = entries[number].parent();
-            let mut direct = true;
+            let mut is_parent = true;
             while let Some(&dir) = dirs.get(path) {
-                if upload.options.keep && direct && self.has[dir] == Remote::Same {
+                if upload.options.keep && is_parent && self.remote[dir] == Remote::Same {
                     self.dirs.insert(dir);
                 }
-                direct = false;
+                is_parent = false;
                 if !wanted.insert(dir) {
                     break;
                 }
@@ -92,12 +97,12 @@ impl HostUpload {
             let places: HashSet<&BStr> = extra.iter().map(|name| parent(name.as_bstr())).collect();
             let touched = dirs
                 .values()
-                .filter(|&&n| places.contains(upload.far(n, self.renamed).as_bstr()));
+                .filter(|&&n| places.contains(upload.remote_path(n, self.renamed).as_bstr()));
             self.dirs.extend(touched);
         }
-        self.late.retain(|&number| self.has[number] == Remote::Same);
+        self.wrong_time.retain(|&number| self.remote[number] == Remote::Same);
 
-        let same = (0..entries.len()).filter(|&n| self.has[n] == Remote::Same && entries[n].is_file());
+        let same = (0..entries.len()).filter(|&n| self.remote[n] == Remote::Same && entries[n].is_file());
         let outcome = UploadStats {
             sent,
             same: same.count(),
@@ -110,8 +115,9 @@ impl HostUpload {
             self.preview(&extra, reply);
         }
 
-        let nothing = wanted.is_empty() && self.late.is_empty() && self.dirs.is_empty() && extra.is_empty();
-        if nothing || upload.options.dry {
+        let has_nothing_to_do =
+            wanted.is_empty() && self.wrong_time.is_empty() && self.dirs.is_empty() && extra.is_empty();
+        if has_nothing_to_do || upload.options.dry {
             self.phase = Phase::Done;
             reply.send_bytes("done\n");
             return reply.close();
@@ -131,12 +137,12 @@ impl HostUpload {
     /// Shows what would be done (`--dry-run`).
     fn preview(&self, extra: &[BString], reply: &mut Reply) {
         let line = |what: &str, name: &[u8]| [what.as_bytes(), name.strip_prefix(b"./").unwrap_or(name)].concat();
-        for number in 0..self.has.len() {
-            let name = self.upload.far(number, self.renamed);
-            match self.has[number] {
+        for number in 0..self.remote.len() {
+            let name = self.upload.remote_path(number, self.renamed);
+            match self.remote[number] {
                 Remote::Missing => reply.show(line("would create ", &name)),
                 Remote::Different | Remote::MaybeSame => reply.show(line("would replace ", &name)),
-                Remote::Same if self.dirs.contains(&number) || self.late.contains(&number) => {
+                Remote::Same if self.dirs.contains(&number) || self.wrong_time.contains(&number) => {
                     reply.show(line("would change the attributes of ", &name));
                 }
                 Remote::Same => {}
@@ -159,7 +165,7 @@ impl HostUpload {
         let upload = &self.upload;
         for number in &self.wanted {
             if let Some((uid, gid)) = self.owners.get(number) {
-                // The stage still has the name of the source.
+                // In the staging directory the entry still has the name of its source.
                 let entry = self.entry(*number);
                 text.extend_from_slice(b"own ");
                 text.extend_from_slice(&encode(&entry.path));
@@ -167,16 +173,17 @@ impl HostUpload {
             }
         }
 
+        // `[2..]` drops the `./` of a remote path.
         for name in &self.besides {
             text.extend_from_slice(b"gone ");
             text.extend_from_slice(&encode(&name[2..]));
             text.push(b'\n');
         }
-        for &number in self.late.iter().chain(&self.dirs) {
+        for &number in self.wrong_time.iter().chain(&self.dirs) {
             let entry = self.entry(number);
             let verb: &[u8] = if entry.is_file() { b"time " } else { b"dir " };
             text.extend_from_slice(verb);
-            text.extend_from_slice(&encode(&upload.far(number, self.renamed)[2..]));
+            text.extend_from_slice(&encode(&upload.remote_path(number, self.renamed)[2..]));
             let seconds = entry.mtime.div_euclid(1_000_000_000);
             if entry.is_file() {
                 text.extend_from_slice(format!(" @{seconds}\n").as_bytes());
@@ -185,28 +192,33 @@ impl HostUpload {
 
             let uid = entry.uid;
             let gid = entry.gid;
-            let (user, group) = upload.pack().owner(uid, gid);
+            let (user, group) = upload.archives().owner(uid, gid);
             let name = |name: String, id: u32| if name.is_empty() { id.to_string() } else { name };
-            let named = format!("{}:{}", name(user, uid), name(group, gid));
-            let named = String::from_utf8_lossy(&encode(named.as_bytes())).into_owned();
+            let owner = format!("{}:{}", name(user, uid), name(group, gid));
+            let named = String::from_utf8_lossy(&encode(owner.as_bytes())).into_owned();
             text.extend_from_slice(format!(" {:o} {named} {uid}:{gid} @{seconds}\n", entry.mode).as_bytes());
         }
         text
     }
 
     /// Sends the archive and closes standard input.
-    pub(super) fn give(&mut self, reply: &mut Reply) {
+    pub(super) fn send_archive(&mut self, reply: &mut Reply) {
         if self.phase == Phase::Go {
             reply.allow(self.window.insert(SendWindow::default()).limit());
         }
         self.phase = Phase::Done;
-        self.archive.drain(..).for_each(|piece| reply.send(piece));
+        for piece in self.archive.drain(..) {
+            reply.send(piece);
+        }
         reply.close();
     }
 
     /// Whether only a few plain files are sent, into directories that exist, with names that need no escaping.
-    fn few(&self) -> bool {
-        let mut files = self.wanted.iter().filter(|&&number| self.has[number] != Remote::Same);
+    fn has_few_simple_files(&self) -> bool {
+        let mut files = self
+            .wanted
+            .iter()
+            .filter(|&&number| self.remote[number] != Remote::Same);
         let simple = |number: &usize| {
             let entry = self.entry(*number);
             matches!(entry.kind, FileKind::File) && encode(&entry.path) == entry.path.as_bytes()
@@ -214,6 +226,32 @@ impl HostUpload {
         !self.renamed && files.clone().count() <= FEW && files.all(simple)
     }
 
+    /// Sends the ranges of a large file that the host does not have yet, and counts them in `outcome`.
+    fn send_large_file(&self, entry: &FileEntry, key: &str, outcome: &mut UploadStats, reply: &mut Reply) {
+        let FileKind::Large(spool, pieces) = &entry.kind else {
+            return;
+        };
+
+        // A part that is longer than the file cannot be resumed.
+        let part_size = self.parts.get(key).copied().unwrap_or(0);
+        let resumed = if part_size <= entry.size { part_size } else { 0 };
+        outcome.resumed += resumed;
+        for &(at, size) in pieces.iter().filter(|(at, size)| at + size > resumed) {
+            let from = at.max(resumed);
+            let count = at + size - from;
+            reply.send_bytes(format!("raw {key} {from} {count}\n"));
+            reply.send(Piece::Part(Arc::clone(spool), from, count));
+            outcome.bytes += count;
+        }
+
+        // The size must be set if the file ends with a hole, or if the part was too long.
+        let end = pieces.last().map_or(0, |(at, size)| at + size);
+        if end != entry.size || resumed != part_size {
+            reply.send_bytes(format!("size {key} {}\n", entry.size));
+        }
+    }
+
+    /// Sends the large files, the changes of metadata and then the archive. With much data, the archive waits until tar has started.
     pub(super) fn send(&mut self, reply: &mut Reply) {
         let upload = Arc::clone(&self.upload);
         let large: Vec<(usize, String)> = self
@@ -221,62 +259,46 @@ impl HostUpload {
             .iter()
             .filter_map(|&n| Some((n, upload.keys.get(&n)?.clone())))
             .collect();
-        let plan = match upload.pack().plan(&upload.files, &self.wanted, &large, self.format) {
-            Ok(plan) => plan,
+        let archive = match upload
+            .archives()
+            .archive(&upload.files, &self.wanted, &large, self.format)
+        {
+            Ok(archive) => archive,
             Err(error) => {
                 return self.fail(format!("cannot store the data to send: {}", error_text(&error)), reply);
             }
         };
-        self.troubles.extend(plan.troubles.iter().cloned());
+        self.troubles.extend(archive.troubles.iter().cloned());
 
         let mut outcome = upload.outcome(self.job);
         for (number, key) in &large {
-            let entry = self.entry(*number);
-            let FileKind::Large(spool, pieces) = &entry.kind else {
-                continue;
-            };
-
-            let there = self
-                .parts
-                .get(key)
-                .copied()
-                .filter(|&size| size <= entry.size)
-                .unwrap_or(0);
-            outcome.resumed += there;
-            for &(at, size) in pieces.iter().filter(|(at, size)| at + size > there) {
-                let from = at.max(there);
-                let count = at + size - from;
-                reply.send_bytes(format!("raw {key} {from} {count}\n"));
-                reply.send(Piece::Part(Arc::clone(spool), from, count));
-                outcome.bytes += count;
-            }
-
-            let end = pieces.last().map_or(0, |(at, size)| at + size);
-            if end != entry.size || there != self.parts.get(key).copied().unwrap_or(0) {
-                reply.send_bytes(format!("size {key} {}\n", entry.size));
-            }
+            self.send_large_file(self.entry(*number), key, &mut outcome, reply);
         }
 
-        let besides = self.metadata_lines();
-        if !besides.is_empty() {
-            reply.send_bytes(format!("do {}\n", besides.len()));
-            reply.send_bytes(besides);
+        let metadata = self.metadata_lines();
+        if !metadata.is_empty() {
+            reply.send_bytes(format!("do {}\n", metadata.len()));
+            reply.send_bytes(metadata);
         }
 
         let size: u64 = self.wanted.iter().map(|&number| self.entry(number).size).sum();
-        outcome.bytes += plan.pieces.iter().map(Piece::size).sum::<u64>();
-        self.archive.clone_from(&plan.pieces);
+        outcome.bytes += archive.pieces.iter().map(Piece::size).sum::<u64>();
+        self.archive.clone_from(&archive.pieces);
         reply.count_into(Arc::clone(&upload.written));
         if size >= MUCH {
             reply.send_bytes("put much\n");
             match self.format {
                 Format::Tar => self.phase = Phase::Go,
                 // Only tar reports what it has read.
-                Format::Plain { .. } => self.give(reply),
+                Format::Plain { .. } => self.send_archive(reply),
             }
         } else {
-            reply.send_bytes(if self.few() { "put few\n" } else { "put\n" });
-            self.give(reply);
+            reply.send_bytes(if self.has_few_simple_files() {
+                "put few\n"
+            } else {
+                "put\n"
+            });
+            self.send_archive(reply);
         }
         upload.to_write.fetch_add(outcome.bytes, Ordering::Relaxed);
         self.record(outcome);
