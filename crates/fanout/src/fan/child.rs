@@ -1,4 +1,7 @@
 //! One host being served: a local process or a session on a shared connection, with its pipes, deadline and end.
+//!
+//! A *control master* is an ssh in the background that holds a shared connection. The *end marker* is a random text that a command writes
+//! after its last output; see [`crate::ssh::EndMarker`].
 
 mod connect;
 mod ending;
@@ -27,8 +30,11 @@ use crate::ssh::multiplex::session::{Session, SessionEnd};
 use crate::ssh::{Launch, MuxTarget};
 use dsau_base::sys::{self, child, parent_exit};
 
-/// How much of ssh's own messages is kept, in bytes: the last ones.
+/// How many bytes are kept of the end of ssh's own messages.
 const SSH_LOG_LIMIT: usize = 8 * 1024;
+
+/// How many reads one descriptor gets before the event loop turns to the next one.
+const READS_PER_TURN: usize = 4;
 
 /// How often received data is acknowledged while a session is being opened.
 const ACKNOWLEDGE_INTERVAL: Duration = Duration::from_millis(4);
@@ -48,11 +54,12 @@ pub(super) enum ChildFd {
 
 /// One attempt to serve a host.
 pub(super) struct Child {
+    /// The index of the job.
     pub job: usize,
     pub attempt: u32,
     pub started: Instant,
     step: Step,
-    /// Whether it is an ssh, not a local command.
+    /// Whether the command runs over ssh, and not on this machine.
     pub ssh: bool,
     /// The socket of the control master that this ssh leaves behind.
     master_socket: Option<PathBuf>,
@@ -61,6 +68,7 @@ pub(super) struct Child {
     ssh_log: Option<OutputPipe>,
     stdin: Option<StdinWriter>,
     protocol: Option<Box<dyn HostProtocol>>,
+    /// What has been read from `ssh_log`, up to [`SSH_LOG_LIMIT`].
     log: Vec<u8>,
     /// ssh has said on standard error that the host closed the connection; that message does not go to its log.
     closed_by_host: bool,
@@ -77,6 +85,7 @@ pub(super) struct Child {
     command_ended: Option<(u8, Instant)>,
     own_group: bool,
     stopping: Option<(StopReason, Instant)>,
+    /// SIGKILL has been sent.
     killed: bool,
 }
 
@@ -127,8 +136,9 @@ impl Child {
     /// Starts a job. `own_group`: its processes are in a process group of their own.
     pub fn start(index: usize, job: &Job, attempt: u32, mode: ConnectionMode, own_group: bool) -> io::Result<Self> {
         let launch = job.launch();
-        let Some(target) = launch.mux.as_ref().filter(|_| mode == ConnectionMode::Shared) else {
-            return Self::process(index, job, attempt, &launch, own_group);
+        let target = match &launch.mux {
+            Some(target) if mode == ConnectionMode::Shared => target,
+            _ => return Self::process(index, job, attempt, &launch, own_group),
         };
         let no_master = [io::ErrorKind::NotFound, io::ErrorKind::ConnectionRefused];
         match Self::session(index, job, attempt, target) {
@@ -194,16 +204,20 @@ impl Child {
             }
             (_, held) => (None, held),
         };
+
         let standard = [input.as_fd(), their_out.as_fd(), their_err.as_fd()];
         let stdout = OutputPipe::new(out)?;
         let stderr = OutputPipe::new(err)?;
         let session = Session::start(target, standard, held)?;
         let mut child = Self::new(index, attempt, Step::Session(Box::new(session)), true);
-        (child.stdout, child.stderr) = (Some(stdout), Some(stderr));
-        (child.stdin, child.protocol) = (stdin, protocol);
+        child.stdout = Some(stdout);
+        child.stderr = Some(stderr);
+        child.stdin = stdin;
+        child.protocol = protocol;
         Ok(child)
     }
 
+    /// Starts the ssh or the local command that `launch` describes.
     fn process(index: usize, job: &Job, attempt: u32, launch: &Launch, own_group: bool) -> io::Result<Self> {
         let (ssh_log, log_end, argv) = if launch.ssh {
             let (pipe, end, path) = log_pipe()?;
@@ -249,8 +263,12 @@ impl Child {
         };
 
         let mut child = Self::new(index, attempt, Step::Process(process), launch.ssh);
-        (child.stdout, child.stderr, child.ssh_log) = (stdout, stderr, ssh_log);
-        (child.stdin, child.protocol, child.log_end) = (stdin, protocol, log_end);
+        child.stdout = stdout;
+        child.stderr = stderr;
+        child.ssh_log = ssh_log;
+        child.stdin = stdin;
+        child.protocol = protocol;
+        child.log_end = log_end;
         Ok(child)
     }
 
@@ -282,7 +300,9 @@ impl Child {
 
     /// Writes as much of the input as there is room for.
     pub fn write_stdin(&mut self, buffer: &mut [u8]) {
-        if self.stdin.as_mut().is_some_and(|stdin| !stdin.write(buffer)) {
+        let Some(stdin) = &mut self.stdin else { return };
+        let stays_open = stdin.write(buffer);
+        if !stays_open {
             self.stdin = None;
         }
     }
@@ -304,8 +324,9 @@ impl Child {
         }
     }
 
-    /// Reads from a descriptor that poll reported, at most a few buffers: one host that floods must not starve the others.
-    /// Gives whether there may be more. `marker`: the text that ends the output of the command, if it writes one.
+    /// Reads from a descriptor that poll reported, at most a few buffers: one host that floods must not starve the others. Returns
+    /// whether there may be more. `marker` is the text that ends the output of the command, if it writes one. `line` gets each line, and
+    /// whether a newline has ended it.
     pub fn read(
         &mut self,
         which: ChildFd,
@@ -326,7 +347,7 @@ impl Child {
             ChildFd::Stdin => return false,
         };
 
-        for _ in 0..4 {
+        for _ in 0..READS_PER_TURN {
             // Not `self.pipe`, which would borrow all of `self`.
             let slot = if stream == Stream::Out {
                 &mut self.stdout
@@ -338,18 +359,18 @@ impl Child {
             };
 
             match pipe.file.read(buffer) {
-                Ok(count @ 1..) => match self.protocol.as_mut().filter(|_| stream == Stream::Out) {
-                    Some(protocol) => {
+                Ok(count @ 1..) => match &mut self.protocol {
+                    Some(protocol) if stream == Stream::Out => {
                         for text in StdinWriter::reply(&mut self.stdin, protocol.as_mut(), &buffer[..count]) {
                             line(stream, &text, true);
                         }
                     }
-                    None => {
-                        let closed = &mut self.closed_by_host;
-                        if let Some(status) = pipe.feed(&buffer[..count], marker, &mut |text, whole| {
-                            *closed |= stream == Stream::Err && is_closed_message(text);
+                    _ => {
+                        let marker_status = pipe.feed(&buffer[..count], marker, &mut |text, whole| {
+                            self.closed_by_host |= stream == Stream::Err && is_closed_message(text);
                             line(stream, text, whole);
-                        }) {
+                        });
+                        if let Some(status) = marker_status {
                             *slot = None;
                             self.end_marker_seen(stream, status);
                             return false;
@@ -370,7 +391,7 @@ impl Child {
 
     /// Gives whether there may be more.
     fn read_ssh_log(&mut self, buffer: &mut [u8]) -> bool {
-        for _ in 0..4 {
+        for _ in 0..READS_PER_TURN {
             let Some(pipe) = &mut self.ssh_log else {
                 return false;
             };
@@ -399,7 +420,11 @@ impl Child {
         };
         match session.answer_due() {
             Some(due) if due <= now => session.time_out(buffer),
-            Some(_) => self.connection.iter().for_each(acknowledge),
+            Some(_) => {
+                if let Some(connection) = &self.connection {
+                    acknowledge(connection);
+                }
+            }
             None => self.connection = None,
         }
     }

@@ -15,14 +15,14 @@ use dsau_base::hosts::{BatchSizes, Host, InvalidHost};
 use dsau_base::sys::{Paths, lock, replace};
 
 /// How many reports of a tool are kept.
-const KEPT: usize = 100;
+const REPORTS_KEPT: usize = 100;
 
-/// How the name of the report of a run with reboots ends, and the extension of its lock file.
+/// How the file name ends for the report of a run with reboots.
 const REBOOT_SUFFIX: &str = "-reboot.json";
-const LOCK: &str = "lock";
+const LOCK_EXTENSION: &str = "lock";
 
 /// The largest report that is read, in bytes.
-const LIMIT: u64 = 256 << 20;
+const MAX_REPORT_SIZE: u64 = 256 << 20;
 
 /// The report of a run. The names of its fields are a file format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,7 +101,7 @@ impl Rolling {
         let batch = text.as_ref().and_then(|text| text.parse().ok());
         Rolling {
             batch,
-            batch_sizes: text.filter(|_| batch.is_none()),
+            batch_sizes: if batch.is_none() { text } else { None },
             ..Rolling::default()
         }
     }
@@ -125,7 +125,7 @@ pub struct HostRecord {
     pub cause: Option<String>,
     pub millis: u64,
     pub attempts: u32,
-    /// Its number in the run (`DSAU_RANK`), unless that is its place here.
+    /// The number of the host in the run (`DSAU_RANK`), unless that is its index in [`RunReport::hosts`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rank: Option<usize>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -188,6 +188,7 @@ impl From<&Report> for HostRecord {
 }
 
 impl RunReport {
+    /// The first 20 digits of the start time, for the file name.
     fn stamp(&self) -> String {
         self.started.chars().filter(char::is_ascii_digit).take(20).collect()
     }
@@ -212,7 +213,7 @@ impl RunReport {
             .collect()
     }
 
-    /// The numbers that the hosts had.
+    /// The number that each host had in the run (`DSAU_RANK`).
     pub fn ranks(&self) -> HashMap<Host, usize> {
         let rank = |(place, record): (usize, &HostRecord)| {
             Some((Host::parse(&record.host).ok()?, record.rank.unwrap_or(place)))
@@ -228,9 +229,9 @@ impl RunReport {
 
 /// The directory of this user's reports.
 pub fn place(paths: &Paths) -> PathBuf {
-    let elsewhere = paths.at("/") != Path::new("/");
+    let has_other_root = paths.at("/") != Path::new("/");
     match std::env::var_os("HOME") {
-        Some(home) if !elsewhere && !nix::unistd::geteuid().is_root() => PathBuf::from(home).join(".dsau/reports"),
+        Some(home) if !has_other_root && !nix::unistd::geteuid().is_root() => PathBuf::from(home).join(".dsau/reports"),
         _ => paths.at("/var/opt/dsau/fanout/reports"),
     }
 }
@@ -244,7 +245,8 @@ pub fn write(dir: &Path, run: &RunReport) -> io::Result<PathBuf> {
         .mode(0o600)
         .open(&path)?;
     file.write_all(run.text()?.as_bytes())?;
-    // Listing a hundred files takes as long as running a command on a host. The last digit of the time serves as a random number.
+    // Listing a hundred files takes as long as running a command on a host, so only about one run in ten removes old reports. The last
+    // digit of the time serves as a random number.
     if matches!(run.stamp().get(19..), None | Some("0")) {
         remove_old(dir, run)?;
     }
@@ -270,9 +272,9 @@ fn new_path(dir: &Path, run: &RunReport) -> io::Result<PathBuf> {
 fn remove_old(dir: &Path, run: &RunReport) -> io::Result<()> {
     let mut reports = list(dir, &run.tool)?;
     reports.retain(|path| has_reboots(path) == run.rolling.reboot.is_some());
-    for old in reports.iter().skip(KEPT) {
+    for old in reports.iter().skip(REPORTS_KEPT) {
         // Another run may have removed it.
-        let _ = fs::remove_file(old).and_then(|()| fs::remove_file(old.with_extension(LOCK)));
+        let _ = fs::remove_file(old).and_then(|()| fs::remove_file(old.with_extension(LOCK_EXTENSION)));
     }
     Ok(())
 }
@@ -315,7 +317,7 @@ impl OpenReport {
             .append(true)
             .create(true)
             .mode(0o600)
-            .open(path.with_extension(LOCK))?;
+            .open(path.with_extension(LOCK_EXTENSION))?;
         if !lock::try_exclusive(&file)? {
             return Err(io::Error::other("another cexec is still carrying it out"));
         }
@@ -355,7 +357,7 @@ pub fn list(dir: &Path, tool: &str) -> io::Result<Vec<PathBuf>> {
 /// Reads a report of any version.
 pub fn read(path: &Path) -> io::Result<RunReport> {
     let mut text = String::new();
-    fs::File::open(path)?.take(LIMIT).read_to_string(&mut text)?;
+    fs::File::open(path)?.take(MAX_REPORT_SIZE).read_to_string(&mut text)?;
     serde_json::from_str(&text).map_err(|e| io::Error::other(format!("invalid report: {e}")))
 }
 
@@ -435,13 +437,13 @@ mod tests {
     #[test]
     fn old_reports_are_removed() {
         let dir = tempfile::tempdir().unwrap();
-        for number in 0..KEPT + 5 {
+        for number in 0..REPORTS_KEPT + 5 {
             write(dir.path(), &run(number)).unwrap();
         }
         let all = list(dir.path(), "cexec").unwrap();
-        assert_eq!(all.len(), KEPT);
-        assert_eq!(read(&all[0]).unwrap(), run(KEPT + 4));
-        assert_eq!(read(&all[KEPT - 1]).unwrap(), run(5));
+        assert_eq!(all.len(), REPORTS_KEPT);
+        assert_eq!(read(&all[0]).unwrap(), run(REPORTS_KEPT + 4));
+        assert_eq!(read(&all[REPORTS_KEPT - 1]).unwrap(), run(5));
         assert!(list(dir.path(), "ccp").unwrap().is_empty());
     }
 }

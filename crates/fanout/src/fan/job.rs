@@ -124,7 +124,8 @@ pub struct Options {
     pub patience: u32,
     /// What the commands write at their end, if they do (see [`crate::ssh::tied`]).
     pub end_marker: Option<EndMarker>,
-    /// No command exits with 255, and each may be repeated: an ssh that ends so without a message was refused before the login.
+    /// The commands are those of this suite: none exits with 255, and each may be repeated. An ssh that exits with 255 without a message
+    /// then counts as refused before the login.
     pub own_commands: bool,
     /// Local processes get process groups of their own, so that Ctrl-C does not reach them. They are killed when this
     /// process exits.

@@ -9,17 +9,22 @@ pub(super) struct LineSplitter {
 }
 
 impl LineSplitter {
-    /// Takes more bytes and gives every line that they complete, with true. A piece of a line that is too long comes with false.
+    /// Takes more bytes, and calls `line` with every line that they complete. Its second argument says whether a newline has followed; it
+    /// is false for a piece of a line that is longer than [`LINE_LIMIT`].
     pub fn feed(&mut self, mut bytes: &[u8], line: &mut dyn FnMut(&[u8], bool)) {
         while !bytes.is_empty() {
             let room = LINE_LIMIT - self.rest.len();
-            let end = bytes.iter().take(room + 1).position(|&b| b == b'\n');
-            match end {
-                Some(end) if self.rest.is_empty() => line(&bytes[..end], true),
+            let newline = bytes.iter().take(room + 1).position(|&b| b == b'\n');
+            match newline {
+                Some(end) if self.rest.is_empty() => {
+                    line(&bytes[..end], true);
+                    bytes = &bytes[end + 1..];
+                }
                 Some(end) => {
                     self.rest.extend_from_slice(&bytes[..end]);
                     line(&self.rest, true);
                     self.rest.clear();
+                    bytes = &bytes[end + 1..];
                 }
                 None if bytes.len() <= room => {
                     self.rest.extend_from_slice(bytes);
@@ -30,10 +35,8 @@ impl LineSplitter {
                     line(&self.rest, false);
                     self.rest.clear();
                     bytes = &bytes[room..];
-                    continue;
                 }
             }
-            bytes = &bytes[end.unwrap_or(0) + 1..];
         }
     }
 

@@ -21,7 +21,7 @@ pub use cache::forget;
 use dsau_base::hosts::{Host, HostName};
 use dsau_base::sys::Paths;
 
-/// What a probe gets beyond the connect time-out. The refusal of a cloud image takes ten seconds.
+/// How long a probe may take beyond the connect time-out. The refusal of a cloud image takes ten seconds.
 const PROBE_TIME: Duration = Duration::from_secs(15);
 const LOGIN_PROBE: &str = "true";
 const SUDO_PROBE: &str = "sudo -n -- /bin/sh -c true";
@@ -117,6 +117,7 @@ impl<'a> Search<'a> {
         let has_domain = HostName::new(&self.host.name).short() != self.host.name;
         match cause {
             Cause::Busy | Cause::Lost | Cause::Resolve | Cause::Setup => Progress::Failed,
+            // The host may listen on the other port.
             _ if self.login.port != self.fallback.port => {
                 self.login = Login::of(&self.fallback);
                 Progress::ProbeAgain
@@ -174,6 +175,7 @@ impl Prober<'_> {
         }
 
         let mut cache = Cache::read(paths, self.ssh, self.gateways);
+        // Under sudo, the recorded user is tried before root.
         if self.sudo != SudoUse::No && self.ssh.login_name().is_some_and(|name| name == "root") {
             let searches: Vec<_> = candidates
                 .iter()
@@ -192,14 +194,14 @@ impl Prober<'_> {
             } else {
                 SUDO_PROBE
             };
-            chosen.extend(
-                self.finish(searches, command, &mut cache)?
-                    .into_iter()
-                    .filter(|search| search.is_proven)
-                    .map(|search| (search.host.clone(), search.login)),
-            );
+            for search in self.finish(searches, command, &mut cache)? {
+                if search.is_proven {
+                    chosen.insert(search.host.clone(), search.login);
+                }
+            }
         }
 
+        // All other hosts are tried as they were named, and then with the recorded login.
         let searches: Vec<_> = candidates
             .into_iter()
             .filter(|(host, _)| !chosen.contains_key(*host))
@@ -212,6 +214,7 @@ impl Prober<'_> {
         Ok(chosen)
     }
 
+    /// Probes with `command` until each search has ended. A search that begins with its fallback needs no probe.
     fn finish<'h>(&self, searches: Vec<Search<'h>>, command: &str, cache: &mut Cache) -> io::Result<Vec<Search<'h>>> {
         let (mut finished, mut pending): (Vec<_>, Vec<_>) = searches.into_iter().partition(Search::is_fallback);
         while !pending.is_empty() {

@@ -28,8 +28,8 @@ impl OutputPipe {
         })
     }
 
-    /// Takes what was read and gives the lines that it completes; the flag says whether a newline ended the line. At the end marker: also the last line, and the status in
-    /// the marker.
+    /// Takes what was read, and calls `line` with each line that it completes and whether a newline has ended that line. At the end
+    /// marker it also passes on an unfinished last line, and returns the exit status in the marker.
     pub fn feed(&mut self, bytes: &[u8], marker: Option<&[u8]>, line: &mut dyn FnMut(&[u8], bool)) -> Option<u8> {
         let Some(marker) = marker else {
             self.lines.feed(bytes, line);
@@ -83,8 +83,8 @@ impl StdinWriter {
         self.file.as_fd()
     }
 
-    /// Writes as much as there is room for. False: drop the writer, which closes the pipe. Either all is written, or the
-    /// command reads no more, or a file could not be read; the command must see the end then instead of waiting.
+    /// Writes as much as there is room for. Returns false if the caller must drop the writer, which closes the pipe: all is written, or
+    /// the command reads no more, or a file could not be read. The command must then see the end instead of waiting.
     pub fn write(&mut self, buffer: &mut [u8]) -> bool {
         match self.reply.write(&mut self.file, buffer) {
             Ok(()) => !self.reply.is_finished(),

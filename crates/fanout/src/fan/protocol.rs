@@ -83,11 +83,12 @@ pub struct Reply {
     done: usize,
     closed: bool,
     shown: Vec<Vec<u8>>,
+    /// The counter of [`Reply::count_into`].
     written: Option<Arc<AtomicU64>>,
     limit: Option<Limit>,
 }
 
-/// Both count from the first call of [`Reply::allow`].
+/// How many bytes may be written, and how many have been. Both count from the first call of [`Reply::allow`].
 #[derive(Debug)]
 struct Limit {
     allowed: u64,
@@ -184,7 +185,7 @@ impl Reply {
                 break;
             };
 
-            let (count, whole) = match piece {
+            let (count, is_piece_done) = match piece {
                 Piece::Bytes(bytes) => {
                     let rest = &bytes[self.done..];
                     let most = usize::try_from(room).map_or(rest.len(), |room| room.min(rest.len()));
@@ -197,12 +198,13 @@ impl Reply {
                     if count == 0 {
                         return Err(io::ErrorKind::UnexpectedEof.into());
                     }
-                    (*at, *left) = (*at + count, *left - count);
+                    *at += count;
+                    *left -= count;
                     (count, *left == 0)
                 }
             };
             self.count_written(count);
-            if whole {
+            if is_piece_done {
                 self.done = 0;
                 self.queue.pop_front();
             }

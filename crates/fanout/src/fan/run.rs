@@ -11,13 +11,14 @@ use std::time::{Duration, Instant};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-use super::child::{Child, ChildFd, ConnectionMode, StopReason};
+use super::child::{Child, ChildFd, ConnectionMode, Exit, StopReason};
 use super::child_exit::ChildExitWatcher;
 use super::job::{Job, Options};
 use super::result::{Report, State};
 use super::sink::{Sink, Stream};
 use super::stop_signals::StopSignals;
 use crate::ssh::{Cause, EndMarker, SshFailure};
+use dsau_base::hosts::Host;
 use dsau_base::sys::memory::release_unused_pages;
 use dsau_base::text::error_text;
 
@@ -81,9 +82,9 @@ pub(super) fn run_with_gateways(
     stop: Option<&StopSignals>,
     sink: &mut dyn Sink,
 ) -> io::Result<Vec<Report>> {
-    let mut all = event_loop(jobs, gateways, options, stop, sink)?;
-    all.waiting.truncate(gateways);
-    all.run()
+    let mut main_loop = event_loop(jobs, gateways, options, stop, sink)?;
+    main_loop.waiting.truncate(gateways);
+    main_loop.run()
 }
 
 fn event_loop<'a>(
@@ -122,6 +123,7 @@ struct EventLoop<'a> {
     stop: Option<&'a StopSignals>,
     sink: &'a mut dyn Sink,
     child_exits: ChildExitWatcher,
+    /// The descriptors of [`Sink::watch`].
     watched: Vec<OwnedFd>,
     waiting: VecDeque<QueuedJob>,
     running: Vec<Child>,
@@ -184,13 +186,19 @@ impl EventLoop<'_> {
             .extend(self.sink.released().into_iter().map(QueuedJob::first));
     }
 
+    /// How many children may run at once. Gateways that have not ended come on top of the window of the options.
     fn window(&self) -> usize {
         let gateways = self.reports[..self.gateways].iter().filter(|report| report.is_none());
         self.options.window.max(1) + gateways.count()
     }
 
+    /// The time-out of a job. A gateway has none.
     fn limit(&self, job: usize) -> Option<Duration> {
-        self.options.command_timeout.filter(|_| job >= self.gateways)
+        if job < self.gateways {
+            None
+        } else {
+            self.options.command_timeout
+        }
     }
 
     fn start(&mut self) {
@@ -201,12 +209,8 @@ impl EventLoop<'_> {
             }
 
             let ready = |w: &QueuedJob| w.not_before.is_none_or(|time| time <= now);
-            let Some(next) = self
-                .waiting
-                .iter()
-                .position(ready)
-                .and_then(|at| self.waiting.remove(at))
-            else {
+            let position = self.waiting.iter().position(ready);
+            let Some(next) = position.and_then(|at| self.waiting.remove(at)) else {
                 return;
             };
 
@@ -261,9 +265,9 @@ impl EventLoop<'_> {
             fds.push(PollFd::new(stop.fd(), PollFlags::POLLIN));
         }
 
-        let watched = fds.len();
+        let first_watched = fds.len();
         fds.extend(self.watched.iter().map(|fd| PollFd::new(fd.as_fd(), PollFlags::POLLIN)));
-        let first = fds.len();
+        let first_child = fds.len();
         for (index, child) in self.running.iter().enumerate() {
             for (which, fd) in child.readable_fds() {
                 sources.push((index, which));
@@ -284,7 +288,7 @@ impl EventLoop<'_> {
         let ready = |fd: &PollFd<'_>| fd.revents().is_some_and(|events| !events.is_empty());
         let readable = match count {
             0 => Vec::new(),
-            _ => fds[first..]
+            _ => fds[first_child..]
                 .iter()
                 .zip(sources)
                 .filter(|(fd, _)| ready(fd))
@@ -292,7 +296,7 @@ impl EventLoop<'_> {
                 .collect(),
         };
 
-        let woken = fds[watched..first].iter().any(ready);
+        let woken = fds[first_watched..first_child].iter().any(ready);
         drop(fds);
         if woken && !self.sink.woken() {
             self.watched.clear();
@@ -302,18 +306,20 @@ impl EventLoop<'_> {
 
     /// When the loop must wake up although no descriptor is ready.
     fn next_due(&self) -> Option<Instant> {
-        let children = self
+        let next_wake = self
             .running
             .iter()
-            .filter_map(|child| child.next_wake(self.limit(child.job)));
-        let room = self.running.len() < self.window();
+            .filter_map(|child| child.next_wake(self.limit(child.job)))
+            .min();
         // Thousands may be queued: look at them only when one could start.
-        let turns = room
-            .then_some(&self.waiting)
-            .into_iter()
-            .flatten()
-            .filter_map(|waiting| waiting.not_before);
-        children.chain(turns).min()
+        if self.running.len() >= self.window() {
+            return next_wake;
+        }
+        self.waiting
+            .iter()
+            .filter_map(|waiting| waiting.not_before)
+            .chain(next_wake)
+            .min()
     }
 
     fn read(&mut self, ready: &[(usize, ChildFd)]) {
@@ -332,13 +338,7 @@ impl EventLoop<'_> {
                 which,
                 self.end_marker.as_deref(),
                 &mut self.buffer[..share],
-                &mut |stream, line, whole| {
-                    if whole {
-                        self.sink.line(job, host, stream, line)
-                    } else {
-                        self.sink.partial(job, host, stream, line)
-                    }
-                },
+                &mut |stream, line, whole| forward(self.sink, job, host, stream, line, whole),
             );
             self.shares[job] = match begin.elapsed() {
                 took if took > READ_SLICE && self.running.len() > 1 => (share / 2).max(1024),
@@ -366,57 +366,51 @@ impl EventLoop<'_> {
                 continue;
             };
 
-            let mut child = self.running.swap_remove(index);
-            if self.stop.is_some_and(|stop| stop.signal().is_some()) {
-                child.cancelled_by_terminal(exit);
-            }
-
-            let job = child.job;
-            let host = &self.jobs[child.job].host;
-            child.drain(
-                self.end_marker.as_deref(),
-                &mut self.buffer,
-                &mut |stream, line, whole| {
-                    if whole {
-                        self.sink.line(job, host, stream, line)
-                    } else {
-                        self.sink.partial(job, host, stream, line)
-                    }
-                },
-            );
-
-            let marker = self.options.end_marker.as_ref();
-            let writes_marker = || marker.is_some_and(|marker| self.jobs[job].writes(marker));
-            let Some(state) = child.state(exit, self.limit(job), &writes_marker) else {
-                self.waiting.push_front(QueuedJob::dedicated(&child));
-                continue;
-            };
-
-            // At LogLevel=ERROR ssh prints nothing when the server closes the connection without an error.
-            let state = match state {
-                State::Exited(255) if self.options.own_commands && child.ssh => {
-                    State::Unreachable(SshFailure::silent(Cause::Busy))
-                }
-                state => state,
-            };
-            if self.retry(&child, &state) {
-                continue;
-            }
-
-            let troubles = child.end_protocol(state.is_ok());
-            for trouble in &troubles {
-                self.sink.line(job, host, Stream::Err, trouble.as_bytes());
-            }
-
-            let state = match state {
-                State::Exited(0) if !troubles.is_empty() => State::Exited(1),
-                state => state,
-            };
-            self.report(job, state, child.started.elapsed(), child.attempt);
+            let child = self.running.swap_remove(index);
+            self.finish(child, exit);
         }
     }
 
-    /// Queues a host again that may be reached later. The delay grows, with a random part so that not all return at once.
+    /// Reads the last output of a child that has ended. Then reports its host, or queues it for another attempt.
+    fn finish(&mut self, mut child: Child, exit: Exit) {
+        if self.stop.is_some_and(|stop| stop.signal().is_some()) {
+            child.cancelled_by_terminal(exit);
+        }
+
+        let job = child.job;
+        let host = &self.jobs[job].host;
+        child.drain(
+            self.end_marker.as_deref(),
+            &mut self.buffer,
+            &mut |stream, line, whole| forward(self.sink, job, host, stream, line, whole),
+        );
+
+        let marker = self.options.end_marker.as_ref();
+        let writes_marker = || marker.is_some_and(|marker| self.jobs[job].writes(marker));
+        let Some(mut state) = child.state(exit, self.limit(job), &writes_marker) else {
+            self.waiting.push_front(QueuedJob::dedicated(&child));
+            return;
+        };
+        // At LogLevel=ERROR ssh prints nothing when the server closes the connection without an error.
+        if state == State::Exited(255) && self.options.own_commands && child.ssh {
+            state = State::Unreachable(SshFailure::silent(Cause::Busy));
+        }
+        if self.retry(&child, &state) {
+            return;
+        }
+
+        let troubles = child.end_protocol(state.is_ok());
+        for trouble in &troubles {
+            self.sink.line(job, host, Stream::Err, trouble.as_bytes());
+        }
+        if state.is_ok() && !troubles.is_empty() {
+            state = State::Exited(1);
+        }
+        self.report(job, state, child.started.elapsed(), child.attempt);
+    }
+
+    /// Queues a host again if it may be reached later, and returns whether it did. The delay grows, with a random part so that not all
+    /// hosts return at once.
     fn retry(&mut self, child: &Child, state: &State) -> bool {
         let State::Unreachable(trouble) = state else {
             return false;
@@ -439,6 +433,15 @@ impl EventLoop<'_> {
             mode: ConnectionMode::Shared,
         });
         true
+    }
+}
+
+/// Passes output of a host to the sink. `whole` says that a newline has followed it.
+fn forward(sink: &mut dyn Sink, job: usize, host: &Host, stream: Stream, text: &[u8], whole: bool) {
+    if whole {
+        sink.line(job, host, stream, text);
+    } else {
+        sink.partial(job, host, stream, text);
     }
 }
 

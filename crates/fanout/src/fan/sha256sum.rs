@@ -9,6 +9,7 @@ pub(super) fn parse_line(line: &[u8]) -> Option<(&[u8], Vec<u8>)> {
         Some(line) => (line, true),
         None => (line, false),
     };
+    // The 64 digits are followed by a blank and a character for the mode.
     let digest = line.get(..64)?;
     let name = line.get(66..)?;
     Some((digest, if escaped { unescape(name) } else { name.to_vec() }))

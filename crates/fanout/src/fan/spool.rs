@@ -14,12 +14,13 @@ fn unnamed_file(dir: &Path) -> io::Result<File> {
     options.read(true).write(true).mode(0o600);
     let unnamed = options.clone().custom_flags(nix::libc::O_TMPFILE).open(dir);
     // EISDIR is the answer of kernels that do not know the flag, see open(2).
-    if !unnamed.as_ref().is_err_and(|error| {
+    let is_unsupported = |error: &io::Error| {
         matches!(
             error.raw_os_error(),
             Some(nix::libc::EOPNOTSUPP | nix::libc::EISDIR | nix::libc::EINVAL)
         )
-    }) {
+    };
+    if !unnamed.as_ref().is_err_and(is_unsupported) {
         return unnamed;
     }
 
@@ -31,7 +32,7 @@ fn unnamed_file(dir: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// In `TMPDIR`, `/var/tmp` or `/tmp`. Written once, then read by many at the same time.
+/// An unnamed file in `TMPDIR`, `/var/tmp` or `/tmp`. It is written once, and then read by many at the same time.
 #[derive(Debug)]
 pub struct Spool {
     pub(super) file: File,
@@ -40,16 +41,16 @@ pub struct Spool {
 impl Spool {
     /// An empty spool.
     pub fn new() -> io::Result<Self> {
-        let wanted = std::env::var_os("TMPDIR").map(PathBuf::from);
-        let dirs = wanted.iter().map(PathBuf::as_path);
-        let mut last = io::Error::from(io::ErrorKind::NotFound);
+        let tmpdir = std::env::var_os("TMPDIR").map(PathBuf::from);
+        let dirs = tmpdir.iter().map(PathBuf::as_path);
+        let mut last_error = io::Error::from(io::ErrorKind::NotFound);
         for dir in dirs.chain([Path::new("/var/tmp"), Path::new("/tmp")]) {
             match unnamed_file(dir) {
                 Ok(file) => return Ok(Spool { file }),
-                Err(error) => last = error,
+                Err(error) => last_error = error,
             }
         }
-        Err(last)
+        Err(last_error)
     }
 
     /// An empty spool that never reaches a disk (memfd_create(2)): for passwords.

@@ -13,8 +13,10 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 pub struct StopSignals {
     last: Arc<AtomicUsize>,
     receiver: UnixStream,
-    /// Whether the default action applies: to SIGTERM and SIGHUP, and to SIGINT.
-    default_action: [Arc<AtomicBool>; 2],
+    /// Whether SIGINT has its default action, which ends the process.
+    interrupt_is_fatal: Arc<AtomicBool>,
+    /// Whether SIGTERM and SIGHUP have their default action.
+    others_are_fatal: Arc<AtomicBool>,
 }
 
 /// What the process does when a signal comes, which decides what the signal means.
@@ -34,10 +36,16 @@ impl StopSignals {
         let last = Arc::new(AtomicUsize::new(0));
         let (receiver, sender) = UnixStream::pair()?;
         receiver.set_nonblocking(true)?;
-        let default_action = [(); 2].map(|()| Arc::new(AtomicBool::new(false)));
+
+        let interrupt_is_fatal = Arc::new(AtomicBool::new(false));
+        let others_are_fatal = Arc::new(AtomicBool::new(false));
         for signal in [SIGINT, SIGTERM, SIGHUP] {
-            let action = Arc::clone(&default_action[usize::from(signal == SIGINT)]);
-            signal_hook::flag::register_conditional_default(signal, action)?;
+            let is_fatal = if signal == SIGINT {
+                &interrupt_is_fatal
+            } else {
+                &others_are_fatal
+            };
+            signal_hook::flag::register_conditional_default(signal, Arc::clone(is_fatal))?;
             let number = usize::try_from(signal).unwrap_or_default();
             signal_hook::flag::register_usize(signal, Arc::clone(&last), number)?;
             signal_hook::low_level::pipe::register(signal, sender.try_clone()?)?;
@@ -46,7 +54,8 @@ impl StopSignals {
         Ok(StopSignals {
             last,
             receiver,
-            default_action,
+            interrupt_is_fatal,
+            others_are_fatal,
         })
     }
 
@@ -66,8 +75,10 @@ impl StopSignals {
 
     /// Sets what the process does from now on.
     pub fn set_activity(&self, activity: Activity) {
-        self.default_action[0].store(activity != Activity::Running, Ordering::Relaxed);
-        self.default_action[1].store(activity == Activity::ReadingInput, Ordering::Relaxed);
+        self.others_are_fatal
+            .store(activity != Activity::Running, Ordering::Relaxed);
+        self.interrupt_is_fatal
+            .store(activity == Activity::ReadingInput, Ordering::Relaxed);
     }
 
     /// Forgets the last signal, before another run.

@@ -9,14 +9,15 @@ use super::sink::Stream;
 use super::spool::Spool;
 use dsau_base::digest::{Blake3, Digest, blake3};
 
-/// The least and most that is kept in memory of one stream of one host, in bytes. With fewer hosts it is more.
-const IN_MEMORY: [usize; 2] = [4 * 1024, 64 * 1024];
+/// The least and the most that is kept in memory of one stream of one host, in bytes. The fewer hosts there are, the more is kept.
+const MIN_PER_STREAM: usize = 4 * 1024;
+const MAX_PER_STREAM: usize = 64 * 1024;
 
 /// What all hosts together may use while they run, in bytes, unless the minimum for each needs more.
-const OF_ALL: usize = 64 << 20;
+const RUNNING_BUDGET: usize = 64 << 20;
 
 /// What hosts that are done may use together, in bytes.
-const ALL_IN_MEMORY: usize = 16 << 20;
+const DONE_BUDGET: usize = 16 << 20;
 
 /// Standard output and standard error of all hosts of a run.
 #[derive(Default)]
@@ -25,12 +26,14 @@ pub struct Transcripts {
     spool: Option<Spool>,
     failed: Option<io::Error>,
     /// Bytes in memory of hosts that are done.
-    resting: usize,
+    bytes_of_done: usize,
 }
 
 #[derive(Default)]
 struct HostText {
+    /// The end of the text, which is not in the spool.
     recent: Vec<u8>,
+    /// The offset and size of each earlier part in the spool.
     extents: Vec<(u64, usize)>,
     /// Digest of what is in the spool.
     spooled: Option<Box<Blake3>>,
@@ -102,8 +105,9 @@ impl Transcripts {
         self.added(job, stream, part.len());
     }
 
+    /// Counts `size` new bytes of a stream, and spills the stream if it has outgrown its room in memory.
     fn added(&mut self, job: usize, stream: Stream, size: usize) {
-        let room = (OF_ALL / 2 / self.texts.len()).clamp(IN_MEMORY[0], IN_MEMORY[1]);
+        let room = (RUNNING_BUDGET / 2 / self.texts.len()).clamp(MIN_PER_STREAM, MAX_PER_STREAM);
         let text = &mut self.texts[job][stream as usize];
         text.size += size as u64;
         if text.recent.len() <= room {
@@ -135,13 +139,13 @@ impl Transcripts {
     pub fn done(&mut self, job: usize) {
         for stream in [Stream::Out, Stream::Err] {
             let text = &mut self.texts[job][stream as usize];
-            let fits = self.resting + text.recent.len() <= ALL_IN_MEMORY;
+            let fits = self.bytes_of_done + text.recent.len() <= DONE_BUDGET;
             if text.spooled.is_some() || !fits {
                 text.whole = Some(text.digest());
                 text.spooled = None;
             }
             if fits {
-                self.resting += text.recent.len()
+                self.bytes_of_done += text.recent.len()
             } else {
                 self.spill(job, stream)
             }
@@ -152,17 +156,17 @@ impl Transcripts {
     /// Frees the output of a host that is done.
     pub fn forget(&mut self, job: usize) {
         for text in &mut self.texts[job] {
-            self.resting = self.resting.saturating_sub(text.recent.len());
+            self.bytes_of_done = self.bytes_of_done.saturating_sub(text.recent.len());
             *text = HostText::default();
         }
     }
 
     /// Groups jobs with the same text on this stream, largest group first. Jobs without output are in no group.
     pub fn gather(&self, stream: Stream) -> Vec<OutputGroup> {
-        let said = |job: &usize| self.texts[*job][stream as usize].size > 0;
+        let has_output = |job: &usize| self.texts[*job][stream as usize].size > 0;
         groups(
             (0..self.texts.len())
-                .filter(said)
+                .filter(has_output)
                 .map(|job| (job, self.texts[job][stream as usize].digest())),
         )
     }

@@ -5,16 +5,16 @@ use std::os::unix::fs::MetadataExt;
 use nix::sys::resource::{Resource, getrlimit};
 
 /// Descriptors for one host: its pipes or socket, and their other ends during the start.
-const FILES: u64 = 6;
+const FILES_PER_HOST: u64 = 6;
 
 /// Processes for one host: ssh, and a proxy or control master that it may start.
-const PROCESSES: u64 = 2;
+const PROCESSES_PER_HOST: u64 = 2;
 
 /// Descriptors and processes left for everything else.
 const SPARE: u64 = 32;
 
 /// With a process limit above this, running processes are not counted.
-const MANY: u64 = 65_536;
+const AMPLE_PROCESS_LIMIT: u64 = 65_536;
 
 /// 16 hosts for each processor, at least 32 and at most 128, within [`widest_window`].
 pub fn default_window() -> usize {
@@ -28,7 +28,7 @@ pub fn widest_window() -> usize {
     let processes = match soft(Resource::RLIMIT_NPROC) {
         // The kernel does not apply this limit to root.
         _ if nix::unistd::geteuid().is_root() => None,
-        MANY.. => None,
+        AMPLE_PROCESS_LIMIT.. => None,
         limit => Some((limit, running())),
     };
     widest(soft(Resource::RLIMIT_NOFILE), processes)
@@ -36,9 +36,9 @@ pub fn widest_window() -> usize {
 
 /// `processes`: the limit, and how many are running.
 fn widest(files: u64, processes: Option<(u64, u64)>) -> usize {
-    let by_files = files.saturating_sub(SPARE) / FILES;
+    let by_files = files.saturating_sub(SPARE) / FILES_PER_HOST;
     let widest = processes
-        .map(|(limit, running)| limit.saturating_sub(running + SPARE) / PROCESSES)
+        .map(|(limit, running)| limit.saturating_sub(running + SPARE) / PROCESSES_PER_HOST)
         .map_or(by_files, |most| most.min(by_files));
     usize::try_from(widest).unwrap_or(usize::MAX).max(1)
 }
@@ -49,12 +49,12 @@ fn running() -> u64 {
     let Ok(entries) = std::fs::read_dir("/proc") else {
         return 0;
     };
-    let process = |name: &std::ffi::OsStr| name.as_encoded_bytes().iter().all(u8::is_ascii_digit);
-    let own = entries
+    let is_pid = |name: &std::ffi::OsStr| name.as_encoded_bytes().iter().all(u8::is_ascii_digit);
+    let own_processes = entries
         .filter_map(Result::ok)
-        .filter(|entry| process(&entry.file_name()))
+        .filter(|entry| is_pid(&entry.file_name()))
         .filter(|entry| entry.metadata().is_ok_and(|meta| meta.uid() == uid));
-    own.count() as u64
+    own_processes.count() as u64
 }
 
 #[cfg(test)]

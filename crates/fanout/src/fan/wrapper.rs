@@ -52,12 +52,14 @@ pub enum OnDisconnect {
     EndInput,
 }
 
-/// Below sudo, neither `$HOME` nor the directory need be those of the login. `$4` is its shell.
+/// Reads the home directory of the login from the environment of its shell, whose process ID is `$4`. Below sudo, neither `$HOME` nor the
+/// working directory need be those of the login.
 const LOGIN_HOME: &str = r#"DSAU_HOME=$(tr '\0' '\n' </proc/$4/environ | sed -n 's/^HOME=//p')
 export DSAU_HOME="${DSAU_HOME:-/nonexistent}"
 "#;
 
-/// Follows the password, which is a comment to a shell: one that a start-up file runs in the place of our command reads both.
+/// Follows the line with the password, which is a comment to a shell. If a start-up file runs another shell in the place of our command,
+/// that shell reads both lines and fails with this message.
 const WRONG_READER: &str = "echo 'dsau: the login shell does not run commands; check its start-up files' >&2; exit 1\n";
 
 /// Stores `$x` in a file `$f` of the user `$u`. The arguments of sudo are logged, and any user can see them.
@@ -65,6 +67,7 @@ const HAND_OVER: &str = r#"f=$(mktemp /dev/shm/dsau.XXXXXXXX 2>/dev/null || mkte
     { rm -f "$f"; [ -z "$DSAU_WATCHER" ] || kill -s KILL $DSAU_WATCHER; exit 1; }
 "#;
 
+/// Ends the process that watches the connection, and exits with the status of the command.
 const END: &str = r#"
 s=$?
 [ -z "$DSAU_WATCHER" ] || kill -s KILL $DSAU_WATCHER
@@ -77,7 +80,7 @@ impl CommandWrapper {
         self.script.is_none() && self.env.is_empty() && self.dir.is_none() && self.sudo.is_none()
     }
 
-    /// The shell text that runs the command or the script.
+    /// The first part of the payload after the password: the shell text that runs the command or the script.
     fn beginning(&self, words: &[OsString]) -> Vec<u8> {
         let mut text = include_bytes!("wrapper/prologue.sh").to_vec();
         text.extend(self.log_line(words));
@@ -112,17 +115,19 @@ impl CommandWrapper {
 
     /// The shell text that logs the command, if it runs under sudo.
     fn log_line(&self, words: &[OsString]) -> Vec<u8> {
-        let fields = |_| self.audit.fields(words, self.user.as_deref(), self.dir.as_deref());
-        let fields = self.sudo.as_ref().and_then(fields);
+        if self.sudo.is_none() {
+            return Vec::new();
+        }
+        let fields = self.audit.fields(words, self.user.as_deref(), self.dir.as_deref());
         fields.map(|fields| audit::shell_line(&fields)).unwrap_or_default()
     }
 
-    /// Runs the command in its directory and with its variables. A script must be open as descriptor 9.
+    /// The shell text that runs the command in its directory and with its variables. A script must be open as descriptor 9.
     pub(super) fn shell_text(&self, words: &[OsString]) -> Vec<u8> {
         [self.setting(), self.command(words)].concat()
     }
 
-    /// Sets the directory and the variables.
+    /// The shell text that sets the directory and the variables.
     fn setting(&self) -> Vec<u8> {
         let mut text = Vec::new();
         let mut add = |parts: &[&[u8]]| text.extend(parts.concat());
@@ -137,7 +142,7 @@ impl CommandWrapper {
         text
     }
 
-    /// Runs the command or the script.
+    /// The shell text that runs the command or the script, and nothing else.
     fn command(&self, words: &[OsString]) -> Vec<u8> {
         let mut text = Vec::new();
         let mut add = |parts: &[&[u8]]| text.extend(parts.concat());
@@ -190,10 +195,10 @@ impl CommandWrapper {
         sizes: &PayloadSizes,
         host: &str,
         rank: usize,
-        bond: OnDisconnect,
+        on_disconnect: OnDisconnect,
         marker: Option<&EndMarker>,
     ) -> Vec<OsString> {
-        let bond: &[u8] = match bond {
+        let on_disconnect: &[u8] = match on_disconnect {
             OnDisconnect::Kill => b"tied",
             OnDisconnect::KillGroup => b"group",
             OnDisconnect::Continue => b"free",
@@ -208,7 +213,7 @@ impl CommandWrapper {
             // A host name has no character that `encode` changes.
             host.as_bytes(),
             rank.as_bytes(),
-            bond,
+            on_disconnect,
         ];
         arguments.extend(marker.iter().flat_map(|marker| marker.arguments()).map(str::as_bytes));
 

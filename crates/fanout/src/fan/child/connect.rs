@@ -53,7 +53,9 @@ impl Child {
 
         let master = ControlMaster::new(process, connection, socket, &target.socket);
         let mut child = Self::new(self.job, self.attempt, Step::LoggingIn(master), true);
-        (child.stderr, child.ssh_log, child.log_end) = (stderr, Some(log), Some(end));
+        child.stderr = stderr;
+        child.ssh_log = Some(log);
+        child.log_end = Some(end);
         child.launch.clone_from(&self.launch);
         Ok(child)
     }
@@ -61,18 +63,20 @@ impl Child {
     /// Takes the next step where the present one is complete: connect, log in, open the session. `any_exited`: as with
     /// [`Child::exit`]. When this fails, nothing was started on the host.
     pub fn advance(&mut self, job: &Job, any_exited: bool, now: Instant) -> io::Result<()> {
-        let Some(launch) = self.launch.clone().filter(|_| !self.stopping()) else {
+        if self.stopping() {
+            return Ok(());
+        }
+        let Some(launch) = self.launch.clone() else {
             return Ok(());
         };
-        let Some((target, setup)) = launch.mux.as_ref().and_then(|mux| Some((mux, mux.master.as_ref()?))) else {
-            return Ok(());
-        };
+        let Some(target) = &launch.mux else { return Ok(()) };
+        let Some(setup) = &target.master else { return Ok(()) };
 
         let next = match &mut self.step {
             Step::Connecting(pending) => match pending.result(now) {
                 None => return Ok(()),
                 Some(Some(connection)) => self.log_in(target, setup, connection)?,
-                // ssh knows further ways to connect, and says what is wrong.
+                // The connection has failed. ssh knows further ways to connect, and says what is wrong.
                 Some(None) => Self::with_master(self.job, job, self.attempt, &launch, self.own_group)?,
             },
             Step::LoggingIn(_) if !any_exited => return Ok(()),

@@ -14,6 +14,9 @@ use crate::ssh::multiplex::is_alive;
 use crate::ssh::multiplex::session::SessionEnd;
 use crate::ssh::{Cause, SshFailure, explain};
 
+/// The exit status of ssh when it has failed itself. A remote command may exit with it too.
+const SSH_ERROR: i32 = 255;
+
 /// The time between SIGTERM and SIGKILL.
 const TERM_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -28,7 +31,7 @@ impl Child {
         }
     }
 
-    /// How it has ended, if it has. `any_exited`: SIGCHLD has come since the last call; waitpid() is only called then.
+    /// How the child has ended, if it has. `any_exited` says that SIGCHLD has come since the last call; waitpid() is only called then.
     pub fn exit(&mut self, any_exited: bool) -> Option<Exit> {
         match &mut self.step {
             Step::Process(process) if any_exited => process.try_wait().unwrap_or(None).map(Exit::Process),
@@ -45,8 +48,8 @@ impl Child {
         Some(match (self.stopped(limit), exit) {
             (Some(state), _) => state,
             (None, Exit::Process(status)) if matches!(self.step, Step::LoggingIn(_)) => match status.code() {
-                // Without a message of ssh, it may still get through on a connection of its own.
-                Some(255) => State::Unreachable(explain(&self.log)?),
+                // If ssh has left no message, the host may still be reached over a dedicated connection.
+                Some(SSH_ERROR) => State::Unreachable(explain(&self.log)?),
                 Some(_) => return None,
                 None => self.process_state(status, writes_marker),
             },
@@ -57,6 +60,7 @@ impl Child {
         })
     }
 
+    /// The state of a child that this side has stopped.
     fn stopped(&self, limit: Option<Duration>) -> Option<State> {
         match (self.stopping, limit) {
             (Some((StopReason::Cancelled, _)), _) => Some(State::Cancelled),
@@ -78,9 +82,9 @@ impl Child {
                 .is_some_and(|path| path.exists() && !is_alive(path))
         };
         match (status.code(), status.signal()) {
-            (Some(255), _) if self.ssh => match explain(&self.log) {
+            (Some(SSH_ERROR), _) if self.ssh => match explain(&self.log) {
                 Some(trouble) => State::Unreachable(trouble),
-                None if unfinished() || self.log.is_empty() && master_died() => connection_lost(),
+                None if unfinished() || (self.log.is_empty() && master_died()) => connection_lost(),
                 None => State::Exited(255),
             },
             (Some(code), _) => State::Exited(u8::try_from(code).unwrap_or(255)),
@@ -116,7 +120,7 @@ impl Child {
     pub fn cancelled_by_terminal(&mut self, exit: Exit) {
         if let Exit::Process(status) = exit
             && self.ssh
-            && matches!(status.code(), None | Some(255))
+            && matches!(status.code(), None | Some(SSH_ERROR))
         {
             self.stopping.get_or_insert((StopReason::Cancelled, Instant::now()));
         }
@@ -126,16 +130,16 @@ impl Child {
         self.stopping.is_some()
     }
 
-    /// When the event loop must look at it although no descriptor is ready.
+    /// When the event loop must look at this child although no descriptor is ready.
     pub fn next_wake(&self, limit: Option<Duration>) -> Option<Instant> {
-        let own = match &self.step {
+        let step_due = match &self.step {
             // Ended without an event: reap it at once.
             Step::Session(session) if session.end().is_some() => Some(self.started),
             Step::Connecting(_) if self.stopping() => Some(self.started),
             Step::Connecting(connection) => Some(connection.deadline()),
             _ => self.connection.as_ref().map(|_| Instant::now() + ACKNOWLEDGE_INTERVAL),
         };
-        own.into_iter().chain(self.deadline(limit)).min()
+        step_due.into_iter().chain(self.deadline(limit)).min()
     }
 
     /// When [`Child::time_out`] is to be called. `limit`: how long the command may take.

@@ -14,7 +14,7 @@ use dsau_base::digest::{hex, sha256};
 use dsau_base::hosts::Host;
 use dsau_base::sys::{self, Paths, clock};
 
-/// In the directory of the control sockets.
+/// The name of the cache, in the directory of the control sockets.
 const FILE: &str = "logins";
 const LIFETIME_SECONDS: i64 = 24 * 3600;
 
@@ -43,14 +43,14 @@ impl Cache {
         let now = clock::seconds();
         entries.retain(|_, entry| (now - LIFETIME_SECONDS..=now).contains(&entry.found_at));
 
-        let context = (
+        let settings = (
             &ssh.program,
             &ssh.user,
             &ssh.options,
             gateways,
             std::env::var_os("SSH_AUTH_SOCK"),
         );
-        let mut context = hex(&sha256(format!("{context:?}").as_bytes()));
+        let mut context = hex(&sha256(format!("{settings:?}").as_bytes()));
         context.truncate(16);
 
         Cache {

@@ -7,7 +7,7 @@ use crate::ssh::{Ssh, user_config};
 use dsau_base::hosts::{Host, HostName};
 use dsau_base::text::same_host;
 
-/// The hosts to which their line in cfrun.hosts adds a user or port, each with the result.
+/// The hosts to which their line in cfrun.hosts (`clients`) adds a user or port. Each is paired with a copy that has these additions.
 pub(super) fn candidates<'a>(hosts: &'a [Host], clients: &[Host], ssh: &Ssh) -> Vec<(&'a Host, Host)> {
     if clients
         .iter()
@@ -26,18 +26,19 @@ pub(super) fn candidates<'a>(hosts: &'a [Host], clients: &[Host], ssh: &Ssh) -> 
     let candidate = |host: &'a Host| {
         let client = find(by_label.get(&label(host))?, &host.name)?;
         let is_unset = |keyword| !ssh.has_option(keyword) && !config.sets(keyword, &host.name);
-        let user = client.user.clone().filter(|_| ssh.user.is_none() && is_unset("user"));
-        let recorded = Host {
-            name: host.name.clone(),
-            user: host.user.clone().or(user),
-            port: host.port.or(client.port.filter(|_| is_unset("port"))),
-        };
+        let mut recorded = host.clone();
+        if client.user.is_some() && ssh.user.is_none() && is_unset("user") {
+            recorded.user = recorded.user.or(client.user.clone());
+        }
+        if client.port.is_some() && is_unset("port") {
+            recorded.port = recorded.port.or(client.port);
+        }
         (recorded != *host).then_some((host, recorded))
     };
     hosts.iter().filter_map(candidate).collect()
 }
 
-/// A short name that fits several clients with different logins means none of them.
+/// The client that `name` means. A short name that fits several clients with different logins means none of them.
 fn find<'a>(clients: &[&'a Host], name: &str) -> Option<&'a Host> {
     let exact = clients.iter().copied().find(|client| same_host(&client.name, name));
     let mut alike = clients
@@ -45,9 +46,8 @@ fn find<'a>(clients: &[&'a Host], name: &str) -> Option<&'a Host> {
         .copied()
         .filter(|client| HostName::new(&client.name).is_alike(name));
     let first = alike.next()?;
-    exact.or(alike
-        .all(|other| other.user == first.user && other.port == first.port)
-        .then_some(first))
+    let is_unambiguous = alike.all(|other| other.user == first.user && other.port == first.port);
+    exact.or(is_unambiguous.then_some(first))
 }
 
 #[cfg(test)]

@@ -2,8 +2,8 @@
 //!
 //! sshd buffers what the command has not read, up to 2 MiB (the window of an SSH channel), and copies that buffer for each
 //! packet that arrives. With a full buffer this costs the host more than the rest of a copy: 230 MB of memory traffic for
-//! each connection. So a command that reports its progress gets little ahead of that. Only over a long round trip a larger
-//! window is faster, and the round trip is unknown: the window grows as long as that raises the speed.
+//! each connection. So the sender stays only a little ahead of the progress that the command reports. A larger window is faster only
+//! over a long round trip. The round trip is unknown, so the window grows as long as that raises the speed.
 
 use std::time::Instant;
 
@@ -61,18 +61,23 @@ impl SendWindow {
 
     /// Doubles the window as long as that makes the copy nearly twice as fast. A smaller gain may be chance on a busy host.
     fn adjust(&mut self, speed: u64) {
+        // The speed must be at least 7/4 of that with half the window.
         let faster = self.before.is_none_or(|before| speed / 7 >= before / 4);
-        let rest = if faster && self.size < MAX_WINDOW {
-            let old = self.size;
-            (self.before, self.size) = (Some(speed), 2 * old);
-            // What is in flight now was sent with the old window.
-            old
+        let bytes_to_skip = if faster && self.size < MAX_WINDOW {
+            let old_size = self.size;
+            self.before = Some(speed);
+            self.size *= 2;
+            // The bytes in flight were sent with the old window, so they are not measured.
+            old_size
         } else {
-            self.size = if faster { self.size } else { self.size / 2 };
+            if !faster {
+                self.size /= 2;
+            }
             self.before = None;
             NEXT_TRIAL
         };
-        (self.measure_from, self.since) = (self.read.saturating_add(rest), None);
+        self.measure_from = self.read.saturating_add(bytes_to_skip);
+        self.since = None;
     }
 
     /// How many bytes may be sent in all.

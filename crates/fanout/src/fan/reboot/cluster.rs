@@ -1,13 +1,14 @@
 //! A cluster as one node sees it, from `cmviewcl -f line` and `cmhaltnode -t -f`. Nodes of earlier releases print these forms too.
 //!
-//! No lock keeps a second node in. Each decision looks at the nodes, so nothing can be left behind, or expire too early.
+//! No lock keeps a second node from being taken out. Each decision looks at the nodes instead, so there is no lock that could be left
+//! behind, or expire too early.
 
 use std::collections::BTreeMap;
 
 /// Why a host cannot go on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Obstacle {
-    /// It may pass by itself.
+    /// The obstacle may pass by itself, so it is waited for.
     Transient(String),
     Lasting(String),
 }
@@ -21,7 +22,8 @@ impl Obstacle {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Cluster {
-    own: String,
+    /// The name of the node whose view this is.
+    own_node: String,
     /// The lines of the status, by the text before `=`.
     values: BTreeMap<String, String>,
     /// The warnings and errors of cmviewcl.
@@ -36,9 +38,9 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    pub fn of_node(own: String) -> Cluster {
+    pub fn of_node(own_node: String) -> Cluster {
         Cluster {
-            own,
+            own_node,
             ..Cluster::default()
         }
     }
@@ -51,6 +53,7 @@ impl Cluster {
         }
     }
 
+    /// Reads a line of the preview of a halt, `cmhaltnode -t -f`.
     pub fn read_preview(&mut self, line: &str) {
         if let Some((package, rest)) = line.strip_prefix("package:").and_then(|step| step.split_once('|')) {
             self.would_start
@@ -58,8 +61,9 @@ impl Cluster {
         } else if line == "allowed" {
             self.is_halt_allowed = true;
         } else {
-            self.risks
-                .extend(line.strip_prefix("cmhaltnode: warning: ").map(String::from));
+            if let Some(risk) = line.strip_prefix("cmhaltnode: warning: ") {
+                self.risks.push(risk.into());
+            }
             self.refusal.get_or_insert_with(|| line.into());
         }
     }
@@ -77,7 +81,7 @@ impl Cluster {
     }
 
     fn others(&self) -> impl Iterator<Item = &str> {
-        self.names("node:").filter(|node| *node != self.own)
+        self.names("node:").filter(|node| *node != self.own_node)
     }
 
     fn node_state(&self, node: &str) -> &str {
@@ -96,25 +100,25 @@ impl Cluster {
         self.value("name")
     }
 
-    /// The same on all its nodes. Two clusters may have one name.
+    /// Identifies the cluster, and is the same on all its nodes. It includes the nodes, because two clusters may have one name.
     pub fn key(&self) -> String {
         format!("{} {}", self.name(), Vec::from_iter(self.names("node:")).join(","))
     }
 
     pub fn own_packages(&self) -> impl Iterator<Item = &str> {
         self.names("package:")
-            .filter(|package| self.runs_on(package, &self.own))
+            .filter(|package| self.runs_on(package, &self.own_node))
     }
 
     pub fn is_node_running(&self) -> bool {
-        self.node_state(&self.own) == "running"
+        self.node_state(&self.own_node) == "running"
     }
 
     pub fn is_node_halted(&self) -> bool {
-        self.node_state(&self.own) == "halted"
+        self.node_state(&self.own_node) == "halted"
     }
 
-    /// All other nodes run, and so does each package that no administrator has halted.
+    /// Succeeds if all other nodes run, and so does each package that no administrator has halted.
     pub fn serves(&self) -> Result<(), Obstacle> {
         if self.value("status") != "up" {
             let cause = self
@@ -142,14 +146,15 @@ impl Cluster {
         })
     }
 
-    /// It serves, and has no warning. Unlike `summary=ok`, this holds with a package that is halted on purpose.
+    /// Succeeds if the cluster [serves](Cluster::serves), this node is running or halted, and cmviewcl has no warning. Unlike
+    /// `summary=ok`, this holds with a package that is halted on purpose.
     pub fn is_ready(&self) -> Result<(), Obstacle> {
         self.serves()?;
         if !self.is_node_running() && !self.is_node_halted() {
-            let state = self.node_state(&self.own);
+            let state = self.node_state(&self.own_node);
             return Err(Obstacle::Transient(format!(
                 "the state of node {} is {state}",
-                self.own
+                self.own_node
             )));
         }
         self.messages
@@ -173,11 +178,11 @@ impl Cluster {
 
         let has_other_instance =
             |name: &str| self.package(name, "type") != "failover" && self.others().any(|node| self.runs_on(name, node));
-        match self
+        let stranded = self
             .would_start
             .iter()
-            .find(|(name, starts)| !**starts && !has_other_instance(name))
-        {
+            .find(|(name, starts)| !**starts && !has_other_instance(name));
+        match stranded {
             Some((name, _)) => Err(Obstacle::Lasting(format!(
                 "package {name} would not start on another node"
             ))),

@@ -1,4 +1,7 @@
 //! The condition of a host, from the lines that `look` in host.sh prints.
+//!
+//! A *turn* is the work on one host, from the command to the check of health after the reboot. To *drain* a host is to take it out of
+//! service by the `drain=` rules of its policy. The [`Baseline`] is the condition before the command.
 
 use std::collections::BTreeMap;
 
@@ -51,7 +54,7 @@ pub struct Condition {
     pub unhealthy: Vec<String>,
     /// The services of its policy that have `drain=`, each with whether it is drained.
     pub(super) drains: BTreeMap<String, bool>,
-    /// They stay drained until `cfagent --undrain`.
+    /// The services stay drained until somebody runs `cfagent --undrain`.
     pub(super) is_held: bool,
     /// Its agent is too old to check the services of its policy.
     pub has_old_agent: bool,
@@ -104,7 +107,7 @@ impl Condition {
                 "node" => condition.cluster = Some(Cluster::of_node(value)),
                 "status" => condition.cluster.as_mut()?.read_status(&value),
                 "preview" => condition.cluster.as_mut()?.read_preview(&value),
-                "end" => return Some(condition).filter(|condition| !condition.boot_id.is_empty()),
+                "end" => return (!condition.boot_id.is_empty()).then_some(condition),
                 _ => {}
             }
         }
@@ -119,7 +122,7 @@ impl Condition {
             .map(Cluster::name)
     }
 
-    /// Whether its turn drains it. A host that somebody else keeps drained stays so.
+    /// Whether the turn must drain the host. A host that somebody else keeps drained stays so.
     pub fn needs_drain(&self) -> bool {
         !self.drains.is_empty() && !self.is_held
     }
@@ -129,7 +132,7 @@ impl Condition {
         self.cluster.iter().flat_map(Cluster::own_packages).collect()
     }
 
-    /// Why its cluster cannot do without it.
+    /// Why the cluster of the host cannot do without it, if it cannot.
     pub fn cluster_obstacle(&self) -> Option<String> {
         self.cluster
             .as_ref()?
@@ -161,7 +164,8 @@ impl Condition {
         }
     }
 
-    /// A half installed kernel may not boot. That is waited for like a lock, because somebody may repair it meanwhile.
+    /// Fails unless the host is idle and no package is half installed, since a half installed kernel may not boot. Both obstacles are
+    /// transient, because somebody may repair the package meanwhile.
     pub(super) fn can_reboot(&self) -> Result<(), Obstacle> {
         self.is_idle(true)?;
         match &self.unfinished {

@@ -1,4 +1,5 @@
-//! `cexec --wait-idle`: the waits of a turn for this machine, which takes no turn.
+//! `cexec --wait-idle`: waits until this machine could be rebooted without cutting off a package manager or a program that blocks a
+//! shutdown. `cexec --reboot` does the same for each host, but leaves out the machine that it runs on.
 
 use std::process::Command;
 use std::time::Duration;
@@ -24,7 +25,8 @@ pub enum NotIdle {
     Busy(String),
 }
 
-/// Waits until a reboot would cut nothing off. `say` gets each new reason to wait. A pause ends the wait at once.
+/// Waits until a reboot would cut nothing off. `say` gets each new reason to wait. Fails at once if this machine, or another node of its
+/// cluster, is paused.
 pub fn wait_until_idle(limit: Duration, say: &dyn Fn(&str)) -> Result<(), NotIdle> {
     let mut reported = String::new();
     let attempt = || {

@@ -1,4 +1,7 @@
 //! Which hosts take their turns together, and which take none. Nothing here does I/O.
+//!
+//! A *turn* is the work on one host: its command, its reboot and the check of its health. The turns of a *batch* run at the same time. To
+//! *drain* a host is to take it out of service by the `drain=` rules of its policy.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -30,12 +33,12 @@ impl Entry {
     pub fn conflicts_with(&self, other: &Entry) -> bool {
         let one = &self.progress;
         let other = &other.progress;
-        one.cluster.is_some() && (one.cluster == other.cluster || other.is_quorum_server)
-            || other.cluster.is_some() && one.is_quorum_server
+        (one.cluster.is_some() && (one.cluster == other.cluster || other.is_quorum_server))
+            || (other.cluster.is_some() && one.is_quorum_server)
     }
 
-    /// Keeps one entry for each machine, so that none is rebooted twice. Its own name wins, because another may be that of a cluster
-    /// package. Returns each removed name with the one that stays.
+    /// Keeps one entry for each machine, so that none is rebooted twice. The machine's own host name is preferred, because another name
+    /// may be that of a cluster package. Returns each removed name with the one that stays.
     pub fn remove_aliases(entries: &mut Vec<Entry>) -> Vec<(Host, Host)> {
         let mut surveyed: Vec<_> = entries
             .iter()
@@ -60,7 +63,7 @@ impl Entry {
     }
 }
 
-/// Hosts are indices into the entries.
+/// The order of the turns. Each host is given as an index into the entries.
 #[derive(Debug, Default)]
 pub struct Plan {
     pub batches: Vec<Vec<usize>>,
@@ -89,16 +92,15 @@ impl Plan {
             }
         }
 
-        // Their turns cost no requests, and may bring them back.
+        // Hosts that are out of service go first: their turns lose no requests, and may bring them back.
         waiting.sort_by_key(|at| !entries[*at].condition().is_some_and(is_out_of_service));
         put_owners_last(entries, &mut waiting);
         let size = |index| sizes.size(index, all.len()).min(all.len());
+
+        // Turns that have begun are finished first. Then come the hosts that an unfinished turn of an earlier run has changed.
         plan.batches = divide(entries, open, all, |_| all.len());
-        plan.batches.extend(
-            [taken_over, waiting]
-                .into_iter()
-                .flat_map(|hosts| divide(entries, hosts, all, size)),
-        );
+        plan.batches.extend(divide(entries, taken_over, all, size));
+        plan.batches.extend(divide(entries, waiting, all, size));
         plan
     }
 }
@@ -106,16 +108,18 @@ impl Plan {
 /// The machine on which the run is carried out.
 pub struct Controller<'a> {
     pub boot_id: String,
-    /// Decides for a host that does not tell its boot ID.
+    /// Whether a host name means this machine. It decides for a host that does not tell its boot ID.
     pub is_named_by: &'a dyn Fn(&Host) -> bool,
 }
 
+/// Why a host takes no turn, or `None` if it takes one.
 fn exclusion(entry: &Entry, entries: &[Entry], here: &Controller<'_>, settings: &Settings) -> Option<Ending> {
     let failed = |text: String| Some(Ending::Failed(State::Failed(text)));
-    // The halt of its own node could take the address of this session away.
+    // A turn of this machine would end the run by its reboot, or by the halt of its node, which could take the address of this session
+    // away.
     let would_end_run = settings.when != When::Never || entry.progress.cluster.is_some();
     match entry.survey.as_ref()? {
-        // It needs no login.
+        // This machine takes no turn, so a failed login to it does not matter.
         Err(_) if (here.is_named_by)(&entry.host) => Some(Ending::ThisMachine),
         Err(state) => Some(Ending::Failed(state.clone())),
         Ok(Condition { pause: Some(pause), .. }) => Some(Ending::Paused(pause.clone())),
@@ -128,11 +132,11 @@ fn exclusion(entry: &Entry, entries: &[Entry], here: &Controller<'_>, settings: 
         Ok(condition) if is_last_in_service(condition, entries) => failed(LAST_IN_SERVICE.into()),
         Ok(condition) => {
             let obstacle = condition.cluster_obstacle()?;
-            let mut peers = entries
+            let has_unfinished_peer = entries
                 .iter()
-                .filter(|other| other.host != entry.host && other.conflicts_with(entry));
-            // A cluster with an unfinished turn is judged when that has ended.
-            if peers.any(|other| other.progress.is_touched()) {
+                .any(|other| other.host != entry.host && other.conflicts_with(entry) && other.progress.is_touched());
+            // A cluster with an unfinished turn is judged when that turn has ended.
+            if has_unfinished_peer {
                 return None;
             }
             failed(format!("{NOT_SPARE}: {obstacle}"))
@@ -140,21 +144,21 @@ fn exclusion(entry: &Entry, entries: &[Entry], here: &Controller<'_>, settings: 
     }
 }
 
-/// The nodes of each cluster swap their places, so that a package moves only once, and to a node that is done.
+/// Sorts the nodes of each cluster by their number of packages, within the places that they have in `hosts`. A package then moves only
+/// once, and to a node that is done.
 fn put_owners_last(entries: &[Entry], hosts: &mut [usize]) {
     let cluster = |at: usize| entries[at].progress.cluster.as_ref();
     for key in hosts.iter().filter_map(|at| cluster(*at)).collect::<HashSet<_>>() {
         let mut nodes: Vec<_> = hosts.iter().copied().filter(|at| cluster(*at) == Some(key)).collect();
         nodes.sort_by_key(|at| entries[*at].condition().map(|condition| condition.packages().len()));
-        hosts
-            .iter_mut()
-            .filter(|at| cluster(**at) == Some(key))
-            .zip(nodes)
-            .for_each(|(place, node)| *place = node);
+        let places = hosts.iter_mut().filter(|at| cluster(**at) == Some(key));
+        for (place, node) in places.zip(nodes) {
+            *place = node;
+        }
     }
 }
 
-/// Hosts whose names differ only in their digits are likely to stand in for each other.
+/// The name of a host without its digits. Hosts of the same kind are likely to stand in for each other.
 fn kind(host: &Host) -> String {
     host.name.replace(|c: char| c.is_ascii_digit(), "")
 }
@@ -166,7 +170,7 @@ fn is_out_of_service(condition: &Condition) -> bool {
         .any(|is_drained| *is_drained || !condition.unhealthy.is_empty())
 }
 
-/// No turn will bring it back.
+/// Whether the host is out of service, and no turn will bring it back.
 fn stays_out(condition: &Condition) -> bool {
     condition.is_held || (condition.pause.is_some() && is_out_of_service(condition))
 }
@@ -186,30 +190,31 @@ fn is_last_in_service(condition: &Condition, entries: &[Entry]) -> bool {
 
 /// Whether half of the hosts of each service with `drain=` stay in service if this host joins a batch. The first of a service always may.
 fn can_drain(entries: &[Entry], host: usize, batch: &[usize]) -> bool {
-    let mut services = entries[host]
-        .condition()
-        .into_iter()
-        .flat_map(|condition| condition.drains.keys());
-    services.all(|service| {
-        let is_out = |at: usize| {
-            let condition = entries[at].condition()?;
-            condition
-                .drains
-                .contains_key(service)
-                .then(|| is_out_of_service(condition))
+    let Some(condition) = entries[host].condition() else {
+        return true;
+    };
+    condition.drains.keys().all(|service| {
+        let has_service = |at: &usize| {
+            entries[*at]
+                .condition()
+                .is_some_and(|other| other.drains.contains_key(service))
         };
-        let pool = Vec::from_iter((0..entries.len()).filter(|at| is_out(*at).is_some()));
-        let out = pool
-            .iter()
-            .filter(|at| **at == host || batch.contains(at) || is_out(**at) == Some(true));
-        batch.iter().all(|at| is_out(*at).is_none()) || out.count() <= pool.len() / 2
+        let would_be_out = |at: &&usize| {
+            **at == host || batch.contains(at) || entries[**at].condition().is_some_and(is_out_of_service)
+        };
+        let pool: Vec<usize> = (0..entries.len()).filter(has_service).collect();
+        let is_first = !batch.iter().any(has_service);
+        is_first || pool.iter().filter(would_be_out).count() <= pool.len() / 2
     })
 }
 
-/// A batch takes no larger part of one kind than of all hosts, rounded up.
+/// Divides `hosts` into batches; `size` gives the size of the batch with that index. The share of one [`kind`] that a batch takes is no
+/// larger than its share of all hosts, rounded up.
 fn divide(entries: &[Entry], hosts: Vec<usize>, all: &[Host], size: impl Fn(usize) -> usize) -> Vec<Vec<usize>> {
     let mut counts: HashMap<String, usize> = HashMap::new();
-    all.iter().for_each(|host| *counts.entry(kind(host)).or_default() += 1);
+    for host in all {
+        *counts.entry(kind(host)).or_default() += 1;
+    }
     let mut rest = VecDeque::from(hosts);
     let mut batches = Vec::new();
     while !rest.is_empty() {
@@ -232,7 +237,9 @@ fn divide(entries: &[Entry], hosts: Vec<usize>, all: &[Host], size: impl Fn(usiz
                 batch.push(at);
             }
         }
-        deferred.into_iter().rev().for_each(|at| rest.push_front(at));
+        for at in deferred.into_iter().rev() {
+            rest.push_front(at);
+        }
         batches.push(batch);
     }
     batches

@@ -1,4 +1,6 @@
 //! What the report of a run with reboots stores, so that the run can continue. The names are a file format.
+//!
+//! A *turn* is the work on one host: its command, its reboot and the check of its health.
 
 use serde::{Deserialize, Serialize};
 
@@ -30,7 +32,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// For the list of reports.
+    /// The options of the run, as the list of reports shows them.
     pub fn options(&self) -> &'static str {
         match (self.upgrade, self.when) {
             (true, When::Never) => "--upgrade",
@@ -97,11 +99,11 @@ pub struct Progress {
     pub rebooted: bool,
     /// How often the command has failed. It is part of the name under which the host keeps the result.
     pub failures: u32,
-    /// From before the first command, also if that was the command of an earlier run.
+    /// The state of the host before the first command, even if that was the command of an earlier run.
     pub baseline: Option<Baseline>,
     /// The services that ran before, and no longer do.
     pub lost_services: Vec<String>,
-    /// With `--health`, a host is done without these.
+    /// The mount points that were mounted before, and no longer are. With `--health`, a turn can end without them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lost_mounts: Vec<String>,
     /// The jobs of timers that have newly failed.
@@ -123,7 +125,8 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// The beginning of a new turn, which answers for what this unfinished one has done.
+    /// The progress with which a new turn begins after this unfinished one. It takes over the baseline, and the duty to undo a halt or a
+    /// drain.
     pub fn handed_over(self) -> Progress {
         Progress {
             baseline: self.baseline,

@@ -22,7 +22,7 @@ use dsau_base::log::clean;
 use dsau_base::sys::accounts::caller;
 use dsau_base::sys::wait;
 
-/// Bytes of each output of a step.
+/// How many bytes are kept of each output of a step.
 pub(super) const OUTPUT_LIMIT: usize = 4 << 20;
 /// What a short step gets beyond the connect time-out. The connection to a host that goes down may hang.
 const SHORT_STEP: Duration = Duration::from_secs(30);
@@ -41,13 +41,13 @@ pub struct Access<'a> {
     pub words: &'a [OsString],
 }
 
-/// What a turn tells the thread that prints, and writes the report.
+/// What the turn of a host tells the main thread, which prints and writes the report.
 pub enum Event {
     Began,
     /// Output of the command, and whether a newline has followed it.
     Output(Stream, Vec<u8>, bool),
     Notice(String),
-    /// The turn waits until it gets the result of writing this.
+    /// Asks for this progress to be written to the report. The turn waits for the result on the channel.
     Record(Box<Progress>, Sender<Result<(), String>>),
     Ended(Ending, Duration),
 }
@@ -121,7 +121,7 @@ impl Access<'_> {
         outputs.map_err(not_started)?.pop().ok_or(State::Cancelled)
     }
 
-    /// Calls a function of host.sh.
+    /// The payload that calls a function of host.sh. `call` is its name and its arguments.
     fn function(&self, call: &[&[u8]]) -> io::Result<Payload> {
         let task = match call {
             [] | [b"look" | b"clean_up", ..] => None,
@@ -194,11 +194,15 @@ fn outcome(step: &str, output: &HostOutput) -> Result<(), State> {
 
 fn condition(output: &HostOutput) -> Result<Condition, State> {
     outcome("the query of its state", output)?;
-    Condition::parse(&output.out.to_str_lossy())
-        .filter(|_| !output.truncated)
-        .ok_or_else(|| State::Failed("the host has not reported its state; check its login scripts".into()))
+    match Condition::parse(&output.out.to_str_lossy()) {
+        Some(condition) if !output.truncated => Ok(condition),
+        _ => Err(State::Failed(
+            "the host has not reported its state; check its login scripts".into(),
+        )),
+    }
 }
 
+/// Turns a failure into a lost connection, after which the turn tries again.
 fn lost(cause: State) -> State {
     State::Unreachable(SshFailure {
         cause: Cause::Lost,
@@ -210,6 +214,7 @@ fn not_started(error: io::Error) -> State {
     State::NotStarted(format!("cannot start ssh: {error}"))
 }
 
+/// The [`Machine`] of one host's turn.
 pub(super) struct Remote<'a> {
     pub access: &'a Access<'a>,
     pub entry: &'a Entry,
@@ -297,7 +302,11 @@ impl Machine for Remote<'_> {
             Ok(condition) if !condition.is_root => Err(State::Failed(NOT_ROOT.into())),
             // A host that is going down or coming up fails in many ways.
             Err(state @ State::Failed(_)) if !is_refused => Err(lost(state)),
-            result => result.inspect(|_| self.has_answered = true),
+            Err(state) => Err(state),
+            Ok(condition) => {
+                self.has_answered = true;
+                Ok(condition)
+            }
         }
     }
 

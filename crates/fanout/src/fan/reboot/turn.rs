@@ -1,4 +1,6 @@
-//! The turn of one host. Each phase first looks at the host, so it can continue after an interruption at any point.
+//! The *turn* of one host: it is taken out of service, runs the command, reboots, is checked and goes back into service.
+//!
+//! A *look* queries the [`Condition`] of the host. Each phase begins with one, so it can continue after an interruption at any point.
 
 use std::time::Duration;
 
@@ -15,9 +17,9 @@ const IS_BUSY: &str = "it is still busy";
 /// The status with which a host puts its reboot off, because other work has just begun.
 pub(super) const BUSY: u8 = 75;
 
-/// How long a host may show another key. One that waits for the passphrase of its disk has an ssh server of its own.
-const OTHER_KEY: Duration = Duration::from_secs(60);
-/// The time between two looks. Health must hold in two that follow each other.
+/// How long a host may present another host key. A host that waits for the passphrase of its disk runs a separate ssh server.
+const OTHER_KEY_GRACE: Duration = Duration::from_secs(60);
+/// The time between two looks. A host must be healthy in two consecutive looks.
 pub(super) const INTERVAL: Duration = Duration::from_secs(3);
 
 /// How much a look finds out. Each includes [`Depth::Boot`].
@@ -28,7 +30,7 @@ pub(super) enum Depth {
     Upkeep,
     /// Units, mounts, services and the cluster.
     Health,
-    /// Both of these, what a halt of the node would do, and the pauses of the other nodes.
+    /// `Upkeep` and `Health`, what a halt of the node would do, and the pauses of the other nodes.
     Preview,
     /// The same without the upkeep. The nodes of the cluster check their readiness first.
     Recheck,
@@ -49,7 +51,7 @@ pub(super) enum Action {
     CleanUp,
 }
 
-/// All that a turn does to the world. [`State::Unreachable`] is the only error that may pass.
+/// All effects of a turn. [`State::Unreachable`] is the only error that may go away by itself.
 pub(super) trait Machine {
     fn look(&mut self, depth: Depth) -> Result<Condition, State>;
     fn act(&mut self, action: Action, progress: &Progress) -> Result<(), State>;
@@ -96,7 +98,7 @@ impl<M: Machine> Turn<'_, M> {
                 return Err(State::Failed(OTHER_TASK.into()));
             }
 
-            // A node waits while it still serves.
+            // A cluster node waits for programs that block a shutdown before it is halted, while it still runs its packages.
             let for_reboot = self.progress.cluster.is_some() && self.settings.when != When::Never;
             if condition.is_idle(for_reboot).is_err() {
                 self.wait(self.settings.reboot_timeout, IS_BUSY, |turn| {
@@ -133,7 +135,7 @@ impl<M: Machine> Turn<'_, M> {
             turn.machine.look(Depth::Upkeep).map(Ok)
         })?;
         self.progress.still_needed = condition.reboot_reason();
-        // What this leaves is in /run, and harmless.
+        // If the clean-up fails, it only leaves harmless files in /run.
         let _ = self.machine.act(Action::CleanUp, &self.progress);
         self.progress.baseline = None;
         self.enter(Phase::Done)?;
@@ -169,7 +171,7 @@ impl<M: Machine> Turn<'_, M> {
                     reported = cause;
                 }
                 Err(State::Unreachable(last)) if last.cause == Cause::HostKeyChanged => {
-                    if is_late || waited - *key_changed.get_or_insert(waited) >= OTHER_KEY {
+                    if is_late || waited - *key_changed.get_or_insert(waited) >= OTHER_KEY_GRACE {
                         return Err(State::Unreachable(last));
                     }
                 }
@@ -205,7 +207,7 @@ impl<M: Machine> Turn<'_, M> {
                 Some(_) if is_halting && !condition.tasks.is_empty() => {
                     Err(Obstacle::Transient("it is halting".into()))
                 }
-                // `halt` judges the outcome of the interrupted one.
+                // An earlier halt was interrupted. `halt` below judges its outcome.
                 Some(cluster) if is_halting && cluster.is_node_halted() => Ok(()),
                 Some(cluster) => cluster.can_spare_node(),
                 None => Ok(()),
@@ -249,20 +251,27 @@ impl<M: Machine> Turn<'_, M> {
         )
     }
 
-    /// This node may be the only one on which its packages still work.
+    /// Starts the node again after a failure, because it may be the only node on which its packages still work. Returns the failure to
+    /// report.
     fn undo_halt(&mut self, cause: &str) -> State {
-        let phase = Some(self.progress.phase).filter(|phase| *phase != Phase::Halting);
-        let undone = self.join().and_then(|()| self.enter(phase.unwrap_or(Phase::Waiting)));
-        let undone = undone.and_then(|()| {
-            self.wait(self.settings.health_timeout, "the cluster has not recovered", |turn| {
-                let verdict = turn.machine.look(Depth::Health)?.cluster.unwrap_or_default().serves();
-                Ok(verdict.map_err(|obstacle| Obstacle::Transient(obstacle.into_text())))
-            })
-        });
-        match undone {
+        match self.rejoin() {
             Ok(()) => State::Failed(format!("{cause}; the node is back, and all packages run")),
             Err(error) => State::Failed(format!("{cause}; cannot undo the halt: {error}")),
         }
+    }
+
+    /// Starts the halted node, and waits until its cluster serves again.
+    fn rejoin(&mut self) -> Result<(), State> {
+        let phase = match self.progress.phase {
+            Phase::Halting => Phase::Waiting,
+            phase => phase,
+        };
+        self.join()?;
+        self.enter(phase)?;
+        self.wait(self.settings.health_timeout, "the cluster has not recovered", |turn| {
+            let verdict = turn.machine.look(Depth::Health)?.cluster.unwrap_or_default().serves();
+            Ok(verdict.map_err(|obstacle| Obstacle::Transient(obstacle.into_text())))
+        })
     }
 
     fn drain(&mut self, condition: &Condition) -> Result<(), State> {
@@ -355,13 +364,16 @@ impl<M: Machine> Turn<'_, M> {
             if condition.boot_id != turn.progress.boot_id {
                 turn.progress.rebooted = true;
                 let was_booting = turn.progress.baseline.as_ref().is_some_and(|before| before.was_booting);
-                return Ok(match condition.jobs.join(", ") {
-                    _ if !condition.is_booting || was_booting => Ok(()),
-                    jobs if jobs.is_empty() => Err(Obstacle::Transient("it is still booting".into())),
-                    jobs => Err(Obstacle::Transient(format!(
-                        "it is still booting, and waits for {jobs}"
-                    ))),
-                });
+                if !condition.is_booting || was_booting {
+                    return Ok(Ok(()));
+                }
+                let jobs = condition.jobs.join(", ");
+                let cause = if jobs.is_empty() {
+                    "it is still booting".into()
+                } else {
+                    format!("it is still booting, and waits for {jobs}")
+                };
+                return Ok(Err(Obstacle::Transient(cause)));
             }
 
             if !is_requested && !condition.is_stopping {
@@ -371,8 +383,11 @@ impl<M: Machine> Turn<'_, M> {
                 turn.drain(&condition)?;
                 turn.machine.say("rebooting");
                 match turn.machine.act(Action::Reboot, &turn.progress) {
-                    Err(State::Exited(BUSY)) => _ = turn.prepare_reboot()?,
-                    result => is_requested = result.map(|()| true)?,
+                    Ok(()) => is_requested = true,
+                    Err(State::Exited(BUSY)) => {
+                        turn.prepare_reboot()?;
+                    }
+                    Err(state) => return Err(state),
                 }
             }
             Ok(Err(Obstacle::Transient("it has not gone down".into())))

@@ -1,4 +1,6 @@
 //! The turns of one batch, each on a thread of its own.
+//!
+//! A *turn* is the work on one host: its command, its reboot and the check of its health.
 
 use std::collections::VecDeque;
 use std::io;
@@ -17,8 +19,8 @@ const QUEUE: usize = 256;
 /// How often the observer is called when nothing happens.
 const TICK: Duration = Duration::from_millis(200);
 
-/// Gives each host its turn, as many at once as the window allows. `observe` gets the events that have come since its last call, with
-/// the index that their host has in `batch`. After a break no further turn begins.
+/// Gives each host its turn, as many at once as the window allows. `observe` gets the events that have come since its last call, each
+/// with the index that is paired with its host in `batch`. Once it returns `Break`, no further turn begins.
 pub fn run_batch(
     access: &Access<'_>,
     batch: &[(usize, Entry)],

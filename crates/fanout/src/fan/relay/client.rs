@@ -1,4 +1,6 @@
 //! This side of a run through gateways: sends the request, and passes on their frames as if the hosts were served here.
+//!
+//! Each gateway serves a *share* of the hosts. A *frame* is a line of its output that reports the start, a line or the end of one host.
 
 use std::io::{self, Write};
 use std::ops::Range;
@@ -19,7 +21,7 @@ use crate::ssh::{Cause, Ssh, SshFailure, script};
 use dsau_base::hosts::Host;
 
 /// How many lines a login may print before the gateway's greeting.
-const CHATTER: usize = 200;
+const MAX_LOGIN_LINES: usize = 200;
 
 /// As [`crate::fan::run`], through these gateways. When a gateway fails, its hosts are served from here where no
 /// command was started yet, and the user is told.
@@ -32,19 +34,19 @@ pub fn run(
     sink: &mut dyn Sink,
 ) -> io::Result<Vec<Report>> {
     let count = gateways.len().min(jobs.len());
-    let order = Arc::new(spool(jobs, &RelayRequest::of(jobs, ssh, options)?)?);
-    let asked = (1..=count).zip(gateways).map(|(number, gateway)| {
+    let request = Arc::new(spool(jobs, &RelayRequest::of(jobs, ssh, options)?)?);
+    let gateway_jobs = (1..=count).zip(gateways).map(|(number, gateway)| {
         // A login shell that is not interactive may not have the suite in its PATH.
         let command = format!("PATH=$PATH:/opt/dsau/bin; export PATH; exec cexec --relay {number}/{count}");
         Job::over(
             ssh,
             gateway.clone(),
             &script(&command, &[]).into(),
-            Input::SpoolHeld(Arc::clone(&order)),
+            Input::SpoolHeld(Arc::clone(&request)),
         )
     });
     // The hosts follow the gateways. They are held back as long as a gateway may serve them.
-    let all: Vec<Job> = asked.chain(jobs.iter().cloned()).collect();
+    let all: Vec<Job> = gateway_jobs.chain(jobs.iter().cloned()).collect();
     let mut listener = RelaySink {
         jobs,
         shares: (1..=count)
@@ -62,12 +64,12 @@ pub fn run(
 }
 
 /// The request, and the standard input of the commands.
-fn spool(jobs: &[Job], order: &RelayRequest) -> io::Result<Spool> {
-    let mut spool = match order.reads {
+fn spool(jobs: &[Job], request: &RelayRequest) -> io::Result<Spool> {
+    let mut spool = match request.reads {
         Reads::Spool => Spool::new()?,
         Reads::Nothing | Reads::Held | Reads::Fed => Spool::in_memory()?,
     };
-    let mut line = serde_json::to_vec(order)?;
+    let mut line = serde_json::to_vec(request)?;
     line.push(b'\n');
     spool.write_all(&line)?;
     if let Some(Input::Spool(bytes) | Input::SpoolHeld(bytes)) = jobs.first().map(|job| &job.input) {
@@ -80,9 +82,9 @@ fn spool(jobs: &[Job], order: &RelayRequest) -> io::Result<Spool> {
 struct GatewayState {
     jobs: Range<usize>,
     greeted: bool,
-    chatter: usize,
+    login_lines: usize,
     /// The last line on its standard error.
-    said: BString,
+    last_error: BString,
 }
 
 impl GatewayState {
@@ -90,8 +92,8 @@ impl GatewayState {
         GatewayState {
             jobs,
             greeted: false,
-            chatter: 0,
-            said: BString::default(),
+            login_lines: 0,
+            last_error: BString::default(),
         }
     }
 }
@@ -99,7 +101,9 @@ impl GatewayState {
 struct RelaySink<'a> {
     jobs: &'a [Job],
     shares: Vec<GatewayState>,
+    /// The names of the gateways.
     names: Vec<String>,
+    /// For each job, whether a gateway has sent a frame about it.
     begun: Vec<bool>,
     /// The beginnings of long lines, by job and whether it is standard error.
     partial: std::collections::HashMap<(usize, bool), BString>,
@@ -175,7 +179,7 @@ impl RelaySink<'_> {
         }
 
         let share = &self.shares[gateway];
-        let why = match (&end.state, share.said.trim()) {
+        let why = match (&end.state, share.last_error.trim()) {
             (State::Exited(_), said) if !said.is_empty() => said.to_str_lossy().into_owned(),
             (state, _) => state.to_string(),
         };
@@ -210,7 +214,7 @@ impl RelaySink<'_> {
         match stream {
             Stream::Err => {
                 if !line.trim().is_empty() {
-                    share.said = line.into();
+                    share.last_error = line.into();
                 }
             }
             Stream::Out if share.greeted => {
@@ -219,8 +223,8 @@ impl RelaySink<'_> {
                 }
             }
             Stream::Out => {
-                share.greeted = line.trim_end() == GREETING && share.chatter <= CHATTER;
-                share.chatter += 1;
+                share.greeted = line.trim_end() == GREETING && share.login_lines <= MAX_LOGIN_LINES;
+                share.login_lines += 1;
             }
         }
     }

@@ -18,83 +18,80 @@ use dsau_base::hosts::Host;
 /// The longest text in a frame, in bytes. With its header it must fit into a line.
 const TEXT_LIMIT: usize = LINE_LIMIT - 64;
 
-/// Serves share `number` of `all` of the request on standard input, with frames on standard output. Stops when standard
-/// input ends.
-pub fn serve(number: usize, all: usize, stop: &StopSignals) -> io::Result<()> {
+/// Reads the request from standard input, and serves the share of gateway `number` out of `gateways`, with frames on standard output.
+/// Stops when standard input ends.
+pub fn serve(number: usize, gateways: usize, stop: &StopSignals) -> io::Result<()> {
     let mut out = io::BufWriter::with_capacity(64 * 1024, io::stdout().lock());
     out.write_all(GREETING)?;
     out.write_all(b"\n")?;
     out.flush()?;
     // Not `io::stdin()`, whose buffer would take bytes after the request: the descriptor is polled for its end.
     let mut input = BufReader::new(std::fs::File::from(io::stdin().as_fd().try_clone_to_owned()?));
-    let order = RelayRequest::read(&mut input)?;
-    let spool = match order.reads {
-        Reads::Nothing | Reads::Held => None,
-        // It may contain a password.
-        Reads::Fed => Some(Spool::in_memory()?),
-        Reads::Spool => Some(Spool::new()?),
-    };
-    let spool = match spool {
-        Some(mut spool) => {
-            let got = io::copy(&mut (&mut input).take(order.size), &mut spool)?;
-            if got != order.size {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-            Some(Arc::new(spool))
-        }
-        None => None,
-    };
-    let reads = match (order.reads, spool) {
-        (Reads::Spool, Some(spool)) => Input::Spool(spool),
-        (Reads::Fed, Some(spool)) => Input::SpoolHeld(spool),
-        (Reads::Held, _) => Input::Held,
-        _ => Input::Nothing,
+    let request = RelayRequest::read(&mut input)?;
+    let reads = match request.reads {
+        Reads::Nothing => Input::Nothing,
+        Reads::Held => Input::Held,
+        // This input may contain a password.
+        Reads::Fed => Input::SpoolHeld(receive(&mut input, request.size, Spool::in_memory()?)?),
+        Reads::Spool => Input::Spool(receive(&mut input, request.size, Spool::new()?)?),
     };
 
     let ssh = Arc::new(Ssh {
-        connect_seconds: order.connect_seconds,
-        user: order.user.clone(),
-        options: order.ssh_options.clone(),
+        connect_seconds: request.connect_seconds,
+        user: request.user.clone(),
+        options: request.ssh_options.clone(),
         ..Ssh::default()
     });
-    let commands: Vec<Arc<[_]>> = (0..order.commands.len()).map(|at| [order.command(at)].into()).collect();
-    let range = share(number, all, order.hosts.len());
-    let jobs = order.hosts[range.clone()]
+    let commands: Vec<Arc<[_]>> = (0..request.commands.len())
+        .map(|at| [request.command(at)].into())
+        .collect();
+    let range = share(number, gateways, request.hosts.len());
+    let jobs = request.hosts[range.clone()]
         .iter()
         .map(|(name, command)| Ok(Job::over(&ssh, host(name)?, &commands[*command], reads.clone())))
         .collect::<io::Result<Vec<Job>>>()?;
 
     let options = Options {
-        window: order.window.clamp(1, widest_window()),
-        command_timeout: order.command_timeout,
-        retries: order.retries,
-        patience: order.patience,
-        end_marker: order.mark.clone(),
+        window: request.window.clamp(1, widest_window()),
+        command_timeout: request.command_timeout,
+        retries: request.retries,
+        patience: request.patience,
+        end_marker: request.mark.clone(),
         own_commands: false,
         own_groups: false,
     };
 
-    let mut teller = FrameWriter {
+    let mut frames = FrameWriter {
         out,
         first: range.start,
         input: Some(input.into_inner().into()),
-        gone: false,
+        is_client_gone: false,
     };
-    run(&jobs, &options, Some(stop), &mut teller)?;
+    run(&jobs, &options, Some(stop), &mut frames)?;
     Ok(())
+}
+
+/// Copies exactly `size` bytes into the spool.
+fn receive(input: &mut impl Read, size: u64, mut spool: Spool) -> io::Result<Arc<Spool>> {
+    let copied = io::copy(&mut input.take(size), &mut spool)?;
+    if copied != size {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    Ok(Arc::new(spool))
 }
 
 struct FrameWriter<W: Write> {
     out: W,
+    /// The index that the first host of this share has in the request.
     first: usize,
     input: Option<OwnedFd>,
-    gone: bool,
+    is_client_gone: bool,
 }
 
 impl<W: Write> FrameWriter<W> {
     fn write_frame(&mut self, frame: &Frame) {
-        if !self.gone && frame.write(&mut self.out).is_err() {
-            self.gone = true;
+        if !self.is_client_gone && frame.write(&mut self.out).is_err() {
+            self.is_client_gone = true;
         }
     }
 }
@@ -119,11 +116,11 @@ impl<W: Write> Sink for FrameWriter<W> {
     }
 
     fn idle(&mut self) {
-        self.gone |= self.out.flush().is_err();
+        self.is_client_gone |= self.out.flush().is_err();
     }
 
     fn closed(&self) -> bool {
-        self.gone
+        self.is_client_gone
     }
 
     fn watch(&mut self) -> Vec<OwnedFd> {
@@ -138,7 +135,7 @@ impl<W: Write> Sink for FrameWriter<W> {
     fn woken(&mut self) -> bool {
         let mut byte = [0];
         let read = self.input.as_ref().map(|fd| nix::unistd::read(fd, &mut byte));
-        self.gone |= !matches!(read, Some(Ok(1..)));
-        !self.gone
+        self.is_client_gone |= !matches!(read, Some(Ok(1..)));
+        !self.is_client_gone
     }
 }

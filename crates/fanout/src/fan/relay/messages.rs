@@ -19,7 +19,7 @@ use dsau_base::hosts::Host;
 pub(super) const GREETING: &[u8] = b"dsau relay 1";
 
 /// The longest request, in bytes: enough for 100,000 hosts with a command each.
-const ORDER_LIMIT: u64 = 256 << 20;
+const REQUEST_LIMIT: u64 = 256 << 20;
 
 /// The version of the request.
 const VERSION: u32 = 2;
@@ -30,7 +30,7 @@ pub(super) struct RelayRequest {
     pub version: u32,
     /// Each host, with the index of its command.
     pub hosts: Vec<(String, usize)>,
-    /// Any bytes, escaped as by [`ByteSlice::escape_bytes`].
+    /// The commands. They may have any bytes, and are escaped as by [`ByteSlice::escape_bytes`].
     pub commands: Vec<String>,
     pub connect_seconds: u32,
     pub user: Option<String>,
@@ -51,6 +51,7 @@ pub(super) enum Reads {
     Nothing,
     Held,
     Spool,
+    /// [`Input::SpoolHeld`].
     Fed,
 }
 
@@ -97,14 +98,14 @@ impl RelayRequest {
 
     pub fn read(input: &mut dyn BufRead) -> io::Result<RelayRequest> {
         let mut line = Vec::new();
-        input.take(ORDER_LIMIT).read_until(b'\n', &mut line)?;
+        input.take(REQUEST_LIMIT).read_until(b'\n', &mut line)?;
         let wrong = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
-        let order: RelayRequest =
+        let request: RelayRequest =
             serde_json::from_slice(&line).map_err(|e| wrong(format!("invalid gateway request: {e}")))?;
-        if order.version != VERSION || order.hosts.iter().any(|(_, at)| *at >= order.commands.len()) {
+        if request.version != VERSION || request.hosts.iter().any(|(_, at)| *at >= request.commands.len()) {
             return Err(wrong("unsupported gateway request version".into()));
         }
-        Ok(order)
+        Ok(request)
     }
 
     pub fn command(&self, at: usize) -> OsString {
@@ -122,7 +123,7 @@ pub(super) fn share(number: usize, all: usize, hosts: usize) -> Range<usize> {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Frame {
     Started(usize),
-    /// A line; false: only the beginning of one that is longer than a frame.
+    /// A line of output. The flag is false if the line is longer than a frame, and continues in the next one.
     Line(usize, Stream, BString, bool),
     Done(usize, JobResult),
 }

@@ -10,7 +10,7 @@ use dsau_base::sys::accounts::caller;
 /// Not every logger has `--size`, and a host without one still runs the command.
 const LOGGER: &str = "{ logger --size 8000 -t dsau -p authpriv.notice || logger -t dsau -p authpriv.notice; }";
 
-/// How the log names what is run. It never has a password, the value of a variable, a script's text or standard input.
+/// How the log names what is run. The log never contains a password, the value of a variable, a script's text or standard input.
 #[derive(Clone, Debug, Default)]
 pub enum Audit {
     #[default]

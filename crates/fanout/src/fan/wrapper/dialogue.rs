@@ -22,7 +22,7 @@ pub struct Sudo {
 }
 
 impl Sudo {
-    /// The command and input that run these under sudo. The command must be one for `/bin/sh`.
+    /// Returns the command and the input that run `command` and its `dialogue` under sudo. `command` must be written for `/bin/sh`.
     pub fn wrap(&self, command: &[OsString], dialogue: Arc<dyn ProtocolFactory>) -> (Vec<OsString>, Input) {
         let wrapper = CommandWrapper {
             // The login shell of a service account runs no command.
