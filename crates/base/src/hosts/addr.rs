@@ -74,13 +74,16 @@ impl fmt::Display for AddrRange {
     }
 }
 
+/// Parses a CIDR block or a single address.
 fn net(text: &str) -> Option<Form> {
     if let Some((address, bits)) = text.split_once('/') {
-        // In `10.1/16` the missing octets are 0.
-        let bits = bits.parse().ok().filter(|_| !bits.starts_with('+'))?;
+        if bits.starts_with('+') {
+            return None;
+        }
+        let bits = bits.parse().ok()?;
         let address = match address.parse::<IpAddr>() {
             Ok(address) => address,
-            Err(_) => IpAddr::V4(filled(address)?),
+            Err(_) => IpAddr::V4(zero_filled(address)?),
         };
         return Some(Form::Net(unmapped(IpNetwork::new(address, bits).ok()?)?));
     }
@@ -96,7 +99,8 @@ fn unmapped(net: IpNetwork) -> Option<IpNetwork> {
     }
 }
 
-fn filled(prefix: &str) -> Option<Ipv4Addr> {
+/// Completes the address of `10.1/16` with zeros. `None` if it has a range.
+fn zero_filled(prefix: &str) -> Option<Ipv4Addr> {
     let Form::Parts(parts) = parts(prefix)? else {
         return None;
     };
@@ -110,6 +114,7 @@ fn filled(prefix: &str) -> Option<Ipv4Addr> {
     Some(Ipv4Addr::from(octets))
 }
 
+/// Parses up to four octets, each of which may be a range.
 fn parts(text: &str) -> Option<Form> {
     let text = text.strip_suffix('.').unwrap_or(text);
     let mut parts = Vec::new();
@@ -126,9 +131,10 @@ fn parts(text: &str) -> Option<Form> {
 }
 
 fn octet(text: &str) -> Option<u8> {
-    (text.len() <= 3 && text.bytes().all(|b| b.is_ascii_digit()))
-        .then(|| text.parse().ok())
-        .flatten()
+    if text.len() > 3 || !text.bytes().all(|b| b.is_ascii_digit()) {
+        return None;
+    }
+    text.parse().ok()
 }
 
 #[cfg(test)]

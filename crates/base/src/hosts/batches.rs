@@ -60,12 +60,12 @@ impl BatchSizes {
 
     /// The number of batches that the `rest` of all `hosts` needs, beginning with the batch that has this index.
     pub fn count(&self, index: usize, mut rest: usize, hosts: usize) -> usize {
-        let takes_some = |index: &usize| {
-            let is_needed = rest > 0;
-            rest = rest.saturating_sub(self.size(*index, hosts));
-            is_needed
-        };
-        (index..).take_while(takes_some).count()
+        let mut count = 0;
+        while rest > 0 {
+            rest = rest.saturating_sub(self.size(index + count, hosts));
+            count += 1;
+        }
+        count
     }
 }
 

@@ -1,4 +1,6 @@
 //! `cfrun.hosts`, cfrun.hosts(5): a parser with line numbers, and an editor that preserves all other lines.
+//!
+//! The file lists the hosts that cfrun calls, one per line, and settings of the form `key=value`.
 
 use std::collections::HashSet;
 use std::net::IpAddr;
@@ -8,10 +10,10 @@ use bstr::{BString, ByteSlice};
 
 use crate::text::{self, FileError, TextFormat, read_file};
 
-/// Nested `include=` files.
+/// How deep `include=` files may be nested.
 const INCLUDE_DEPTH: usize = 16;
 
-/// `include=` lines in all: files that include each other repeatedly would be read without end.
+/// The limit for all `include=` lines together. Files that include each other repeatedly would otherwise be read without end.
 const MAX_INCLUDES: usize = 10_000;
 
 /// Reads an included file; gets its path and the line of the `include=`.
@@ -111,7 +113,9 @@ fn qualify(name: &str, domain: Option<&str>) -> String {
 
 struct Reader<'a> {
     list: CfrunHosts,
+    /// The file and line that set `domain=`.
     domain_at: Option<(PathBuf, usize)>,
+    /// The files that are being read, outermost first.
     open: Vec<PathBuf>,
     includes: usize,
     load: &'a mut LoadInclude<'a>,
@@ -122,12 +126,12 @@ impl Reader<'_> {
         self.open.push(path.to_path_buf());
         let bytes = text::read_lines(bytes).map_err(|e| FileError::new(path, e.line(), &e))?;
         for (number, text) in (1..).zip(bytes.lines()) {
-            let at = |why: String| FileError::new(path, number, why);
-            match line(&text::blanks(text)).map_err(at)? {
+            let invalid = |why: String| FileError::new(path, number, why);
+            match parse_line(&text::blanks(text)).map_err(invalid)? {
                 ParsedLine::Blank => {}
                 ParsedLine::Host { name, options, .. } if !options.is_empty() && !options.starts_with(b"-") => {
                     let word = options.fields().next().unwrap_or_default();
-                    return Err(at(format!(
+                    return Err(invalid(format!(
                         "'{}' after '{name}' is not an agent option; list one host per line",
                         text::visible(word)
                     )));
@@ -137,10 +141,8 @@ impl Reader<'_> {
                     written: name,
                     port,
                     options: options.into(),
-                    aliases: aliases(&text::blanks(text)).map_err(at)?,
-                    ssh_user: text
-                        .rsplit_once_str("# ssh user ")
-                        .and_then(|(_, rest)| Some(rest.fields().next()?.to_str().ok()?.into())),
+                    aliases: aliases(&text::blanks(text)).map_err(invalid)?,
+                    ssh_user: ssh_user(text),
                     file: path.to_path_buf(),
                     line: number,
                     own_address: None,
@@ -154,30 +156,32 @@ impl Reader<'_> {
     }
 
     fn include(&mut self, path: &Path, number: usize, value: &str) -> Result<(), FileError> {
-        let at = |why: String| FileError::new(path, number, why);
+        let invalid = |why: String| FileError::new(path, number, why);
         if value.is_empty() {
-            return Err(at("include= requires a file name".into()));
+            return Err(invalid("include= requires a file name".into()));
         }
 
         let name = path.parent().unwrap_or(Path::new("")).join(value);
         if self.open.contains(&name) {
-            return Err(at(format!("{} includes itself", name.display())));
+            return Err(invalid(format!("{} includes itself", name.display())));
         }
         if self.open.len() >= INCLUDE_DEPTH {
-            return Err(at(format!("include= is nested more than {INCLUDE_DEPTH} levels deep")));
+            return Err(invalid(format!(
+                "include= is nested more than {INCLUDE_DEPTH} levels deep"
+            )));
         }
         self.includes += 1;
         if self.includes > MAX_INCLUDES {
-            return Err(at(format!("include limit ({MAX_INCLUDES} files) reached")));
+            return Err(invalid(format!("include limit ({MAX_INCLUDES} files) reached")));
         }
-        let bytes = (self.load)(&name, number).map_err(|e| at(format!("cannot include {e}")))?;
+        let bytes = (self.load)(&name, number).map_err(|e| invalid(format!("cannot include {e}")))?;
         self.file(&name, &bytes)
     }
 
     fn setting(&mut self, path: &Path, number: usize, key: &str, value: &str) -> Result<(), FileError> {
-        let at = |why: String| FileError::new(path, number, why);
+        let invalid = |why: String| FileError::new(path, number, why);
         if value.contains("<%") {
-            return Err(at(format!("{key}= still contains the template token {value}")));
+            return Err(invalid(format!("{key}= still contains the template token {value}")));
         }
 
         let list = &mut self.list;
@@ -185,10 +189,13 @@ impl Reader<'_> {
             "domain" => {
                 let domain = value.trim_start_matches('.');
                 if !is_name(domain) {
-                    return Err(at(format!("'{value}' is not a domain name")));
+                    return Err(invalid(format!("'{value}' is not a domain name")));
                 }
                 if let Some((file, line)) = &self.domain_at {
-                    return Err(at(format!("domain= is set twice (first at {}:{line})", file.display())));
+                    return Err(invalid(format!(
+                        "domain= is set twice (first at {}:{line})",
+                        file.display()
+                    )));
                 }
                 self.domain_at = Some((path.to_path_buf(), number));
                 list.domain = Some(domain.to_string());
@@ -201,17 +208,21 @@ impl Reader<'_> {
             ),
             "maxchild" => match value.parse() {
                 Ok(n @ 1..) => list.max_child = Some(n),
-                _ => return Err(at(format!("maxchild= needs a number of at least 1, not '{value}'"))),
+                _ => {
+                    return Err(invalid(format!(
+                        "maxchild= needs a number of at least 1, not '{value}'"
+                    )));
+                }
             },
             "outputdir" if value.starts_with('/') => list.output_dir = Some(PathBuf::from(value)),
-            "outputdir" => return Err(at(format!("outputdir= needs an absolute path, not '{value}'"))),
+            "outputdir" => return Err(invalid(format!("outputdir= needs an absolute path, not '{value}'"))),
             "outputlevel" => {
                 list.output_level = match value {
                     "normal" => OutputLevel::Normal,
                     "inform" => OutputLevel::Inform,
                     "error" => OutputLevel::Error,
                     _ => {
-                        return Err(at(format!(
+                        return Err(invalid(format!(
                             "outputlevel= must be normal, inform or error, not '{value}'"
                         )));
                     }
@@ -221,14 +232,14 @@ impl Reader<'_> {
                 list.host_name_keys = match value.to_ascii_lowercase().as_str() {
                     "true" | "yes" | "on" => true,
                     "false" | "no" | "off" => false,
-                    _ => return Err(at(format!("hostnamekeys= must be true or false, not '{value}'"))),
+                    _ => return Err(invalid(format!("hostnamekeys= must be true or false, not '{value}'"))),
                 }
             }
             "bindtointerface" => match value.parse() {
                 Ok(address) => list.bind_to = Some(address),
-                Err(_) => return Err(at(format!("bindtointerface= needs an IP address, not '{value}'"))),
+                Err(_) => return Err(invalid(format!("bindtointerface= needs an IP address, not '{value}'"))),
             },
-            _ => return Err(at(format!("unknown setting '{key}'"))),
+            _ => return Err(invalid(format!("unknown setting '{key}'"))),
         }
         Ok(())
     }
@@ -247,7 +258,7 @@ enum ParsedLine<'a> {
     },
 }
 
-fn line(text: &[u8]) -> Result<ParsedLine<'_>, String> {
+fn parse_line(text: &[u8]) -> Result<ParsedLine<'_>, String> {
     let text = without_comment(text).trim();
     if text.is_empty() {
         return Ok(ParsedLine::Blank);
@@ -264,7 +275,7 @@ fn line(text: &[u8]) -> Result<ParsedLine<'_>, String> {
         });
     }
 
-    let (name, port) = host(first)?;
+    let (name, port) = parse_host(first)?;
     Ok(ParsedLine::Host {
         name,
         port,
@@ -278,7 +289,8 @@ fn without_comment(text: &[u8]) -> &[u8] {
     &text[..end.unwrap_or(text.len())]
 }
 
-/// The names of each word `aliases=NAME,...` in the comment of a line. Earlier versions skip a comment, and would refuse anything else.
+/// The names of each word `aliases=NAME,...` in the comment of a line. They are in the comment because older versions of dsau skip
+/// comments, but would refuse any other new syntax.
 fn aliases(line: &[u8]) -> Result<Vec<String>, String> {
     let lists = line[without_comment(line).len()..]
         .fields()
@@ -295,8 +307,14 @@ fn aliases(line: &[u8]) -> Result<Vec<String>, String> {
     lists.flat_map(|list| list.split_str(",")).map(alias).collect()
 }
 
-/// `host`, `host:port`, `[v6]`, `[v6]:port` or a bare IPv6 address.
-fn host(text: &[u8]) -> Result<(String, Option<u16>), String> {
+/// The word after `# ssh user` in a line.
+fn ssh_user(line: &[u8]) -> Option<String> {
+    let (_, rest) = line.rsplit_once_str("# ssh user ")?;
+    Some(rest.fields().next()?.to_str().ok()?.into())
+}
+
+/// Parses `host`, `host:port`, `[v6]`, `[v6]:port` or a bare IPv6 address.
+fn parse_host(text: &[u8]) -> Result<(String, Option<u16>), String> {
     let shown = || text::visible(text);
     let bad = || format!("'{}' is not a host name or address", shown());
     let utf8 = std::str::from_utf8(text).map_err(|_| bad())?;
@@ -379,7 +397,7 @@ impl CfrunHostsFile {
 
     /// Adds a host line at the end unless the host is listed; returns whether it was added.
     pub fn add(&mut self, name: &str) -> Result<bool, super::ListError> {
-        host(name.as_bytes()).map_err(super::ListError::new)?;
+        parse_host(name.as_bytes()).map_err(super::ListError::new)?;
         if self.contains(name) {
             return Ok(false);
         }
@@ -387,12 +405,12 @@ impl CfrunHostsFile {
         Ok(true)
     }
 
-    /// Adds those of these hosts that are not listed. Their names are complete, see [`CfrunHostsFile::spelling`].
+    /// Adds each of these hosts that is not listed. The names count as complete; see [`CfrunHostsFile::spelling`].
     pub fn add_all(&mut self, names: &[String]) -> Result<(), super::ListError> {
         let domain = self.domain().map(String::from);
         let mut listed: HashSet<String> = self.identities().into_iter().flatten().collect();
         for name in names.iter().map(|name| spelling(name, domain.as_deref())) {
-            host(name.as_bytes()).map_err(super::ListError::new)?;
+            parse_host(name.as_bytes()).map_err(super::ListError::new)?;
             if listed.insert(identity(&name, domain.as_deref())) {
                 self.append(&name);
             }
@@ -414,9 +432,9 @@ impl CfrunHostsFile {
         let exact = self.spelling(name);
         let name = if self.contains(&exact) { &exact } else { name };
         let wanted = Some(identity(name, self.domain()));
-        let mut gone = self.identities().into_iter().map(|listed| listed == wanted);
+        let mut is_match = self.identities().into_iter().map(|listed| listed == wanted);
         let before = self.lines.len();
-        self.lines.retain(|_| !gone.next().unwrap_or(false));
+        self.lines.retain(|_| !is_match.next().unwrap_or(false));
         self.lines.len() != before
     }
 
@@ -426,29 +444,24 @@ impl CfrunHostsFile {
         let wanted = Some(identity(&self.spelling(old), self.domain()));
         let new = self.spelling(new);
         let listed = self.identities();
-        for (text, _) in self
-            .lines
-            .iter_mut()
-            .zip(&listed)
-            .filter(|(_, listed)| **listed == wanted)
-        {
-            let Ok(ParsedLine::Host { port, options, .. }) = line(text) else {
+        for (text, host) in self.lines.iter_mut().zip(&listed) {
+            if *host != wanted {
+                continue;
+            }
+            let Ok(ParsedLine::Host { port, options, .. }) = parse_line(text) else {
                 continue;
             };
 
-            let words = without_comment(text.trim_end()).len();
+            // The new line consists of the host, its options, the alias and the old comment.
+            let comment_start = without_comment(text.trim_end()).len();
             let end = text.trim_end().len();
-            let parts = [
-                port.map_or_else(|| new.clone(), |port| format!("{new}:{port}"))
-                    .into_bytes(),
-                options.to_vec(),
-                if keeps_alias {
-                    format!("# aliases={old}").into_bytes()
-                } else {
-                    Vec::new()
-                },
-                text[words..end].to_vec(),
-            ];
+            let host = port.map_or_else(|| new.clone(), |port| format!("{new}:{port}"));
+            let alias = if keeps_alias {
+                format!("# aliases={old}")
+            } else {
+                String::new()
+            };
+            let parts = [host.as_bytes(), options, alias.as_bytes(), &text[comment_start..end]];
             let parts = bstr::join(" ", parts.iter().filter(|part| !part.is_empty()));
             *text = [&parts, &text[end..]].concat().into();
         }
@@ -461,7 +474,7 @@ impl CfrunHostsFile {
     }
 
     fn domain(&self) -> Option<&str> {
-        self.lines.iter().find_map(|text| match line(text) {
+        self.lines.iter().find_map(|text| match parse_line(text) {
             Ok(ParsedLine::Setting { key: "domain", value }) => Some(value.trim_start_matches('.')),
             _ => None,
         })
@@ -470,7 +483,7 @@ impl CfrunHostsFile {
     /// The [`identity`] of the host of each line.
     fn identities(&self) -> Vec<Option<String>> {
         let domain = self.domain();
-        let of_line = |text: &BString| match line(&text::blanks(text)) {
+        let of_line = |text: &BString| match parse_line(&text::blanks(text)) {
             Ok(ParsedLine::Host { name, .. }) => Some(text::normalized_host_name(&qualify(&name, domain)).into_owned()),
             _ => None,
         };
@@ -485,7 +498,7 @@ fn spelling(name: &str, domain: Option<&str>) -> String {
 
 /// Equal for all ways to write one host.
 fn identity(name: &str, domain: Option<&str>) -> String {
-    let (name, _) = host(name.as_bytes()).unwrap_or_else(|_| (name.to_string(), None));
+    let (name, _) = parse_host(name.as_bytes()).unwrap_or_else(|_| (name.to_string(), None));
     text::normalized_host_name(&qualify(&name, domain)).into_owned()
 }
 

@@ -10,6 +10,7 @@ const MAX_SHOWN: usize = 60;
 pub struct ListError {
     why: String,
     pointer: Option<String>,
+    /// The list exceeds a limit, so the error cannot be skipped like that of a single entry.
     limit: bool,
 }
 
@@ -62,7 +63,8 @@ impl fmt::Display for ListError {
 
 impl std::error::Error for ListError {}
 
-/// `None` if `part` is not a slice of `text`.
+/// Shows the text around `part`, and carets below `part`. Its place is found from its address, so the result is `None` if `part` is not
+/// a slice of `text`.
 fn pointer(text: &str, part: &str) -> Option<String> {
     let at = (part.as_ptr() as usize).checked_sub(text.as_ptr() as usize)?;
     let before = text.get(..at)?.chars().count();

@@ -1,4 +1,8 @@
 //! Folds a set of hosts to a list such as `n[1-3,7]`. Expanding the list gives the same set.
+//!
+//! A name is split into texts and numbers, and the position of a number in the name is its *place*. Hosts with the same texts, user and
+//! port share a *template*. Their numbers are merged into *products*, which have a set of numbers for each place and stand for all
+//! combinations: `r[1-2]n[1-3]` is one product of six hosts.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
@@ -6,7 +10,7 @@ use std::collections::{BTreeSet, HashMap};
 use super::host::Host;
 use super::numbers::{Number, count_digits, split_numbers};
 
-/// Sorted, without duplicates.
+/// The numbers at one place, sorted and without duplicates.
 pub(super) type Set = Vec<Number>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,11 +36,11 @@ impl FoldStyle {
 
     /// Whether to fold the number at `place`, counted from 0, in names with `places` numbers.
     pub(super) fn folds(&self, place: usize, places: usize) -> bool {
-        let is = |&axis: &i32| match axis {
+        let names_place = |&axis: &i32| match axis {
             1.. => place == axis as usize - 1,
             _ => Some(place) == places.checked_sub(axis.unsigned_abs() as usize),
         };
-        self.axes.as_ref().is_none_or(|axes| axes.iter().any(is))
+        self.axes.as_ref().is_none_or(|axes| axes.iter().any(names_place))
     }
 }
 
@@ -50,6 +54,7 @@ pub enum StepThreshold {
 
 /// Hosts that differ only in numbers.
 struct Template<'a> {
+    /// The first of the hosts. It has the user and port of all.
     host: &'a Host,
     texts: Vec<&'a str>,
     /// The numbers of all hosts, one host after the other.
@@ -95,41 +100,50 @@ pub(super) fn write_products(
 
     let mut written = Vec::new();
     for product in products {
-        let mut lists = vec![String::new()];
-        if let Some(user) = &host.user {
-            lists[0] = format!("{user}@");
-        }
-
-        let six = host.port.is_some() && texts[0].contains(':');
-        push(&mut lists, if six { "[" } else { "" });
-        for (index, piece) in texts.iter().enumerate() {
-            push(&mut lists, piece);
-            let Some(set) = product.get(index) else { continue };
-            let parts = write_set(set, style);
-            if style.contiguous {
-                let longer = |list: &String| {
-                    parts
-                        .iter()
-                        .map(|part| format!("{list}{}", bracket(part)))
-                        .collect::<Vec<_>>()
-                };
-                lists = lists.iter().flat_map(longer).collect();
-            } else {
-                push(&mut lists, &bracket(&parts.join(",")))
-            }
-        }
-
-        push(&mut lists, if six { "]" } else { "" });
-        if let Some(port) = host.port {
-            push(&mut lists, &format!(":{port}"));
-        }
-        written.append(&mut lists);
+        written.append(&mut write_product(host, texts, &product, style));
     }
     written
 }
 
+/// Writes one product: as one list, or with [`FoldStyle::contiguous`] as a list for each combination of runs.
+fn write_product(host: &Host, texts: &[&str], product: &[Set], style: &FoldStyle) -> Vec<String> {
+    let mut lists = vec![String::new()];
+    if let Some(user) = &host.user {
+        lists[0] = format!("{user}@");
+    }
+    let is_ipv6_with_port = host.port.is_some() && texts[0].contains(':');
+    if is_ipv6_with_port {
+        push(&mut lists, "[");
+    }
+
+    for (index, piece) in texts.iter().enumerate() {
+        push(&mut lists, piece);
+        let Some(set) = product.get(index) else { continue };
+        let parts = write_set(set, style);
+        if style.contiguous {
+            let mut longer = Vec::new();
+            for list in &lists {
+                longer.extend(parts.iter().map(|part| format!("{list}{}", bracket(part))));
+            }
+            lists = longer;
+        } else {
+            push(&mut lists, &bracket(&parts.join(",")))
+        }
+    }
+
+    if is_ipv6_with_port {
+        push(&mut lists, "]");
+    }
+    if let Some(port) = host.port {
+        push(&mut lists, &format!(":{port}"));
+    }
+    lists
+}
+
 fn push(lists: &mut [String], text: &str) {
-    lists.iter_mut().for_each(|list| list.push_str(text));
+    for list in lists {
+        list.push_str(text);
+    }
 }
 
 /// Puts brackets around anything but a single number.
@@ -147,6 +161,7 @@ fn group_by_template<'a>(hosts: &mut dyn Iterator<Item = &'a Host>) -> Vec<Templ
     let mut key = Vec::new();
     let mut numbers = Vec::new();
     for host in hosts {
+        // The key of a template is the name with a zero byte for each number, followed by user and port.
         key.clear();
         numbers.clear();
         split_numbers(&host.name, &mut |text, number| {
@@ -187,7 +202,10 @@ fn group_by_template<'a>(hosts: &mut dyn Iterator<Item = &'a Host>) -> Vec<Templ
     templates
 }
 
-/// Merges number tuples into products of sets: tuples that differ in one place only become one product.
+/// Merges the numbers of a template, `places` for each host, into products.
+///
+/// At first each host is a product of its own. Then, for each place from the last to the first, the products that agree in all other
+/// places are merged into one.
 fn merge_products(numbers: &[Number], places: usize, style: &FoldStyle) -> Vec<Vec<Set>> {
     if places == 0 {
         return vec![Vec::new()];
@@ -198,10 +216,10 @@ fn merge_products(numbers: &[Number], places: usize, style: &FoldStyle) -> Vec<V
         return vec![vec![sorted(numbers.to_vec())]];
     }
 
-    // Sets are interned, so that comparing and hashing a product is cheap.
+    // Each distinct set is stored once, and a product holds indices into `sets`. This makes comparing and hashing it cheap.
     let mut sets: Vec<Set> = Vec::new();
     let mut ids: HashMap<Set, u32> = HashMap::new();
-    let mut id = |set: Set, sets: &mut Vec<Set>| {
+    let mut intern = |set: Set, sets: &mut Vec<Set>| {
         *ids.entry(set).or_insert_with_key(|set| {
             sets.push(set.clone());
             (sets.len() - 1) as u32
@@ -210,30 +228,31 @@ fn merge_products(numbers: &[Number], places: usize, style: &FoldStyle) -> Vec<V
 
     let mut products: Vec<Vec<u32>> = Vec::with_capacity(numbers.len() / places);
     for point in numbers.chunks_exact(places) {
-        products.push(point.iter().map(|&number| id(vec![number], &mut sets)).collect());
+        products.push(point.iter().map(|&number| intern(vec![number], &mut sets)).collect());
     }
     products.sort_unstable();
     products.dedup();
     for place in (0..places).rev().filter(|&place| folds(place)) {
+        // The key is a product with this place blanked out; the value lists the sets that were found there.
         let mut merged: HashMap<Vec<u32>, Vec<u32>> = HashMap::new();
-        for mut block in products {
-            let set = std::mem::take(&mut block[place]);
-            merged.entry(block).or_default().push(set);
+        for mut product in products {
+            let set = std::mem::take(&mut product[place]);
+            merged.entry(product).or_default().push(set);
         }
         products = Vec::with_capacity(merged.len());
-        for (mut block, parts) in merged {
+        for (mut product, parts) in merged {
             let all = parts
                 .iter()
                 .flat_map(|&part| sets[part as usize].iter().copied())
                 .collect();
-            block[place] = id(sorted(all), &mut sets);
-            products.push(block);
+            product[place] = intern(sorted(all), &mut sets);
+            products.push(product);
         }
     }
 
     products
         .into_iter()
-        .map(|block| block.into_iter().map(|id| sets[id as usize].clone()).collect())
+        .map(|product| product.into_iter().map(|id| sets[id as usize].clone()).collect())
         .collect()
 }
 
@@ -255,12 +274,14 @@ fn write_set(set: &[Number], style: &FoldStyle) -> Vec<String> {
         return runs(set, 0, steps);
     }
 
-    let mut left: BTreeSet<Number> = set.iter().copied().collect();
+    // Padded and plain numbers of several widths are mixed.
+    let mut remaining: BTreeSet<Number> = set.iter().copied().collect();
     let mut parts = Vec::new();
-    let take = |left: &mut BTreeSet<Number>, (first, digits): Number, width: u8| {
-        left.remove(&(first, digits));
+    // Removes the run that begins at a number. Returns its first value and width, by which it is sorted, and its text.
+    let take_run = |remaining: &mut BTreeSet<Number>, (first, digits): Number, width: u8| {
+        remaining.remove(&(first, digits));
         let mut last = first;
-        while left.remove(&(last + 1, width.max(count_digits(last + 1)))) {
+        while remaining.remove(&(last + 1, width.max(count_digits(last + 1)))) {
             last += 1;
         }
         let width = usize::from(width);
@@ -268,12 +289,12 @@ fn write_set(set: &[Number], style: &FoldStyle) -> Vec<String> {
     };
     // Padded numbers first, because a padded range must begin with one.
     for number in set.iter().filter(|number| padded(number)) {
-        if left.contains(number) {
-            parts.push(take(&mut left, *number, number.1));
+        if remaining.contains(number) {
+            parts.push(take_run(&mut remaining, *number, number.1));
         }
     }
-    while let Some(&number) = left.first() {
-        parts.push(take(&mut left, number, 1));
+    while let Some(&number) = remaining.first() {
+        parts.push(take_run(&mut remaining, number, 1));
     }
     if style.largest_first {
         parts.sort_by_key(|(first, width, _)| (count_digits(*first).max(*width as u8), *first))
@@ -283,9 +304,10 @@ fn write_set(set: &[Number], style: &FoldStyle) -> Vec<String> {
     parts.into_iter().map(|(_, _, text)| text).collect()
 }
 
-/// Ranges for numbers that all have `width` digits, or no leading zeros (0).
+/// Writes numbers as ranges. They all have `width` digits, or `width` is 0 and none has leading zeros. A *run* is a sequence of numbers
+/// with equal distances.
 fn runs(set: &[Number], width: usize, steps: Option<StepThreshold>) -> Vec<String> {
-    let least = match steps {
+    let min_stepped_run = match steps {
         None => usize::MAX,
         Some(StepThreshold::Count(count)) => count.max(2),
         Some(StepThreshold::Millionths(share)) => (set.len() * share as usize).div_ceil(1_000_000).max(3),
@@ -299,8 +321,8 @@ fn runs(set: &[Number], width: usize, steps: Option<StepThreshold>) -> Vec<Strin
         while end < set.len() && set[end].0 - set[end - 1].0 == step {
             end += 1;
         }
-        if step != 1 && end - at < least {
-            // From a later number it is the same row, only shorter.
+        if step != 1 && end - at < min_stepped_run {
+            // The run is too short to be written with a step, and so is any later part of it. Its last number may begin another run.
             parts.extend(
                 set[at..end - 1]
                     .iter()

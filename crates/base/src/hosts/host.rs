@@ -7,7 +7,7 @@ use std::net::Ipv6Addr;
 
 use crate::text::{normalized_host_name, same_host, visible};
 
-/// Hosts in one list.
+/// The limit for the number of hosts in one list.
 pub const HOST_LIMIT: usize = 1_000_000;
 
 /// A target of a fan-out. Two hosts are equal if their names differ only in case or a final dot.

@@ -4,15 +4,15 @@ use super::error::ListError;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Token<'a> {
-    /// `,` union, `!` difference, `&` intersection, `^` symmetric difference.
+    /// The operator before the word: `,` union, `!` difference, `&` intersection, `^` symmetric difference.
     pub operator: u8,
     /// `-word` or `!word`: removed from the whole list.
     pub excluded: bool,
-    /// Without the sign.
+    /// The word without a leading `-` or `!`.
     pub word: &'a str,
 }
 
-/// Words on one line.
+/// The limit for the number of words on one line.
 const MAX_WORDS: usize = super::HOST_LIMIT;
 
 /// An operator stands directly after a word, or between two words with blanks around it.
@@ -20,36 +20,45 @@ const MAX_WORDS: usize = super::HOST_LIMIT;
 pub(super) fn tokens<'a>(text: &'a str, is_file: &dyn Fn(&str) -> bool) -> Result<Vec<Token<'a>>, ListError> {
     let bytes = text.as_bytes();
     let mut found = Vec::new();
-    let mut pending: Option<usize> = None;
+
+    // The offset of an operator that still lacks its right operand.
+    let mut pending_operator: Option<usize> = None;
     let mut at = 0;
     while let Some(&c) = bytes.get(at) {
-        if c.is_ascii_whitespace() || (c == b',' && pending.is_none()) {
+        if c.is_ascii_whitespace() || (c == b',' && pending_operator.is_none()) {
             at += 1;
             continue;
         }
 
-        let alone = bytes.get(at + 1).is_none_or(u8::is_ascii_whitespace);
-        let operator = c == b'&' || (matches!(c, b'!' | b'^') && alone);
-        if operator && pending.is_none() {
+        // Before a word, `!` excludes it and `^` makes it a file name. They are operators here only if they stand alone.
+        let stands_alone = bytes.get(at + 1).is_none_or(u8::is_ascii_whitespace);
+        let is_operator = c == b'&' || (matches!(c, b'!' | b'^') && stands_alone);
+        if is_operator && pending_operator.is_none() {
             if found.is_empty() {
                 let why = format!("missing operand before '{}'", char::from(c));
                 return Err(ListError::new(why).at(text, &text[at..at + 1]));
             }
-            pending = Some(at);
+            pending_operator = Some(at);
             at += 1;
             continue;
         }
 
-        if operator || c == b',' {
+        // Two operators in a row: the missing operand is reported below.
+        if is_operator || c == b',' {
             break;
         }
 
-        let end = file_end(text, at, is_file).map_or_else(|| end(text, at), Ok)?;
+        let end = match file_end(text, at, is_file) {
+            Some(end) => end,
+            None => word_end(text, at)?,
+        };
         let token = &text[at..end];
         let (excluded, word) = match token.strip_prefix(['!', '-']) {
             Some(rest) if !rest.is_empty() => (true, rest),
             _ => (false, token),
         };
+
+        // `a - b` looks like a difference, but would add the hosts of standard input.
         let rest = text[end..].trim_start();
         let between_blanks = rest.len() < text.len() - end && text[..at].ends_with(|c: char| c.is_ascii_whitespace());
         if token == "-"
@@ -66,18 +75,18 @@ pub(super) fn tokens<'a>(text: &'a str, is_file: &dyn Fn(&str) -> bool) -> Resul
             return Err(ListError::new(format!("more than {MAX_WORDS} words on one line")));
         }
         found.push(Token {
-            operator: pending.take().map_or(b',', |at| bytes[at]),
+            operator: pending_operator.take().map_or(b',', |at| bytes[at]),
             excluded,
             word,
         });
         at = end;
         if matches!(bytes.get(at), Some(b'!' | b'&' | b'^')) {
-            pending = Some(at);
+            pending_operator = Some(at);
             at += 1;
         }
     }
 
-    match pending {
+    match pending_operator {
         Some(at) => {
             let why = format!("missing operand after '{}'", char::from(bytes[at]));
             Err(ListError::new(why).at(text, &text[at..at + 1]))
@@ -101,7 +110,7 @@ fn file_end(text: &str, start: usize, is_file: &dyn Fn(&str) -> bool) -> Option<
 }
 
 /// The end of the word that begins at `start`.
-fn end(text: &str, start: usize) -> Result<usize, ListError> {
+fn word_end(text: &str, start: usize) -> Result<usize, ListError> {
     let bytes = text.as_bytes();
     let mut at = start;
     if matches!(bytes[at], b'!' | b'-') {

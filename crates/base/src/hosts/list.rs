@@ -28,16 +28,16 @@ use super::spelling::{merge_spellings, symmetric_difference};
 use crate::text;
 use filter::{HostFilter, Operand};
 
-/// A word for at least this many hosts is kept as a product until its hosts are needed one by one.
+/// A word for at least this many hosts is kept as ranges (see `product`) until its hosts are needed one by one.
 pub(super) const MIN_PRODUCT: u128 = 256;
 
-/// Nesting of files and groups.
+/// How deep files and groups may be nested.
 const MAX_DEPTH: usize = 8;
 
-/// Regular expressions and wildcard words in one list.
+/// The limit for regular expressions and wildcard words in one list.
 const MAX_FILTERS: usize = 256;
 
-/// Wildcard words in one list after expansion of their ranges.
+/// The limit for wildcard words in one list after expansion of their ranges.
 const MAX_GLOBS: usize = 10_000;
 
 /// The minimum work counted for a file, and for a group, whose text is in memory.
@@ -61,7 +61,7 @@ pub fn expand_with(text: &str, sources: &mut dyn ListSources) -> Result<HostSet,
 
 /// Whether a list names no hosts but only filters others (`-n3`, `/web/`). False for an empty list.
 pub fn only_filters(text: &str) -> Result<bool, ListError> {
-    let text = as_seen(text)?;
+    let text = without_look_alikes(text)?;
     let tokens = tokens(&text, &|name| Path::new(name).is_file())?;
     let filter = |token: &Token<'_>| token.excluded || (token.operator == b',' && token.word.starts_with('/'));
     Ok(!tokens.is_empty() && tokens.iter().all(filter))
@@ -79,7 +79,7 @@ pub fn filter_with(text: &str, set: HostSet, sources: &mut dyn ListSources) -> R
 
 /// The list as its author sees it, without look-alike characters. Lists with file names or expressions, which may contain
 /// any character, stay unchanged.
-fn as_seen(text: &str) -> Result<Cow<'_, str>, ListError> {
+fn without_look_alikes(text: &str) -> Result<Cow<'_, str>, ListError> {
     if text.contains(['^', '/']) {
         return Ok(Cow::Borrowed(text));
     }
@@ -92,8 +92,18 @@ fn as_seen(text: &str) -> Result<Cow<'_, str>, ListError> {
 /// Expands a host file (WCOLL, CFANOUT_HOSTS): one list per line, `#` begins a comment. Errors name the line.
 pub fn expand_lines(bytes: &[u8], name: &str, sources: &mut dyn ListSources) -> Result<HostSet, ListError> {
     let mut selection = Selection::default();
-    Expander::new(sources).lines(bytes, name, true, true, &mut selection)?;
+    Expander::new(sources).lines(bytes, name, Origin::File, &mut selection)?;
     Ok(selection.finish_list(sources))
+}
+
+/// Where lines of host lists come from. Only a file may have `#include` lines.
+#[derive(Clone, Copy, PartialEq)]
+enum Origin {
+    File,
+    /// Standard input, or a group of several lines.
+    Lines,
+    /// A group of one line, whose errors have no line number.
+    SingleLine,
 }
 
 /// The hosts selected so far, and the filters that [`Selection::finish`] applies to all of them.
@@ -101,6 +111,7 @@ pub fn expand_lines(bytes: &[u8], name: &str, sources: &mut dyn ListSources) -> 
 struct Selection {
     set: HostSet,
     excluded: HostFilter,
+    /// The regular expressions that every host must match.
     keep: Vec<Matcher>,
 }
 
@@ -148,28 +159,32 @@ pub(super) fn check_count(count: u128) -> Result<(), ListError> {
 
 /// The file of a line `#include FILE`, which pdsh reads. With more words it is a comment.
 fn included(line: &str) -> Option<&str> {
-    let mut words = line.strip_prefix("#include")?.split_ascii_whitespace();
-    let file = words
-        .next()
-        .filter(|_| line["#include".len()..].starts_with([' ', '\t']))?;
+    let mut words = line
+        .strip_prefix("#include")?
+        .strip_prefix([' ', '\t'])?
+        .split_ascii_whitespace();
+    let file = words.next()?;
     words.next().is_none().then_some(file)
 }
 
+/// Expands one list, with the files and groups that it refers to.
 struct Expander<'a> {
     sources: &'a mut dyn ListSources,
-    /// Expanded groups, and the number of hosts in them.
+    /// A cache of the groups that have been expanded.
     groups: HashMap<String, HostSet>,
-    remembered: usize,
+    /// The hosts of all groups so far. Above [`HOST_LIMIT`], no further group is cached.
+    group_hosts: usize,
     /// The files and groups being read, outermost first.
     open: Vec<String>,
     /// The source of the group being read.
     within: Option<String>,
+    /// This and the next two fields count towards [`MAX_FILTERS`], [`MAX_GLOBS`] and [`ListSources::max_work`].
     filters: usize,
     globs: usize,
     work: u64,
     /// Whether the hosts being read are added. A list of hosts to remove, or to compare with, must be complete.
     adding: bool,
-    /// Entries that were left out.
+    /// The number of invalid entries that were skipped.
     skipped: usize,
 }
 
@@ -178,7 +193,7 @@ impl<'a> Expander<'a> {
         Expander {
             sources,
             groups: HashMap::new(),
-            remembered: 0,
+            group_hosts: 0,
             open: Vec::new(),
             within: None,
             filters: 0,
@@ -203,14 +218,13 @@ impl<'a> Expander<'a> {
         Ok(())
     }
 
+    /// Applies one line of a list to the selection.
     fn text(&mut self, text: &str, selection: &mut Selection) -> Result<(), ListError> {
-        let text = &*as_seen(text)?;
+        let text = &*without_look_alikes(text)?;
         let tokens = self.tokens(text)?;
         // The left operand of an operator is only what stands on the same line.
-        let mut line = tokens
-            .iter()
-            .any(|token| token.operator != b',')
-            .then(Selection::default);
+        let has_operator = tokens.iter().any(|token| token.operator != b',');
+        let mut line = if has_operator { Some(Selection::default()) } else { None };
         for token in tokens {
             let selection = line.as_mut().unwrap_or(selection);
             self.token(token, selection).map_err(|e| e.at(text, token.word))?;
@@ -231,8 +245,11 @@ impl<'a> Expander<'a> {
         if !adding || error.is_limit() {
             return Err(error);
         }
+
+        // The failed entry may have stopped in the middle of a file or group.
         self.open.truncate(depth);
-        (self.within, self.adding) = (within, adding);
+        self.within = within;
+        self.adding = adding;
         self.skipped += 1;
         self.sources.skip(error)
     }
@@ -244,7 +261,7 @@ impl<'a> Expander<'a> {
         selection: &mut Selection,
         at: &dyn Fn(ListError) -> ListError,
     ) -> Result<(), ListError> {
-        let seen = as_seen(text).map_err(at)?;
+        let seen = without_look_alikes(text).map_err(at)?;
         let only_adds = |token: &Token<'_>| token.operator == b',' && !token.excluded && !token.word.starts_with('/');
         match self.tokens(&seen) {
             Ok(tokens) if tokens.iter().all(only_adds) => {
@@ -261,16 +278,10 @@ impl<'a> Expander<'a> {
         }
     }
 
-    fn lines(
-        &mut self,
-        bytes: &[u8],
-        name: &str,
-        numbered: bool,
-        is_file: bool,
-        selection: &mut Selection,
-    ) -> Result<(), ListError> {
+    /// Reads the lines of a file, a group or standard input. `name` is its name in errors.
+    fn lines(&mut self, bytes: &[u8], name: &str, origin: Origin, selection: &mut Selection) -> Result<(), ListError> {
         let place = |line: usize, e: ListError| {
-            if numbered {
+            if origin != Origin::SingleLine {
                 e.found_in(&format!("{name}:{line}"))
             } else {
                 e.found_in(name)
@@ -279,7 +290,7 @@ impl<'a> Expander<'a> {
         let bytes = text::read_lines(bytes).map_err(|e| place(e.line(), ListError::new(&e)))?;
         for (number, line) in (1..).zip(bytes.split(|&b| b == b'\n')) {
             if let Some(file) = std::str::from_utf8(line).ok().and_then(included)
-                && is_file
+                && origin == Origin::File
             {
                 let file = match Path::new(name).parent() {
                     Some(dir) if !file.starts_with('/') => dir.join(file).to_string_lossy().into_owned(),
@@ -301,7 +312,7 @@ impl<'a> Expander<'a> {
     }
 
     /// Counts the patterns of the list against their limits.
-    fn filter(&mut self, matcher: &Matcher) -> Result<(), ListError> {
+    fn count_pattern(&mut self, matcher: &Matcher) -> Result<(), ListError> {
         self.filters += 1;
         self.globs += matcher.words();
         match (self.filters, self.globs) {
@@ -321,7 +332,7 @@ impl<'a> Expander<'a> {
             Matcher::parse(word)?
         };
         if let Some(matcher) = &matcher {
-            self.filter(matcher)?;
+            self.count_pattern(matcher)?;
         }
         Ok(matcher)
     }
@@ -353,6 +364,7 @@ impl<'a> Expander<'a> {
         Ok(all)
     }
 
+    /// Applies one word with its operator to the selection.
     fn token(&mut self, token: Token<'_>, selection: &mut Selection) -> Result<(), ListError> {
         if token.operator == b',' && !token.excluded {
             match self.pattern(token.word)? {
@@ -394,16 +406,17 @@ impl<'a> Expander<'a> {
         selection.check_size()
     }
 
+    /// Adds the hosts of a word that is not a pattern: standard input, a file, groups, or a name with ranges.
     fn hosts(&mut self, word: &str, selection: &mut Selection) -> Result<(), ListError> {
         if word == "-" {
             let bytes = self.sources.stdin()?;
-            return self.lines(&bytes, "standard input", true, false, selection);
+            return self.lines(&bytes, "standard input", Origin::Lines, selection);
         }
         if let Some(file) = word.strip_prefix('^') {
             self.enter(word)?;
             let bytes = self.sources.file(file)?;
             self.count_work(bytes.len() / 4 + WORK_PER_SOURCE)?;
-            self.lines(&bytes, file, true, true, selection)?;
+            self.lines(&bytes, file, Origin::File, selection)?;
             self.open.pop();
             return Ok(());
         }
@@ -432,7 +445,7 @@ impl<'a> Expander<'a> {
     /// Expands a group reference; `word` has no `@`.
     fn groups(&mut self, word: &str, selection: &mut Selection) -> Result<(), ListError> {
         if let Some(source) = word.strip_prefix('@') {
-            let source = Some(source).filter(|source| !source.is_empty());
+            let source = if source.is_empty() { None } else { Some(source) };
             for name in self.sources.names(source)? {
                 selection.set.insert(Host::named(&name).map_err(ListError::new)?);
             }
@@ -466,6 +479,7 @@ impl<'a> Expander<'a> {
         Ok(())
     }
 
+    /// Adds the hosts of one group.
     fn group(&mut self, source: Option<&str>, name: &str, selection: &mut Selection) -> Result<(), ListError> {
         let within = self.within.clone();
         let word = match source.or(within.as_deref()) {
@@ -490,10 +504,10 @@ impl<'a> Expander<'a> {
         self.open.pop();
         self.count_work(set.len_at_most())?;
         selection.set.add(&set);
-        self.remembered = self.remembered.saturating_add(set.len_at_most());
+        self.group_hosts = self.group_hosts.saturating_add(set.len_at_most());
 
         // An incomplete group must not serve to take hosts away later.
-        if self.remembered <= HOST_LIMIT && self.skipped == skipped {
+        if self.group_hosts <= HOST_LIMIT && self.skipped == skipped {
             self.groups.insert(word, set);
         }
         Ok(())
@@ -504,12 +518,17 @@ impl<'a> Expander<'a> {
         self.count_work(found.text.len() / 4 + WORK_PER_GROUP)?;
         let outer = self.within.replace(found.source);
         let mut selection = Selection::default();
-        let numbered = found.text.trim_ascii().contains(&b'\n');
-        self.lines(&found.text, &found.place, numbered, false, &mut selection)?;
+        let origin = if found.text.trim_ascii().contains(&b'\n') {
+            Origin::Lines
+        } else {
+            Origin::SingleLine
+        };
+        self.lines(&found.text, &found.place, origin, &mut selection)?;
         self.within = outer;
         Ok(selection.finish(self.sources))
     }
 
+    /// Adds all hosts of a source. If it has no list of them, they are the union of its groups.
     fn all(&mut self, source: Option<&str>, selection: &mut Selection) -> Result<(), ListError> {
         if let Some(found) = self.sources.all(source)? {
             let word = format!("@{}:*", found.source);
@@ -522,6 +541,7 @@ impl<'a> Expander<'a> {
 
         let names = self.sources.names(source)?;
         if self.open.len() >= MAX_DEPTH {
+            // This fails with the error for groups that are nested too deep.
             return self.enter("@*");
         }
         for name in names {
@@ -531,6 +551,7 @@ impl<'a> Expander<'a> {
         Ok(())
     }
 
+    /// Adds the hosts of `user@name:port`, whose name may have ranges.
     fn host(&mut self, word: &str, set: &mut HostSet) -> Result<(), ListError> {
         let parts = HostParts::split(word).map_err(ListError::new)?;
         // Brackets with colons are an IPv6 address, not a range.

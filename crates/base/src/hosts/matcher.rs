@@ -55,12 +55,16 @@ impl Matcher {
         }
     }
 
-    /// Wildcards match a host in every spelling. An expression sees the name as written, and in every spelling only if it
-    /// `removes` hosts: one that selects must not reach more hosts than its author saw.
+    /// Whether the pattern matches a host. With `as_written`, only the name as it is written counts.
+    ///
+    /// Otherwise wildcards also try the name in lower case and its short form. A regular expression tries these only if it `removes`
+    /// hosts: one that selects hosts must not reach more of them than its author expects.
     pub fn matches_host(&self, name: &str, as_written: bool, removes: bool) -> bool {
-        let name_matches = self.matches(name);
-        if name_matches || as_written {
-            return name_matches;
+        if self.matches(name) {
+            return true;
+        }
+        if as_written {
+            return false;
         }
 
         let name = normalized_host_name(name);

@@ -21,9 +21,9 @@ pub struct HostName<'a>(&'a str);
 pub struct ThisMachine {
     /// Fully qualified, if a domain is known.
     pub name: String,
-    /// Those of its interfaces. Loopback addresses need not be among them.
+    /// The addresses of its interfaces. Loopback addresses need not be among them.
     pub addresses: Vec<IpAddr>,
-    /// A master also knows itself by its key, behind NAT and without DNS.
+    /// Lets a master recognize itself by its key, which also works behind NAT and without DNS.
     pub has_own_key: Option<KeyTest>,
 }
 
@@ -100,7 +100,7 @@ impl<'a> HostName<'a> {
         let Some(machine) = machine_called(full.short()) else {
             return true;
         };
-        // The name of a retired namesake no longer resolves.
+        // A full name that does not resolve may be that of a retired machine with the same short name.
         let is_known = same_host(full.0, &machine.name) || !addresses_of(full.0).is_empty();
         is_known && full.is_this_machine(&machine)
     }
@@ -108,7 +108,11 @@ impl<'a> HostName<'a> {
     /// Whether this name, as somebody has typed it, can mean a listed host. It is [`HostName::is_same_host`], except that the short
     /// name of another machine abbreviates a name in any domain, without a look-up.
     pub fn can_mean(self, listed: &str) -> bool {
-        self.is_alike(listed) && (self.domain().is_none() && !self.has_own_label() || self.is_same_host(listed))
+        if !self.is_alike(listed) {
+            return false;
+        }
+        let is_abbreviation = self.domain().is_none() && !self.has_own_label();
+        is_abbreviation || self.is_same_host(listed)
     }
 
     /// Whether its short name is that of this machine.
@@ -169,16 +173,14 @@ impl<'a> HostName<'a> {
         }
 
         let addresses = resolve(self.0);
-        if addresses
-            .iter()
-            .any(|address| address.is_loopback() || machine.addresses.contains(address))
-        {
+        let is_local = |address: &IpAddr| address.is_loopback() || machine.addresses.contains(address);
+        if addresses.iter().any(is_local) {
             return true;
         }
         if let Some(has_own_key) = machine.has_own_key.and_then(|test| test(self.0, &addresses)) {
             return has_own_key;
         }
-        // Installers write `localdomain` where they know no domain.
+        // A name that does not resolve counts only if this machine knows no domain. Installers then write `localdomain`.
         addresses.is_empty() && own.domain().is_none_or(|domain| domain == "localdomain")
     }
 }
@@ -200,7 +202,7 @@ fn machine_called(short: &str) -> Option<ThisMachine> {
             .unwrap_or(name);
     }
 
-    // A short name in /etc/hosts often has the address of a second network.
+    // The addresses alone do not identify another machine: a short name in /etc/hosts often has that of a second network.
     if HostName(&name).domain().is_none() && !HostName(short).has_own_label() {
         return None;
     }

@@ -5,33 +5,36 @@ use std::cmp::Ordering;
 /// Compares runs of digits by value and everything else by bytes. Names that differ only in leading zeros are ordered by
 /// their bytes, so that only identical names are equal.
 pub fn natural(a: &[u8], b: &[u8]) -> Ordering {
-    let mut x = a;
-    let mut y = b;
-    while let (Some(&p), Some(&q)) = (x.first(), y.first()) {
-        if p.is_ascii_digit() && q.is_ascii_digit() {
-            let m = digits(x);
-            let n = digits(y);
-            let p = strip(&x[..m]);
-            let q = strip(&y[..n]);
-            let order = p.len().cmp(&q.len()).then_with(|| p.cmp(q));
+    let mut rest_a = a;
+    let mut rest_b = b;
+    while let (Some(&byte_a), Some(&byte_b)) = (rest_a.first(), rest_b.first()) {
+        if byte_a.is_ascii_digit() && byte_b.is_ascii_digit() {
+            let len_a = count_digits(rest_a);
+            let len_b = count_digits(rest_b);
+            let number_a = without_zeros(&rest_a[..len_a]);
+            let number_b = without_zeros(&rest_b[..len_b]);
+            // Without leading zeros, the longer number is the larger one.
+            let order = number_a.len().cmp(&number_b.len()).then_with(|| number_a.cmp(number_b));
             if order != Ordering::Equal {
                 return order;
             }
-            (x, y) = (&x[m..], &y[n..]);
-        } else if p != q {
-            return p.cmp(&q);
+            rest_a = &rest_a[len_a..];
+            rest_b = &rest_b[len_b..];
+        } else if byte_a != byte_b {
+            return byte_a.cmp(&byte_b);
         } else {
-            (x, y) = (&x[1..], &y[1..]);
+            rest_a = &rest_a[1..];
+            rest_b = &rest_b[1..];
         }
     }
-    x.len().cmp(&y.len()).then_with(|| a.cmp(b))
+    rest_a.len().cmp(&rest_b.len()).then_with(|| a.cmp(b))
 }
 
-fn digits(text: &[u8]) -> usize {
+fn count_digits(text: &[u8]) -> usize {
     text.iter().take_while(|b| b.is_ascii_digit()).count()
 }
 
-fn strip(number: &[u8]) -> &[u8] {
+fn without_zeros(number: &[u8]) -> &[u8] {
     let zeros = number.iter().take_while(|&&b| b == b'0').count();
     &number[zeros..]
 }

@@ -1,8 +1,8 @@
 //! Node sets: lists as ClusterShell reads them. They are stricter than host lists in some things (an operator needs both
 //! operands, both ends of a range the same padding) and laxer in others: any text is a name, and `N1` is not `n1`.
 //!
-//! A [`HostSet`] compares names as DNS does. Names are therefore kept in a form in which capitals and final dots are other
-//! characters, see [`exact`], and [`written`] gives them back.
+//! A [`HostSet`] compares names as DNS does. To keep `N1` and `n1` apart, [`exact`] escapes capitals and final dots before a name is
+//! stored, and [`written`] undoes that for output.
 
 use std::borrow::Cow;
 
@@ -17,28 +17,28 @@ use super::sources::ListSources;
 /// Precedes a character that is stored in another form. It sorts as capitals do: after digits, before small letters.
 const MARK: char = '=';
 
-/// A name in which equality of host names is equality of bytes: `N1.` becomes `=n1=.`.
+/// Escapes a name, so that two escaped names are the same host only if all their bytes are equal: `N1.` becomes `=n1=.`.
 pub fn exact(name: &str) -> Cow<'_, str> {
-    let changes = |c: char| c.is_ascii_uppercase() || matches!(c, ':' | '@' | MARK);
-    if !name.contains(changes) && !name.ends_with('.') {
+    let needs_escape = |c: char| c.is_ascii_uppercase() || matches!(c, ':' | '@' | MARK);
+    if !name.contains(needs_escape) && !name.ends_with('.') {
         return Cow::Borrowed(name);
     }
 
     let mut kept = String::with_capacity(name.len() + 4);
     for (at, c) in name.char_indices() {
         match c {
-            // They would be taken for an IPv6 address, whose numbers are not folded, and for a user.
+            // With `:` the name would count as an IPv6 address, whose numbers are not folded. `@` would end a user name.
             ':' => kept.extend([MARK, ';']),
             '@' => kept.extend([MARK, '&']),
             '.' if at + 1 == name.len() => kept.extend([MARK, c]),
-            c if changes(c) => kept.extend([MARK, c.to_ascii_lowercase()]),
+            c if needs_escape(c) => kept.extend([MARK, c.to_ascii_lowercase()]),
             c => kept.push(c),
         }
     }
     Cow::Owned(kept)
 }
 
-/// Text with names of [`exact`] as they were written.
+/// Undoes [`exact`] for all names in a text.
 pub fn written(text: &str) -> Cow<'_, str> {
     if !text.contains(MARK) {
         return Cow::Borrowed(text);
@@ -47,7 +47,8 @@ pub fn written(text: &str) -> Cow<'_, str> {
     let mut plain = String::with_capacity(text.len());
     let mut chars = text.chars();
     while let Some(c) = chars.next() {
-        match (c == MARK).then(|| chars.next()).flatten() {
+        let escaped = if c == MARK { chars.next() } else { None };
+        match escaped {
             None => plain.push(c),
             Some(';') => plain.push(':'),
             Some('&') => plain.push('@'),
@@ -113,29 +114,31 @@ fn operands(text: &str) -> Result<Vec<(char, &str)>, ListError> {
 
     let mut operator = ',';
     let mut from = 0;
-    let mut inside = false;
+    let mut in_brackets = false;
+    // An added comma ends the last word.
     let end = [(text.len(), ',')];
     for (at, c) in text.char_indices().chain(end) {
         match c {
-            '[' if inside => return Err(ListError::new("nested brackets").at(text, &text[at..=at])),
-            '[' => inside = true,
-            ']' if !inside => return Err(ListError::new("']' without '['").at(text, &text[at..=at])),
-            ']' => inside = false,
-            ',' | '!' | '&' | '^' if !inside || at == text.len() => {
+            '[' if in_brackets => return Err(ListError::new("nested brackets").at(text, &text[at..=at])),
+            '[' => in_brackets = true,
+            ']' if !in_brackets => return Err(ListError::new("']' without '['").at(text, &text[at..=at])),
+            ']' => in_brackets = false,
+            ',' | '!' | '&' | '^' if !in_brackets || at == text.len() => {
                 let word = text[from..at].trim();
                 if word.is_empty() {
-                    // The operator that lacks a side stands before the empty one, or after it.
+                    // Name the operator before the empty operand, or at the start of the text the one after it.
                     let near = if found.is_empty() { c } else { operator };
                     return Err(ListError::new(format!("missing operand for '{near}'")).at(text, &text[from..at]));
                 }
                 found.push((operator, word));
-                (operator, from) = (c, at + 1);
+                operator = c;
+                from = at + 1;
             }
             _ => {}
         }
     }
 
-    if inside {
+    if in_brackets {
         Err(ListError::new("'[' without ']'"))
     } else {
         Ok(found)
@@ -144,10 +147,10 @@ fn operands(text: &str) -> Result<Vec<(char, &str)>, ListError> {
 
 /// Whether there is a `*` or `?` outside brackets.
 fn has_wildcard(word: &str) -> bool {
-    let mut inside = false;
+    let mut in_brackets = false;
     word.chars().any(|c| {
-        inside = c == '[' || inside && c != ']';
-        !inside && matches!(c, '*' | '?')
+        in_brackets = c == '[' || (in_brackets && c != ']');
+        !in_brackets && matches!(c, '*' | '?')
     })
 }
 
@@ -192,13 +195,13 @@ fn nodes(word: &str) -> Result<HostSet, ListError> {
 fn without_blanks(word: &str) -> String {
     let is_sign = |c: Option<char>| c.is_none_or(|c| matches!(c, '[' | ']' | ',' | '-' | '/'));
     let mut kept = String::with_capacity(word.len());
-    let mut inside = false;
+    let mut in_brackets = false;
     for (at, c) in word.char_indices() {
-        inside = c == '[' || inside && c != ']';
+        in_brackets = c == '[' || (in_brackets && c != ']');
         let before = word[..at].trim_end();
         let after = word[at..].trim_start();
         let beside_sign = is_sign(before.chars().next_back()) || is_sign(after.chars().next());
-        if !(inside && c.is_whitespace() && beside_sign) {
+        if !(in_brackets && c.is_whitespace() && beside_sign) {
             kept.push(c);
         }
     }

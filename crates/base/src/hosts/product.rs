@@ -1,10 +1,17 @@
 //! Products of number ranges, such as `n[1-5000]c[1-200]`: combined, counted and folded without writing the names out.
+//!
+//! A product has a set of numbers for each *place*, which is the position of a number in the name, and stands for all combinations. A
+//! host set is built in *steps*, each of which applies an operator to the result so far and to some products, the *members*.
+//!
+//! The result is found place by place. The numbers at a place are divided by which members contain them, and each such group is
+//! followed into the next place with only those members. After the last place, the remaining members decide whether the names are in
+//! the result.
 
 use std::collections::{BTreeMap, HashMap};
 
 use super::numbers::Number;
 
-/// Numbers with the same count of digits: digits, first, last. `1-12` is two of them, `01-12` is one.
+/// `(digits, first, last)`: consecutive numbers with the same count of digits. `1-12` is two spans, and `01-12` is one.
 pub(super) type Span = (u8, u64, u64);
 
 /// Sorted spans that neither overlap nor touch, so that equal sets are equal lists.
@@ -26,22 +33,24 @@ pub(super) struct Member<'a> {
     pub numbers: &'a [Spans],
 }
 
-/// The result of all steps as disjoint products. Names that differ in one number only are in one product where `folds`
-/// says so for the place of this number.
+/// The input of [`Combination::products`]. All members belong to names with the same texts.
 pub(super) struct Combination<'a> {
     pub steps: &'a [Operator],
     pub members: &'a [Member<'a>],
+    /// How many numbers each name has.
     pub places: usize,
+    /// Whether the numbers at a place may be merged into ranges. Otherwise each number gets a product of its own.
     pub folds: &'a dyn Fn(usize) -> bool,
 }
 
 impl Combination<'_> {
+    /// The result of all steps, as disjoint products.
     pub fn products(&self) -> Vec<Vec<Spans>> {
         let all: Vec<usize> = (0..self.members.len()).collect();
         self.products_from(0, &all)
     }
 
-    /// The products of the numbers from `place` on, for names that are in all of these members so far.
+    /// The products of the numbers from `place` on, for names whose earlier numbers are in exactly these members.
     fn products_from(&self, place: usize, members: &[usize]) -> Vec<Vec<Spans>> {
         if place == self.places {
             return if self.selects(members) {
@@ -51,7 +60,7 @@ impl Combination<'_> {
             };
         }
 
-        // Numbers that are in the same members have the same continuations.
+        // Numbers that are followed by the same product at the later places are merged into one set.
         let mut merged: HashMap<Vec<Spans>, Spans> = HashMap::new();
         for (within, spans) in self.segments(place, members) {
             for rest in self.products_from(place + 1, &within) {
@@ -65,13 +74,18 @@ impl Combination<'_> {
             if (self.folds)(place) {
                 add(joined(spans))
             } else {
-                numbers(&spans).for_each(|(value, digits)| add(vec![(digits, value, value)]))
+                for (value, digits) in numbers(&spans) {
+                    add(vec![(digits, value, value)]);
+                }
             }
         }
         products
     }
 
-    /// The numbers at a place, by the members that have them.
+    /// Groups the numbers at a place by the members that contain them.
+    ///
+    /// Each span gives an event at its first number and one after its last. Between two events in sorted order, the same members are
+    /// open.
     fn segments(&self, place: usize, members: &[usize]) -> BTreeMap<Vec<usize>, Spans> {
         let mut events = Vec::new();
         for &member in members {
@@ -83,6 +97,7 @@ impl Combination<'_> {
         events.sort_unstable();
 
         let mut found: BTreeMap<Vec<usize>, Spans> = BTreeMap::new();
+        // The number of open spans of each member.
         let mut open: BTreeMap<usize, usize> = BTreeMap::new();
         for (index, &((digits, value), member, begins)) in events.iter().enumerate() {
             let count = open.entry(member).or_default();
@@ -102,12 +117,12 @@ impl Combination<'_> {
         found
     }
 
-    /// Whether a name is in the result that is in exactly these members.
+    /// Whether the result has a name that is in exactly these members.
     fn selects(&self, members: &[usize]) -> bool {
         let mut present = vec![false; self.steps.len()];
-        members
-            .iter()
-            .for_each(|&member| present[self.members[member].step] = true);
+        for &member in members {
+            present[self.members[member].step] = true;
+        }
         self.steps
             .iter()
             .zip(present)
@@ -126,7 +141,7 @@ pub(super) fn joined(mut spans: Spans) -> Spans {
     let mut all: Spans = Vec::with_capacity(spans.len());
     for (digits, first, last) in spans {
         match all.last_mut() {
-            Some(before) if before.0 == digits && first <= before.2 + 1 => before.2 = before.2.max(last),
+            Some((previous_digits, _, end)) if *previous_digits == digits && first <= *end + 1 => *end = last.max(*end),
             _ => all.push((digits, first, last)),
         }
     }
@@ -134,8 +149,8 @@ pub(super) fn joined(mut spans: Spans) -> Spans {
 }
 
 pub(super) fn numbers(spans: &Spans) -> impl Iterator<Item = Number> + '_ {
-    let of = |&(digits, first, last): &Span| (first..=last).map(move |value| (value, digits));
-    spans.iter().flat_map(of)
+    let of_span = |&(digits, first, last): &Span| (first..=last).map(move |value| (value, digits));
+    spans.iter().flat_map(of_span)
 }
 
 pub(super) fn count(spans: &Spans) -> u128 {

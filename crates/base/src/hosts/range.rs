@@ -5,16 +5,16 @@ use std::fmt::Write;
 use super::numbers::{MAX_NUMBERS, count_digits, split_numbers};
 use super::product::{Spans, joined};
 
-/// Spans in one name that is kept as a product.
+/// A name with more spans (runs of consecutive numbers) is not kept as a product, but expanded.
 const MAX_SPANS: usize = 4096;
 
-/// Digits of a number in a range.
+/// The limit for the digits of a number in a range.
 const MAX_DIGITS: usize = 18;
 
 /// The longest name in bytes (RFC 1035, section 2.3.4).
 const MAX_NAME: usize = 253;
 
-/// Ranges in one name. Each stands for at least one host.
+/// The limit for the ranges in one name. Each stands for at least one host.
 const MAX_RANGES: usize = super::HOST_LIMIT;
 
 /// A parsed name with ranges.
@@ -36,7 +36,7 @@ struct Range {
 }
 
 impl Range {
-    /// The numbers as spans. None: they are too many steps apart.
+    /// The numbers as spans. With a step each number is a span of its own, and the result is `None` if there are too many.
     fn spans(&self) -> Option<Spans> {
         let width = self.width as u8;
         if self.step > 1 {
@@ -45,6 +45,7 @@ impl Range {
             return (self.count() <= MAX_SPANS as u128).then(|| all.map(span).collect());
         }
 
+        // A new span begins wherever the numbers get another digit.
         let mut spans = Vec::new();
         let mut first = self.first;
         while first <= self.last {
@@ -106,7 +107,7 @@ fn number(digits: &str, whole: &str) -> Result<u64, String> {
         .map_err(|_| format!("'{whole}' is not a range of numbers"))
 }
 
-/// Groups that one word may name.
+/// The limit for the groups that one word may name.
 const MAX_GROUPS: u128 = 10_000;
 
 /// The names of groups in a word that may have ranges.
@@ -142,7 +143,7 @@ impl<'a> Pattern<'a> {
         // A short text can expand to a million names, so the length of each is limited before that.
         let mut longest = 0;
         let mut count = 0;
-        let mut longer = |by: usize| {
+        let mut add_length = |by: usize| {
             longest += by;
             match longest {
                 0..=MAX_NAME => Ok(()),
@@ -168,11 +169,11 @@ impl<'a> Pattern<'a> {
                 .map(str::trim)
                 .map(Range::parse)
                 .collect::<Result<Vec<_>, _>>()?;
-            longer(open + ranges.iter().map(Range::digits).max().unwrap_or(0))?;
+            add_length(open + ranges.iter().map(Range::digits).max().unwrap_or(0))?;
             pieces.push(Piece::Ranges(ranges));
             rest = &rest[close + 1..];
         }
-        longer(rest.len())?;
+        add_length(rest.len())?;
         pieces.push(Piece::Text(rest));
         Ok(Pattern { pieces })
     }
@@ -206,16 +207,18 @@ impl<'a> Pattern<'a> {
         name
     }
 
-    /// The texts around the numbers of the names, and the numbers. None where a name must be seen to know its numbers, as in
-    /// `n1[2-3]`, or to know whether it is one, as with addresses.
+    /// The names as a product: the texts around their numbers, and the set of numbers at each place.
+    ///
+    /// `None` if the names have to be expanded instead: a range touches other digits, as in `n1[2-3]`; the names may be addresses, each
+    /// of which must be checked; or there are too many numbers or spans.
     pub fn product(&self) -> Option<(Vec<String>, Vec<Spans>)> {
         let mut texts: Vec<String> = vec![String::new()];
         let mut numbers: Vec<Spans> = Vec::new();
-        let mut after_range = false;
+        let mut after_number = false;
         for piece in &self.pieces {
             match piece {
                 Piece::Text(text) => {
-                    if after_range && text.starts_with(|c: char| c.is_ascii_digit()) {
+                    if after_number && text.starts_with(|c: char| c.is_ascii_digit()) {
                         return None;
                     }
                     split_numbers(text, &mut |text, number| {
@@ -227,19 +230,16 @@ impl<'a> Pattern<'a> {
                             texts.push(String::new());
                         }
                     });
-                    after_range = text.is_empty() && after_range;
-
-                    // A range would go on with this number.
-                    if text.ends_with(|c: char| c.is_ascii_digit()) {
-                        after_range = true;
+                    if !text.is_empty() {
+                        after_number = text.ends_with(|c: char| c.is_ascii_digit());
                     }
                 }
-                Piece::Ranges(_) if after_range => return None,
+                Piece::Ranges(_) if after_number => return None,
                 Piece::Ranges(ranges) => {
                     let spans: Option<Vec<Spans>> = ranges.iter().map(Range::spans).collect();
                     numbers.push(joined(spans?.concat()));
                     texts.push(String::new());
-                    after_range = true;
+                    after_number = true;
                 }
             }
         }
@@ -254,7 +254,11 @@ impl<'a> Pattern<'a> {
         let mut names = vec![String::new()];
         for piece in &self.pieces {
             match piece {
-                Piece::Text(text) => names.iter_mut().for_each(|name| name.push_str(text)),
+                Piece::Text(text) => {
+                    for name in &mut names {
+                        name.push_str(text);
+                    }
+                }
                 Piece::Ranges(ranges) => {
                     let mut longer = Vec::with_capacity(names.len());
                     for name in &names {

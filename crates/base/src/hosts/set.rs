@@ -1,4 +1,7 @@
 //! An ordered set of hosts.
+//!
+//! A set has two forms: a plain set of hosts, or the steps that build it from *words* such as `n[1-5000]`. In the second form it is
+//! counted and folded by `product`, without writing the names out.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -22,12 +25,13 @@ const MAX_WORDS: usize = 256;
 /// expanded only when they are needed one by one.
 #[derive(Clone, Debug, Default)]
 pub struct HostSet {
-    /// Empty once `hosts` was changed directly.
+    /// The operations that build the set. They are cleared once `hosts` is changed directly.
     steps: Vec<Step>,
     /// The result of the steps, if it was needed.
     hosts: OnceLock<IndexSet<Host>>,
 }
 
+/// Combines the result of the earlier steps with the union of `words`.
 #[derive(Clone, Debug)]
 pub(super) struct Step {
     pub operator: Operator,
@@ -51,7 +55,9 @@ impl HostPattern {
         let mut numbers = Vec::new();
         split_numbers(&host.name, &mut |text, number| {
             texts.push(text.to_string());
-            numbers.extend(number.map(|(value, digits)| vec![(digits, value, value)]));
+            if let Some((value, digits)) = number {
+                numbers.push(vec![(digits, value, value)]);
+            }
         });
         HostPattern {
             host: host.clone(),
@@ -107,14 +113,15 @@ fn written_out(spans: &Spans) -> Set {
     set
 }
 
-/// The result of the steps as products, for each set of names that differ only in numbers. The word has texts, user and port.
+/// The result of the steps as products, for each group of names that differ only in numbers. Each group comes with one of its words,
+/// which gives the texts, user and port.
 fn combined<'a>(steps: &'a [Step], style: &FoldStyle) -> Vec<(&'a HostPattern, Vec<Vec<Spans>>)> {
     let operators: Vec<Operator> = steps.iter().map(|step| step.operator).collect();
-    let mut kinds: BTreeMap<_, (&HostPattern, Vec<Member<'a>>)> = BTreeMap::new();
-    for (step, words) in steps.iter().enumerate().map(|(at, step)| (at, &step.words)) {
+    let mut groups: BTreeMap<_, (&HostPattern, Vec<Member<'a>>)> = BTreeMap::new();
+    for (step, Step { words, .. }) in steps.iter().enumerate() {
         for word in words {
             let key = (&word.texts, &word.host.user, word.host.port);
-            let (_, members) = kinds.entry(key).or_insert_with(|| (word, Vec::new()));
+            let (_, members) = groups.entry(key).or_insert_with(|| (word, Vec::new()));
             members.push(Member {
                 step,
                 numbers: &word.numbers,
@@ -132,7 +139,7 @@ fn combined<'a>(steps: &'a [Step], style: &FoldStyle) -> Vec<(&'a HostPattern, V
         };
         (word, combination.products())
     };
-    kinds.into_values().map(products).collect()
+    groups.into_values().map(products).collect()
 }
 
 /// Whether the last step names hosts of earlier steps in another spelling.
@@ -175,6 +182,7 @@ impl HostSet {
         self.hosts.get_or_init(|| write_out(&self.steps))
     }
 
+    /// Writes the hosts out if necessary, and changes them directly.
     fn change(&mut self, change: impl FnOnce(&mut IndexSet<Host>)) {
         let mut hosts = self.hosts.take().unwrap_or_else(|| write_out(&self.steps));
         self.steps.clear();
@@ -270,8 +278,8 @@ impl HostSet {
         }
     }
 
-    /// The hosts as texts, as they were named or in the order of [`super::in_fold_order`]. None where this saves nothing over
-    /// [`HostSet::iter`].
+    /// A shortcut to the names of a set that is not written out: in the order in which they were named, or in that of
+    /// [`super::in_fold_order`]. `None` if the caller has to use [`HostSet::iter`].
     pub fn texts(&self, fold_order: bool) -> Option<Vec<String>> {
         if !self.is_product() {
             return None;
@@ -303,6 +311,7 @@ impl HostSet {
         (hosts.len() <= MAX_WORDS).then(|| hosts.iter().map(HostPattern::of).collect())
     }
 
+    /// Applies an operator. If one side is not written out, this becomes a further step, as long as the words are few.
     fn combine(&mut self, operator: Operator, other: &HostSet) {
         if (self.is_product() || other.is_product())
             && let Some(words) = other.words()
@@ -322,11 +331,12 @@ impl HostSet {
             steps.push(Step { operator, words });
 
             let count: usize = steps.iter().map(|step| step.words.len()).sum();
-            // Products compare texts as they are written.
+            // Products compare texts byte by byte, so they would take `N1` and `n1` for two hosts.
             let writes_out = count > MAX_WORDS || has_other_spellings(&steps);
             self.steps = steps;
             self.hosts = OnceLock::new();
             if writes_out {
+                // An empty change writes the hosts out.
                 self.change(|_| {});
             }
             return;

@@ -29,7 +29,7 @@ pub struct GroupText {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ListNote {
     RemovesNothing(String),
-    /// It removes these hosts, which the list has in another spelling.
+    /// The word removes these hosts, which the list has in another spelling.
     OtherSpelling(String, Vec<Host>),
 }
 
@@ -63,8 +63,8 @@ pub trait ListSources {
     fn names(&mut self, _source: Option<&str>) -> Result<Vec<String>, ListError> {
         Err(ListError::new("groups are not supported here"))
     }
-    /// Decides about an entry of a file or a group that cannot be used. `Ok`: it is left out, and the rest counts. By default the
-    /// whole list fails.
+    /// Decides about an entry of a file or a group that cannot be used. With `Ok` the entry is skipped, and the others are used. By
+    /// default the whole list fails.
     fn skip(&mut self, error: ListError) -> Result<(), ListError> {
         Err(error)
     }
@@ -89,6 +89,7 @@ pub trait ListSources {
     fn same_machine(&mut self, _short: &str, _full: &str) -> bool {
         false
     }
+    /// Receives a remark for the user. By default it is dropped.
     fn note(&mut self, _note: ListNote) {}
 }
 

@@ -24,6 +24,7 @@ fn pairs<'a>(set: &'a HostSet, other: &'a HostSet) -> Vec<(&'a Host, &'a Host)> 
         return Vec::new();
     }
 
+    // Hosts are indexed by their short name and by whether they are written in full.
     let key = |host: &'a Host, kind| {
         (
             normalized_host_name(HostName::new(&host.name).short()),
@@ -42,13 +43,9 @@ fn pairs<'a>(set: &'a HostSet, other: &'a HostSet) -> Vec<(&'a Host, &'a Host)> 
             NameKind::Full => NameKind::Short,
             NameKind::Address => continue,
         };
-        found.extend(
-            by_label
-                .get(&key(host, opposite))
-                .into_iter()
-                .flatten()
-                .map(|&other| (host, other)),
-        );
+        if let Some(others) = by_label.get(&key(host, opposite)) {
+            found.extend(others.iter().map(|&other| (host, other)));
+        }
     }
     found
 }

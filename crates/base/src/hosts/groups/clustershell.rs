@@ -34,7 +34,7 @@ pub fn config_dirs(paths: &Paths) -> Vec<PathBuf> {
     all.into_iter().flatten().filter(|dir| dir.is_dir()).collect()
 }
 
-/// Reads the configuration. `file`: read instead of each groups.conf. None: there is no groups.conf.
+/// Reads the configuration from `file`, or else from each groups.conf. Returns `None` if there is no such file.
 pub(super) fn read(paths: &Paths, file: Option<&Path>) -> Result<Option<Conf>, FileError> {
     let files = match file {
         Some(file) => vec![file.to_path_buf()],
@@ -44,7 +44,7 @@ pub(super) fn read(paths: &Paths, file: Option<&Path>) -> Result<Option<Conf>, F
             .filter(|file| file.is_file())
             .collect(),
     };
-    let Some(top) = files.first().and_then(|file| Some(file.parent()?.to_path_buf())) else {
+    let Some(config_dir) = files.first().and_then(|file| Some(file.parent()?.to_path_buf())) else {
         return Ok(None);
     };
 
@@ -58,19 +58,23 @@ pub(super) fn read(paths: &Paths, file: Option<&Path>) -> Result<Option<Conf>, F
         if found.default.is_none() {
             found.default = get("default");
         }
-        found.commands(&sections, &top)?;
+        found.add_commands(&sections, &config_dir)?;
 
         // In all files, $CFGDIR is the directory with the highest precedence.
-        let named = |key: &str| get(key).unwrap_or_default().replace("$CFGDIR", &top.to_string_lossy());
-        for more in named("confdir").split_whitespace() {
-            for file in files_in(Path::new(more), "conf") {
-                found.commands(&self::sections(&file)?, &top)?;
+        let dirs_in = |key: &str| {
+            get(key)
+                .unwrap_or_default()
+                .replace("$CFGDIR", &config_dir.to_string_lossy())
+        };
+        for dir in dirs_in("confdir").split_whitespace() {
+            for file in files_in(Path::new(dir), "conf") {
+                found.add_commands(&self::sections(&file)?, &config_dir)?;
             }
         }
 
-        for more in named("autodir").split_whitespace() {
-            for file in files_in(Path::new(more), "yaml") {
-                found.dictionaries(dictionaries(&file)?);
+        for dir in dirs_in("autodir").split_whitespace() {
+            for file in files_in(Path::new(dir), "yaml") {
+                found.add_dictionaries(dictionaries(&file)?);
             }
         }
     }
@@ -92,7 +96,8 @@ struct Sources {
 }
 
 impl Sources {
-    fn is_new(&mut self, name: &str) -> bool {
+    /// Records the name of a source. Returns false if an earlier source has it.
+    fn claim_name(&mut self, name: &str) -> bool {
         let new = !self.names.iter().any(|known| known == name);
         if new {
             self.names.push(name.to_string());
@@ -100,34 +105,34 @@ impl Sources {
         new
     }
 
-    fn commands(&mut self, sections: &[Section], top: &Path) -> Result<(), FileError> {
+    fn add_commands(&mut self, sections: &[Section], config_dir: &Path) -> Result<(), FileError> {
         for section in sections
             .iter()
             .filter(|section| !section.name.eq_ignore_ascii_case("main"))
         {
-            let at = |why: String| FileError::new(&section.file, section.line, why);
-            check_name(&section.name).map_err(at)?;
-            if !self.is_new(&section.name) {
+            let invalid = |why: String| FileError::new(&section.file, section.line, why);
+            check_name(&section.name).map_err(invalid)?;
+            if !self.claim_name(&section.name) {
                 continue;
             }
 
             let get = |key: &str| section.get(key).map(str::to_string);
             self.commands.push(CommandSource {
                 name: section.name.clone(),
-                map: get("map").ok_or_else(|| at(format!("the source '{}' has no 'map:'", section.name)))?,
+                map: get("map").ok_or_else(|| invalid(format!("the source '{}' has no 'map:'", section.name)))?,
                 all: get("all"),
                 list: get("list"),
                 cache: Duration::ZERO,
                 timeout: DEFAULT_TIMEOUT,
-                variables_in: Some(top.to_path_buf()),
+                variables_in: Some(config_dir.to_path_buf()),
             });
         }
         Ok(())
     }
 
-    fn dictionaries(&mut self, found: Vec<Dictionary>) {
+    fn add_dictionaries(&mut self, found: Vec<Dictionary>) {
         for dictionary in found {
-            if self.is_new(&dictionary.name) {
+            if self.claim_name(&dictionary.name) {
                 self.dictionaries.push(dictionary);
             }
         }
@@ -162,7 +167,7 @@ impl Section {
     pub fn get(&self, key: &str) -> Option<&str> {
         self.keys
             .iter()
-            .find(|(own, _)| own == key)
+            .find(|(name, _)| name == key)
             .map(|(_, value)| value.as_str())
             .filter(|value| !value.is_empty())
     }
@@ -177,7 +182,7 @@ pub fn sections(path: &Path) -> Result<Vec<Section>, FileError> {
     let text = String::from_utf8_lossy(&text);
     let mut sections: Vec<Section> = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
-        let at = |why: &str| FileError::new(path, number, why);
+        let invalid = |why: &str| FileError::new(path, number, why);
         let content = line.trim();
         if content.is_empty() || content.starts_with(['#', ';']) {
             continue;
@@ -195,7 +200,9 @@ pub fn sections(path: &Path) -> Result<Vec<Section>, FileError> {
             continue;
         }
 
-        let section = sections.last_mut().ok_or_else(|| at("key outside of a [section]"))?;
+        let section = sections
+            .last_mut()
+            .ok_or_else(|| invalid("key outside of a [section]"))?;
         if line.starts_with(char::is_whitespace)
             && let Some((_, value)) = section.keys.last_mut()
         {
@@ -206,7 +213,7 @@ pub fn sections(path: &Path) -> Result<Vec<Section>, FileError> {
 
         let (key, value) = content
             .split_once([':', '='])
-            .ok_or_else(|| at("this line is not of the form 'key: value'"))?;
+            .ok_or_else(|| invalid("this line is not of the form 'key: value'"))?;
         section
             .keys
             .push((key.trim().to_ascii_lowercase(), value.trim().to_string()));
@@ -220,9 +227,11 @@ fn dictionaries(path: &Path) -> Result<Vec<Dictionary>, FileError> {
     let text = text::read_lines(&bytes).map_err(|e| FileError::new(path, e.line(), &e))?;
     let text = String::from_utf8_lossy(&text);
     let mut found: Vec<Dictionary> = Vec::new();
+
+    // The name and the indentation of the group that further lines may continue.
     let mut group: Option<(String, usize)> = None;
     for (number, line) in (1..).zip(text.lines()) {
-        let at = |why: &str| FileError::new(path, number, why);
+        let invalid = |why: &str| FileError::new(path, number, why);
         let content = without_comment(line).trim_end();
         let indent = content.len() - content.trim_start().len();
         let content = content.trim_start();
@@ -230,15 +239,19 @@ fn dictionaries(path: &Path) -> Result<Vec<Dictionary>, FileError> {
             continue;
         }
         if content.starts_with('\t') || line.trim_start_matches(' ').starts_with('\t') {
-            return Err(at("YAML must not be indented with tabs"));
+            return Err(invalid("YAML must not be indented with tabs"));
         }
 
-        let item = content.strip_prefix("- ").or((content == "-").then_some(""));
-        let entry = key(content).filter(|_| item.is_none());
+        let item = if content == "-" {
+            Some("")
+        } else {
+            content.strip_prefix("- ")
+        };
+        let entry = if item.is_none() { key(content) } else { None };
         match (&mut group, entry) {
             // What follows a group with more indentation, or as a list, belongs to it.
-            (Some((name, own)), entry) if item.is_some() || (indent > *own && entry.is_none()) => {
-                let more = scalars(item.unwrap_or(content)).map_err(at)?;
+            (Some((name, group_indent)), entry) if item.is_some() || (indent > *group_indent && entry.is_none()) => {
+                let more = scalars(item.unwrap_or(content)).map_err(invalid)?;
                 if let Some(text) = found.last_mut().and_then(|source| source.groups.get_mut(name)) {
                     text.push(',');
                     text.push_str(&more);
@@ -253,11 +266,11 @@ fn dictionaries(path: &Path) -> Result<Vec<Dictionary>, FileError> {
                 });
             }
             (_, Some((name, value))) if indent > 0 => {
-                let source = found.last_mut().ok_or_else(|| at("group outside of a source"))?;
-                source.groups.insert(name.clone(), scalars(value).map_err(at)?);
+                let source = found.last_mut().ok_or_else(|| invalid("group outside of a source"))?;
+                source.groups.insert(name.clone(), scalars(value).map_err(invalid)?);
                 group = Some((name, indent));
             }
-            _ => return Err(at("expected a source, or a group with its hosts")),
+            _ => return Err(invalid("expected a source, or a group with its hosts")),
         }
     }
     Ok(found)
@@ -292,11 +305,14 @@ fn key(text: &str) -> Option<(String, &str)> {
             None => (text.strip_suffix(':')?, ""),
         },
     };
-    (rest.is_empty() || rest.starts_with(' ') || !text.starts_with(['\'', '"']))
-        .then(|| (name.trim().to_string(), rest.trim()))
+    let is_quoted = text.starts_with(['\'', '"']);
+    if is_quoted && !rest.is_empty() && !rest.starts_with(' ') {
+        return None;
+    }
+    Some((name.trim().to_string(), rest.trim()))
 }
 
-/// A text, in quotes or not, or a list of texts in brackets, with commas between them.
+/// Reads a YAML string, quoted or not, or a list of strings in brackets. The strings of a list are joined with commas.
 fn scalars(value: &str) -> Result<String, &'static str> {
     let value = value.trim();
     if let Some(inside) = value.strip_prefix('[') {

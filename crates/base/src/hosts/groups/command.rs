@@ -18,6 +18,9 @@ const MAX_ANSWER: usize = 16 << 20;
 /// Older files are removed from the cache when a new one is written.
 const MAX_CACHE_AGE: Duration = Duration::from_secs(8 * 24 * 3600);
 
+/// The exit status of getent(1) for a key that is not in the database.
+const GETENT_NOT_FOUND: i32 = 2;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Query<'a> {
     /// The hosts of one group.
@@ -36,7 +39,7 @@ pub(super) fn ask(
     config: &Path,
     cache: &Path,
 ) -> Result<Vec<u8>, ListError> {
-    let file = cache.join(key(source, query, line));
+    let file = cache.join(cache_key(source, query, line));
     if !source.cache.is_zero()
         && let Some(answer) = read_cache(cache, &file, source.cache)
     {
@@ -58,12 +61,12 @@ fn run(source: &CommandSource, query: Query<'_>, line: &str, config: &Path) -> R
     };
     let mut line = line.to_string();
     if let Some(dir) = &source.variables_in {
-        // The name of a group has no character that a shell reads in its own way, see `check_name`.
+        // The name of a group has no character that is special to the shell; see `check_name`.
         if let Query::Map(group) = query {
             line = line.replace("$GROUP", group);
         }
         line = line.replace("$SOURCE", &source.name);
-        // Others stay variables of the shell.
+        // A directory with special characters is not pasted in; the shell then takes $CFGDIR from the environment.
         let is_plain = |c: char| c.is_alphanumeric() || "/._-+@".contains(c);
         if let Some(dir) = dir.to_str().filter(|dir| dir.chars().all(is_plain)) {
             line = line.replace("$CFGDIR", dir);
@@ -109,7 +112,7 @@ fn run(source: &CommandSource, query: Query<'_>, line: &str, config: &Path) -> R
 }
 
 /// The file name in the cache. It depends on the command, so that an edited groups.conf takes effect at once.
-fn key(source: &CommandSource, query: Query<'_>, line: &str) -> String {
+fn cache_key(source: &CommandSource, query: Query<'_>, line: &str) -> String {
     let mut hash = blake3::Hasher::new();
     for part in [&source.name, line, &format!("{query:?}")] {
         hash.update(&(part.len() as u64).to_le_bytes());
@@ -118,8 +121,8 @@ fn key(source: &CommandSource, query: Query<'_>, line: &str) -> String {
     hash.finalize().to_hex().to_string()
 }
 
-/// Returns an answer younger than `most` that no other user can have written.
-fn read_cache(dir: &Path, file: &Path, most: Duration) -> Option<Vec<u8>> {
+/// Returns an answer younger than `max_age` that no other user can have written.
+fn read_cache(dir: &Path, file: &Path, max_age: Duration) -> Option<Vec<u8>> {
     if !is_private(dir) {
         return None;
     }
@@ -127,7 +130,7 @@ fn read_cache(dir: &Path, file: &Path, most: Duration) -> Option<Vec<u8>> {
     let open = OpenOptions::new().read(true).custom_flags(flags).open(file).ok()?;
     let meta = open.metadata().ok()?;
     let age = meta.modified().ok()?.elapsed().ok()?;
-    if !meta.is_file() || !owned(&meta) || age >= most {
+    if !meta.is_file() || !is_owner_only(&meta) || age >= max_age {
         return None;
     }
     let mut bytes = Vec::new();
@@ -150,18 +153,18 @@ fn write_cache(dir: &Path, file: &Path, answer: &[u8]) -> io::Result<()> {
 }
 
 fn is_private(dir: &Path) -> bool {
-    fs::symlink_metadata(dir).is_ok_and(|meta| meta.is_dir() && owned(&meta))
+    fs::symlink_metadata(dir).is_ok_and(|meta| meta.is_dir() && is_owner_only(&meta))
 }
 
 /// Owned by this user and accessible to nobody else.
-fn owned(meta: &fs::Metadata) -> bool {
+fn is_owner_only(meta: &fs::Metadata) -> bool {
     meta.uid() == nix::unistd::geteuid().as_raw() && meta.mode() & 0o077 == 0
 }
 
 /// The hosts of a netgroup: the first fields of its triples in the output of getent(1).
 pub(super) fn netgroup(name: &str) -> Result<Vec<u8>, ListError> {
-    let words = ["getent", "netgroup", "--", name];
-    let mut command = Command::new(Argv::Direct(words.iter().map(|&word| word.into()).collect()));
+    let words = ["getent", "netgroup", "--", name].map(Into::into);
+    let mut command = Command::new(Argv::Direct(words.to_vec()));
     command.search_path = true;
     command.timeout = Some(Duration::from_secs(30));
     command.errors_apart = true;
@@ -180,7 +183,9 @@ pub(super) fn netgroup(name: &str) -> Result<Vec<u8>, ListError> {
 
     match outcome {
         Err(error) => Err(ListError::new(format!("cannot run getent for netgroups: {error}"))),
-        Ok(outcome) if outcome.status == 2 => Err(ListError::new(format!("there is no netgroup '{name}'"))),
+        Ok(outcome) if outcome.status == GETENT_NOT_FOUND => {
+            Err(ListError::new(format!("there is no netgroup '{name}'")))
+        }
         Ok(outcome) if !outcome.success() => {
             let status = outcome.status;
             Err(ListError::new(format!(
@@ -191,6 +196,7 @@ pub(super) fn netgroup(name: &str) -> Result<Vec<u8>, ListError> {
     }
 }
 
+/// The hosts of the triples `(host,user,domain)`, one per line. An empty field matches every host, and `-` none.
 fn triples(name: &str, text: &[u8]) -> Result<Vec<u8>, ListError> {
     let text = String::from_utf8_lossy(text);
     let mut hosts = String::new();
@@ -213,9 +219,9 @@ fn triples(name: &str, text: &[u8]) -> Result<Vec<u8>, ListError> {
 
 /// The cache directory, beside the reports of this user.
 pub(super) fn cache_dir(paths: &crate::sys::Paths) -> PathBuf {
-    let elsewhere = paths.at("/") != Path::new("/");
+    let is_relocated = paths.at("/") != Path::new("/");
     match std::env::var_os("HOME") {
-        Some(home) if !elsewhere && !nix::unistd::geteuid().is_root() => PathBuf::from(home).join(".dsau/groups"),
+        Some(home) if !is_relocated && !nix::unistd::geteuid().is_root() => PathBuf::from(home).join(".dsau/groups"),
         _ => paths.at("/var/opt/dsau/fanout/groups"),
     }
 }

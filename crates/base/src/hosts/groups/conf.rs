@@ -72,8 +72,8 @@ pub(super) struct CommandSource {
     /// How long an answer is reused; zero: never.
     pub cache: Duration,
     pub timeout: Duration,
-    /// As ClusterShell does it: `$GROUP`, `$SOURCE` and `$CFGDIR` are replaced in the text of the command, which runs in this
-    /// directory.
+    /// Set only for a source of ClusterShell: the directory in which its commands run. `$GROUP`, `$SOURCE` and `$CFGDIR` are then
+    /// replaced in the text of a command.
     pub variables_in: Option<PathBuf>,
 }
 
@@ -112,23 +112,25 @@ struct Section {
 fn parse(path: &Path, bytes: &[u8]) -> Result<Conf, FileError> {
     let mut conf = Conf::default();
     let mut section: Option<Section> = None;
-    let mut default_at = 0;
+    let mut default_line = 0;
     let bytes = crate::text::read_lines(bytes).map_err(|e| FileError::new(path, e.line(), &e))?;
     for (index, line) in bytes.split(|&b| b == b'\n').enumerate() {
-        let at = |why: &str| FileError::new(path, index + 1, why);
-        let line = std::str::from_utf8(line).map_err(|_| at("not UTF-8 text"))?.trim();
+        let invalid = |why: &str| FileError::new(path, index + 1, why);
+        let line = std::str::from_utf8(line).map_err(|_| invalid("not UTF-8 text"))?.trim();
         if line.is_empty() || line.starts_with(['#', ';']) {
             continue;
         }
         if let Some(name) = line.strip_prefix('[') {
-            let name = name.strip_suffix(']').ok_or_else(|| at("'[' without ']'"))?.trim();
-            finish(path, section.take(), &mut conf)?;
-            check_name(name).map_err(|why| at(&why))?;
+            let name = name.strip_suffix(']').ok_or_else(|| invalid("'[' without ']'"))?.trim();
+            add_section(path, section.take(), &mut conf)?;
+            check_name(name).map_err(|why| invalid(&why))?;
             if BUILT_IN.contains(&name) {
-                return Err(at(&format!("the source '{name}' already exists; choose another name")));
+                return Err(invalid(&format!(
+                    "the source '{name}' already exists; choose another name"
+                )));
             }
             if conf.sources.iter().any(|source| source.name == name) {
-                return Err(at(&format!("the source '{name}' already exists")));
+                return Err(invalid(&format!("the source '{name}' already exists")));
             }
             section = Some(Section {
                 name: name.to_string(),
@@ -140,49 +142,54 @@ fn parse(path: &Path, bytes: &[u8]) -> Result<Conf, FileError> {
 
         let Some((key, value)) = line.split_once([':', '=']) else {
             let line = crate::text::visible(line.as_bytes());
-            return Err(at(&format!("'{line}' is not of the form 'key: value'")));
+            return Err(invalid(&format!("'{line}' is not of the form 'key: value'")));
         };
 
         let key = key.trim();
         let value = value.trim();
-        let section = section.as_mut().ok_or_else(|| at("key outside of a [section]"))?;
+        let section = section.as_mut().ok_or_else(|| invalid("key outside of a [section]"))?;
         let known: &[&str] = match section.name.to_ascii_lowercase().as_str() {
             "main" => &["default"],
             _ => &["map", "all", "list", "cache_time", "timeout"],
         };
         if !known.contains(&key) {
-            return Err(at(&format!(
+            return Err(invalid(&format!(
                 "unknown key '{}'; expected {}",
                 crate::text::visible(key.as_bytes()),
                 known.join(", ")
             )));
         }
 
-        if section.keys.iter().any(|(there, _)| there == key) {
-            return Err(at(&format!("'{key}' is set twice")));
+        if section.keys.iter().any(|(name, _)| name == key) {
+            return Err(invalid(&format!("'{key}' is set twice")));
         }
         if value.is_empty() {
-            return Err(at(&format!("'{key}' has no value")));
+            return Err(invalid(&format!("'{key}' has no value")));
         }
         if matches!(key, "cache_time" | "timeout") {
-            seconds(key, value).map_err(|why| at(&why))?;
+            seconds(key, value).map_err(|why| invalid(&why))?;
         }
         if key == "default" {
-            default_at = index + 1;
+            default_line = index + 1;
         }
         section.keys.push((key.to_string(), value.to_string()));
     }
 
-    finish(path, section, &mut conf)?;
+    add_section(path, section, &mut conf)?;
     if let Some(name) = &conf.default
         && !BUILT_IN.contains(&name.as_str())
         && !conf.sources.iter().any(|source| &source.name == name)
     {
-        return Err(FileError::new(path, default_at, format!("there is no source '{name}'")));
+        return Err(FileError::new(
+            path,
+            default_line,
+            format!("there is no source '{name}'"),
+        ));
     }
     Ok(conf)
 }
 
+/// Parses the value of `timeout:` or `cache_time:`. Only the latter may be 0.
 fn seconds(key: &str, value: &str) -> Result<Duration, String> {
     match value.parse::<u64>() {
         Ok(n) if n <= MAX_SECONDS && (n > 0 || key == "cache_time") => Ok(Duration::from_secs(n)),
@@ -192,9 +199,10 @@ fn seconds(key: &str, value: &str) -> Result<Duration, String> {
     }
 }
 
-fn finish(path: &Path, section: Option<Section>, conf: &mut Conf) -> Result<(), FileError> {
+/// Adds a section that has been read completely to `conf`.
+fn add_section(path: &Path, section: Option<Section>, conf: &mut Conf) -> Result<(), FileError> {
     let Some(section) = section else { return Ok(()) };
-    let at = |why: String| FileError::new(path, section.line, why);
+    let invalid = |why: String| FileError::new(path, section.line, why);
     let get = |name: &str| {
         section
             .keys
@@ -208,11 +216,11 @@ fn finish(path: &Path, section: Option<Section>, conf: &mut Conf) -> Result<(), 
     }
 
     let time = |key: &str, otherwise| match get(key) {
-        Some(value) => seconds(key, &value).map_err(&at),
+        Some(value) => seconds(key, &value).map_err(&invalid),
         None => Ok(otherwise),
     };
     conf.sources.push(CommandSource {
-        map: get("map").ok_or_else(|| at(format!("the source '{}' has no 'map:'", section.name)))?,
+        map: get("map").ok_or_else(|| invalid(format!("the source '{}' has no 'map:'", section.name)))?,
         all: get("all"),
         list: get("list"),
         cache: time("cache_time", DEFAULT_CACHE_TIME)?,

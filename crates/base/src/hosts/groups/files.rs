@@ -9,7 +9,7 @@ use super::{RESERVED, check_name};
 use crate::hosts::ListError;
 use crate::text::{self, FileError, read_file};
 
-/// Files in the directory.
+/// The limit for the number of group files.
 const MAX_FILES: usize = 1000;
 
 pub(super) struct Group {
@@ -19,14 +19,14 @@ pub(super) struct Group {
     /// The line of the name, counted from 1.
     line: usize,
     /// The error for a second definition. The group cannot be used then, as either may be meant.
-    again: Option<FileError>,
+    redefinition: Option<FileError>,
 }
 
 /// The groups in the files of a directory.
 #[derive(Default)]
 pub(super) struct GroupFiles {
     pub groups: BTreeMap<String, Group>,
-    /// Files and lines that cannot be read. The others count.
+    /// The files and lines that cannot be read. All others are still used.
     pub errors: Vec<FileError>,
 }
 
@@ -38,15 +38,17 @@ impl Group {
 
     /// Fails for a group that is defined twice.
     pub fn check(&self) -> Result<(), ListError> {
-        self.again.clone().map_or(Ok(()), |error| Err(ListError::new(error)))
+        self.redefinition
+            .clone()
+            .map_or(Ok(()), |error| Err(ListError::new(error)))
     }
 
     /// The host list, and its place for errors. Operators, brackets and expressions may span lines, so a list with them becomes
     /// a single line. Any other list gets empty lines before it, so that errors give the line in the file.
     pub fn list(&self) -> (Vec<u8>, String) {
         let closed = |line: &str| line.matches('[').count() == line.matches(']').count();
-        let split = !self.text.contains(['!', '&', '^', '/']) && self.text.lines().all(closed);
-        if self.text.contains('\n') && split {
+        let lines_stand_alone = !self.text.contains(['!', '&', '^', '/']) && self.text.lines().all(closed);
+        if self.text.contains('\n') && lines_stand_alone {
             let above = "\n".repeat(self.line - 1);
             ((above + &self.text).into_bytes(), self.file.display().to_string())
         } else {
@@ -103,7 +105,7 @@ impl GroupFiles {
         // Comments and empty lines since the last line of a group.
         let mut skipped = 0;
         for (number, line) in (1..).zip(bytes.split(|&b| b == b'\n')) {
-            let at = |why: String| FileError::new(file, number, why);
+            let invalid = |why: String| FileError::new(file, number, why);
             let line = line.split(|&b| b == b'#').next().unwrap_or_default();
             let line = text::blanks(line);
             if line.trim_ascii().is_empty() {
@@ -112,12 +114,12 @@ impl GroupFiles {
             }
 
             let above = std::mem::take(&mut skipped);
-            let begins = !line.starts_with(b" ") && !line.starts_with(b"\t");
-            let read = std::str::from_utf8(&line).map_err(|_| {
+            let begins_group = !line.starts_with(b" ") && !line.starts_with(b"\t");
+            let decoded = std::str::from_utf8(&line).map_err(|_| {
                 let hint = text::hint(&line).map_or(String::new(), |hint| format!(": {hint}"));
-                at(format!("a group is not UTF-8 text{hint}"))
+                invalid(format!("a group is not UTF-8 text{hint}"))
             });
-            let read = read.and_then(|line| match (&last, begins) {
+            let new_group = decoded.and_then(|line| match (&last, begins_group) {
                 (_, true) => self.begin(file, number, line).map(Some),
                 (LastLine::Group(name), false) => {
                     if let Some(group) = self.groups.get_mut(name) {
@@ -126,12 +128,12 @@ impl GroupFiles {
                     }
                     Ok(None)
                 }
-                // It belongs to a line that has been reported.
+                // This line continues one whose error has been reported.
                 (LastLine::Bad, false) => Ok(None),
-                (LastLine::None, false) => Err(at("a group must begin with its name, not with whitespace".into())),
+                (LastLine::None, false) => Err(invalid("a group must begin with its name, not with whitespace".into())),
             });
 
-            match read {
+            match new_group {
                 Ok(Some(name)) => last = LastLine::Group(name),
                 Ok(None) => {}
                 Err(error) => {
@@ -144,28 +146,28 @@ impl GroupFiles {
 
     /// Reads the first line of a group and gives its name.
     fn begin(&mut self, file: &Path, number: usize, line: &str) -> Result<String, FileError> {
-        let at = |why: String| FileError::new(file, number, why);
+        let invalid = |why: String| FileError::new(file, number, why);
         let Some((name, text)) = line.split_once(':') else {
             let shown = text::visible(line.trim().as_bytes());
-            return Err(at(format!("'{shown}' is not of the form 'name: hosts'")));
+            return Err(invalid(format!("'{shown}' is not of the form 'name: hosts'")));
         };
 
         let name = name.trim();
-        check_name(name).map_err(at)?;
+        check_name(name).map_err(invalid)?;
         if RESERVED.contains(&name) {
-            return Err(at(format!("'{name}' is a reserved name; choose another one")));
+            return Err(invalid(format!("'{name}' is a reserved name; choose another one")));
         }
         match self.groups.entry(name.to_string()) {
-            Entry::Occupied(mut there) => {
-                let why = format!("the group '{name}' is already defined at {}", there.get().place());
-                there.get_mut().again.get_or_insert(at(why));
+            Entry::Occupied(mut existing) => {
+                let why = format!("the group '{name}' is already defined at {}", existing.get().place());
+                existing.get_mut().redefinition.get_or_insert(invalid(why));
             }
             Entry::Vacant(place) => {
                 place.insert(Group {
                     text: text.trim().to_string(),
                     file: file.to_path_buf(),
                     line: number,
-                    again: None,
+                    redefinition: None,
                 });
             }
         }

@@ -35,13 +35,14 @@ pub struct Groups {
     conf: Option<Conf>,
     files: Option<BTreeMap<String, files::Group>>,
     cfrun: Option<Vec<u8>>,
+    /// The default source of this run; see [`Groups::prefer`].
     preferred: Option<String>,
-    /// Without groups of our own, those of ClusterShell are used.
-    with_clustershell: bool,
+    /// Whether the groups of ClusterShell may be used if there are none of hostlist(7).
+    allows_clustershell: bool,
     /// A groups.conf of ClusterShell to use instead of the installed one and of our groups.
     clustershell_file: Option<PathBuf>,
     /// Whether the groups of ClusterShell are in use.
-    of_clustershell: bool,
+    uses_clustershell: bool,
     warnings: Vec<String>,
 }
 
@@ -64,9 +65,9 @@ impl Groups {
             files: None,
             cfrun: None,
             preferred: None,
-            with_clustershell: false,
+            allows_clustershell: false,
             clustershell_file: None,
-            of_clustershell: false,
+            uses_clustershell: false,
             warnings: Vec::new(),
         }
     }
@@ -74,11 +75,12 @@ impl Groups {
     /// Uses the groups of ClusterShell if there are none of hostlist(7). `file`: always uses those of this groups.conf.
     #[must_use]
     pub fn or_clustershell(mut self, file: Option<PathBuf>) -> Self {
-        (self.with_clustershell, self.clustershell_file) = (true, file);
+        self.allows_clustershell = true;
+        self.clustershell_file = file;
         self
     }
 
-    /// What was left out since the last call, and why.
+    /// The warnings since the last call: files, lines and groups that were skipped, and why.
     pub fn take_warnings(&mut self) -> Vec<String> {
         std::mem::take(&mut self.warnings)
     }
@@ -86,14 +88,14 @@ impl Groups {
     /// The names of all sources, the default one first.
     pub fn sources(&mut self) -> Result<Vec<String>, ListError> {
         let default = self.default_source()?;
-        let own = self.conf()?.names().cloned().collect::<Vec<_>>();
-        let others: Vec<String> = BUILT_IN
-            .iter()
-            .filter(|_| !self.of_clustershell)
-            .map(|name| name.to_string())
-            .chain(own)
-            .filter(|name| *name != default)
-            .collect();
+        let configured = self.conf()?.names().cloned().collect::<Vec<_>>();
+        let mut others = if self.uses_clustershell {
+            Vec::new()
+        } else {
+            BUILT_IN.map(String::from).to_vec()
+        };
+        others.extend(configured);
+        others.retain(|name| *name != default);
         Ok([vec![default], others].concat())
     }
 
@@ -113,65 +115,68 @@ impl Groups {
 
     /// Replaces the default source for this run.
     pub fn prefer(&mut self, source: &str) -> Result<(), ListError> {
-        self.preferred = Some(self.known(Some(source))?);
+        self.preferred = Some(self.known_source(Some(source))?);
         Ok(())
     }
 
     /// The names of all groups of a source, sorted.
     pub fn names(&mut self, source: Option<&str>) -> Result<Vec<String>, ListError> {
-        let source = self.known(source)?;
+        let source = self.known_source(source)?;
         let mut names: Vec<String> = match self.source(&source)? {
             Source::Files => self.files()?.keys().cloned().collect(),
             Source::Cfrun => vec!["all".into()],
             Source::Cluster => CLUSTER.iter().map(|name| name.to_string()).collect(),
             Source::Net => return Err(ListError::new("netgroups cannot be listed, only looked up by name")),
             Source::Dictionary(source) => source.groups.into_keys().collect(),
-            Source::Command(source) => {
-                let line = source.list.clone().ok_or_else(|| {
-                    ListError::new(format!(
-                        "the source '{}' has no command that lists its groups",
-                        source.name
-                    ))
-                })?;
-                let answer = self.ask(&source, Query::List, &line)?;
-                let text = String::from_utf8(answer).map_err(|_| {
-                    ListError::new(format!("the output of source '{}' is not valid UTF-8", source.name))
-                })?;
-                let mut names = Vec::new();
-
-                for word in text.split_whitespace() {
-                    // A command may print its groups folded: `rack[1-3]`.
-                    let found = range::group_names(word).and_then(|found| {
-                        found.iter().try_for_each(|name| check_name(name))?;
-                        Ok(found)
-                    });
-                    match found {
-                        Ok(found) => names.extend(found),
-                        // Such as the name of a job. It does not keep the others from being used.
-                        Err(why) => self
-                            .warnings
-                            .push(format!("the source '{}' lists an invalid group: {why}", source.name)),
-                    }
-                }
-                names
-            }
+            Source::Command(source) => self.listed_names(&source)?,
         };
         names.sort_by(|a, b| super::natural(a.as_bytes(), b.as_bytes()));
         names.dedup();
         Ok(names)
     }
 
+    /// The groups that the `list:` command of a source prints.
+    fn listed_names(&mut self, source: &CommandSource) -> Result<Vec<String>, ListError> {
+        let line = source.list.as_ref().ok_or_else(|| {
+            ListError::new(format!(
+                "the source '{}' has no command that lists its groups",
+                source.name
+            ))
+        })?;
+        let answer = self.ask(source, Query::List, line)?;
+        let text = String::from_utf8(answer)
+            .map_err(|_| ListError::new(format!("the output of source '{}' is not valid UTF-8", source.name)))?;
+
+        let mut names = Vec::new();
+        for word in text.split_whitespace() {
+            // A command may print its groups folded: `rack[1-3]`.
+            let found = range::group_names(word).and_then(|found| {
+                found.iter().try_for_each(|name| check_name(name))?;
+                Ok(found)
+            });
+            match found {
+                Ok(found) => names.extend(found),
+                // An invalid name, such as that of a job, does not keep the others from being used.
+                Err(why) => self
+                    .warnings
+                    .push(format!("the source '{}' lists an invalid group: {why}", source.name)),
+            }
+        }
+        Ok(names)
+    }
+
     /// The content of a group.
     pub fn group(&mut self, group: GroupName<'_>) -> Result<GroupText, ListError> {
         let name = group.name;
+        // This sets `uses_clustershell`.
         self.conf()?;
         let (source, name) = match (group.source, name) {
-            (Some(source), _) => (self.known(Some(source))?, name),
-            (None, _) if self.of_clustershell => (self.known(group.within)?, name),
+            (Some(source), _) => (self.known_source(Some(source))?, name),
+            (None, _) if self.uses_clustershell => (self.known_source(group.within)?, name),
             (None, "cluster") => ("cluster".to_string(), "all"),
             (None, "up" | "down") => ("cluster".to_string(), name),
             (None, "cfrun") => ("cfrun".to_string(), "all"),
-            (None, _) => (self.known(group.within)?, name),
+            (None, _) => (self.known_source(group.within)?, name),
         };
         let missing = || ListError::new(format!("there is no group '{name}' in the source '{source}'"));
         let found = self.source(&source)?;
@@ -233,7 +238,7 @@ impl Groups {
     /// default source are the cluster members.
     pub fn all(&mut self, source: Option<&str>) -> Result<Option<GroupText>, ListError> {
         let named = source.is_some();
-        let source = self.known(source)?;
+        let source = self.known_source(source)?;
         let group = |name| GroupName {
             source: Some(&source),
             within: None,
@@ -263,7 +268,8 @@ impl Groups {
         }
     }
 
-    fn known(&mut self, source: Option<&str>) -> Result<String, ListError> {
+    /// Checks that a source exists, and returns its name. `None` stands for the default source.
+    fn known_source(&mut self, source: Option<&str>) -> Result<String, ListError> {
         let Some(source) = source else {
             return self.default_source();
         };
@@ -281,16 +287,18 @@ impl Groups {
         ListError::new(format!("there is no group '@{name}' in {}/*.groups", dir.display()))
     }
 
+    /// The configuration, which is read at the first call. That call also decides whether the groups of ClusterShell are used.
     fn conf(&mut self) -> Result<&Conf, ListError> {
         if self.conf.is_none() {
             let mut conf = conf::read(&self.paths.at("/etc/dsau/groups.conf")).map_err(ListError::new)?;
             let file = self.clustershell_file.clone();
-            let none_here = file.is_some() || conf == Conf::default() && self.files()?.is_empty();
-            if self.with_clustershell
-                && none_here
+            let prefers_clustershell = file.is_some() || (conf == Conf::default() && self.files()?.is_empty());
+            if self.allows_clustershell
+                && prefers_clustershell
                 && let Some(theirs) = clustershell::read(&self.paths, file.as_deref()).map_err(ListError::new)?
             {
-                (conf, self.of_clustershell) = (theirs, true);
+                conf = theirs;
+                self.uses_clustershell = true;
             }
             self.conf = Some(conf);
         }

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use super::{Expander, Selection, as_seen};
+use super::{Expander, Selection, without_look_alikes};
 use crate::hosts::error::ListError;
 use crate::hosts::host::Host;
 use crate::hosts::matcher::Matcher;
@@ -33,7 +33,7 @@ impl HostFilter {
         let mut expander = Expander::new(sources);
         expander.adding = false;
         let mut filter = HostFilter::default();
-        let text = &*as_seen(text)?;
+        let text = &*without_look_alikes(text)?;
         let tokens = expander.tokens(text)?;
         if tokens.iter().all(|token| token.operator == b',' && !token.excluded) {
             for token in tokens {
@@ -51,7 +51,9 @@ impl HostFilter {
 
     /// Adds an operand; with `word` it is reported if it removes no host.
     pub(super) fn push(&mut self, word: Option<String>, operand: Operand) {
-        self.words.extend(word.map(|word| (word, operand.clone())));
+        if let Some(word) = word {
+            self.words.push((word, operand.clone()));
+        }
         match operand {
             Operand::Hosts(hosts) => self.set.add(&hosts),
             Operand::Pattern(matcher) => self.matchers.push(matcher),
@@ -87,6 +89,8 @@ impl HostFilter {
 
         let as_written = sources.names_as_written();
         let mut removed = self.named_in(set);
+
+        // The hosts that the filter names in another spelling, such as `web1` for `web1.example.com`.
         let mut respelled = HostSet::new();
         if !as_written {
             respelled = spelling::named_otherwise(set, &self.set, sources);
@@ -101,30 +105,33 @@ impl HostFilter {
             removed.add(&matching.cloned().collect());
         }
 
+        // Report on each word. Hosts are compared by their short names, which all spellings share.
         let label = |host: &Host| normalized_host_name(HostName::new(&host.name).short_in_list()).into_owned();
         let labels = |set: &HostSet| set.iter().map(label).collect::<HashSet<String>>();
-        // With one word the hosts of a large range need not be listed.
-        let alone = self.words.len() == 1 && self.matchers.is_empty();
-        let removed_labels = if alone { HashSet::new() } else { labels(&removed) };
+        // With only one word, all removed hosts are due to it, so a large range need not be expanded.
+        let is_only_word = self.words.len() == 1 && self.matchers.is_empty();
+        let removed_labels = if is_only_word { HashSet::new() } else { labels(&removed) };
         let respelled_labels = labels(&respelled);
         for (word, operand) in &self.words {
-            let effective = match operand {
-                Operand::Pattern(matcher) => removed.iter().any(|host| matches(matcher, host)),
-                Operand::Hosts(hosts) if hosts.is_empty() => true,
-                Operand::Hosts(_) if alone => !removed.is_empty(),
-                Operand::Hosts(hosts) => hosts.iter().any(|host| removed_labels.contains(&label(host))),
+            let removes_nothing = match operand {
+                Operand::Pattern(matcher) => !removed.iter().any(|host| matches(matcher, host)),
+                // An empty group is not worth a note.
+                Operand::Hosts(hosts) if hosts.is_empty() => false,
+                Operand::Hosts(_) if is_only_word => removed.is_empty(),
+                Operand::Hosts(hosts) => !hosts.iter().any(|host| removed_labels.contains(&label(host))),
             };
             match operand {
-                _ if !effective => sources.note(ListNote::RemovesNothing(word.clone())),
+                _ if removes_nothing => sources.note(ListNote::RemovesNothing(word.clone())),
                 Operand::Hosts(hosts) if !respelled.is_empty() && !respelled_labels.is_disjoint(&labels(hosts)) => {
-                    let own = labels(hosts);
-                    let hosts = respelled.iter().filter(|host| own.contains(&label(host)));
+                    let word_labels = labels(hosts);
+                    let hosts = respelled.iter().filter(|host| word_labels.contains(&label(host)));
                     sources.note(ListNote::OtherSpelling(word.clone(), hosts.cloned().collect()));
                 }
                 _ => {}
             }
         }
 
+        // The second difference is needed only if `removed` can have hosts that `self.set` lacks.
         set.minus(&self.set);
         if set.has_logins() || !respelled.is_empty() || !self.matchers.is_empty() {
             set.minus(&removed);
