@@ -7,7 +7,7 @@ use nix::unistd::{User, getuid};
 
 use super::Paths;
 
-/// The accounts for processes that read the bytes of strangers. The first that exists is used.
+/// The accounts for processes that parse untrusted input. The first that exists is used.
 pub const UNPRIVILEGED_USERS: &[&str] = &["dsau", "nobody"];
 
 pub const LOGIN_DEFS: &str = "/etc/login.defs";
@@ -25,6 +25,7 @@ pub fn setting(paths: &Paths, file: &str, name: &str) -> Option<String> {
 
 /// The person who runs this program, also behind sudo(8) and su(1).
 pub fn caller() -> String {
+    // A process without a login has the ID -1.
     let login = fs::read_to_string("/proc/self/loginuid")
         .ok()
         .and_then(|uid| uid.trim().parse().ok())
@@ -38,7 +39,7 @@ pub fn caller() -> String {
     user.map_or_else(|| uid.to_string(), |user| user.name)
 }
 
-/// The IDs that this machine gives to persons. The effective user stands for root.
+/// The IDs that this machine gives to persons. The effective user of this process is treated like root, and is not among them.
 pub struct PersonalIds {
     first_user: u32,
     first_group: u32,

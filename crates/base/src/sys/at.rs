@@ -19,6 +19,7 @@ use nix::unistd::{self, Gid, Uid, UnlinkatFlags};
 
 pub use meta::Meta;
 
+/// Converts nanoseconds since the epoch.
 fn timespec(nano: i128) -> TimeSpec {
     let seconds = nano.div_euclid(1_000_000_000);
     let rest = nano.rem_euclid(1_000_000_000);
@@ -29,7 +30,7 @@ fn os(name: &BStr) -> &OsStr {
     OsStr::from_bytes(name.as_bytes())
 }
 
-/// One component: not empty, not `.` or `..`, without a slash.
+/// Checks that a name is a single component: not empty, not `.` or `..`, without a slash or NUL.
 fn component(name: &BStr) -> io::Result<&OsStr> {
     if name.is_empty() || name == "." || name == ".." || name.contains(&b'/') || name.contains(&0) {
         return Err(io::Error::new(
@@ -50,16 +51,16 @@ impl AsFd for Dir {
     }
 }
 
-/// Links that lead to links are followed this far, as the kernel does.
+/// The most symbolic links that one path may lead through, as in the kernel.
 const MAX_LINKS: usize = 40;
 
-/// A directory on the way: it need not be readable.
+/// The flags for a directory that is only passed through, and so need not be readable.
 const STEP_FLAGS: OFlag = OFlag::O_PATH
     .union(OFlag::O_DIRECTORY)
     .union(OFlag::O_NOFOLLOW)
     .union(OFlag::O_CLOEXEC);
 
-/// Resolves a path one component at a time, for [`Dir::open`].
+/// Resolves a path one component at a time, under the rule of [`Dir::open`]. `links` counts the links followed so far.
 fn follow(from: OwnedFd, path: &[u8], links: &mut usize) -> io::Result<Dir> {
     let mut dir = match path.first() {
         Some(b'/') => fcntl::open("/", STEP_FLAGS, Mode::empty())?,
@@ -77,10 +78,11 @@ fn follow(from: OwnedFd, path: &[u8], links: &mut usize) -> io::Result<Dir> {
             return Err(errno.into());
         }
 
+        // The component is not a directory, but it may be a link to one.
         let here = Dir(dir);
         let link = here.object(part.as_bstr())?;
-        let maker = link.meta()?;
-        if !maker.is_link() {
+        let link_meta = link.meta()?;
+        if !link_meta.is_link() {
             return Err(errno.into());
         }
         *links += 1;
@@ -88,17 +90,18 @@ fn follow(from: OwnedFd, path: &[u8], links: &mut usize) -> io::Result<Dir> {
             return Err(Errno::ELOOP.into());
         }
 
-        // By the descriptor: the name may mean another link by now.
+        // The link is read through its descriptor, because its name may have been given to another link meanwhile.
         let target = fcntl::readlinkat(&link.0, "")?;
         let inner = follow(here.0, target.as_bytes(), links)?;
-        let ours = unistd::geteuid().as_raw();
-        if maker.uid() != 0 && maker.uid() != ours && maker.uid() != inner.self_meta()?.uid() {
+        let own_uid = unistd::geteuid().as_raw();
+        let is_trusted = link_meta.uid() == 0 || link_meta.uid() == own_uid;
+        if !is_trusted && link_meta.uid() != inner.self_meta()?.uid() {
             return Err(io::Error::new(
                 io::ErrorKind::PermissionDenied,
                 format!(
                     "the link '{}' belongs to user {} and points to another user's file; refusing to follow it",
                     part.as_bstr(),
-                    maker.uid()
+                    link_meta.uid()
                 ),
             ));
         }
@@ -120,17 +123,14 @@ impl Dir {
             .resolve(ResolveFlag::RESOLVE_NO_SYMLINKS);
         match fcntl::openat2(fcntl::AT_FDCWD, path, how) {
             Ok(fd) => Ok(Dir(fd)),
+            // The path has a link, or openat2(2) is not available.
             Err(Errno::ELOOP | Errno::ENOSYS | Errno::EPERM) => {
                 let bytes = path.as_os_str().as_bytes();
                 if bytes.is_empty() {
                     return Err(Errno::ENOENT.into());
                 }
-                follow(
-                    fcntl::openat(fcntl::AT_FDCWD, ".", STEP_FLAGS, Mode::empty())?,
-                    bytes,
-                    &mut 0,
-                )?
-                .readable()
+                let working_dir = fcntl::openat(fcntl::AT_FDCWD, ".", STEP_FLAGS, Mode::empty())?;
+                follow(working_dir, bytes, &mut 0)?.readable()
             }
             Err(errno) => Err(errno.into()),
         }
@@ -153,7 +153,7 @@ impl Dir {
         PathBuf::from(format!("/proc/{}/fd/{}", std::process::id(), self.0.as_raw_fd()))
     }
 
-    /// For changes of mode and owner.
+    /// This directory as an [`Object`], for changes of mode and owner.
     pub fn as_object(&self) -> io::Result<Object> {
         Ok(Object(self.0.try_clone()?))
     }
@@ -184,8 +184,8 @@ impl Dir {
             return Ok(false);
         }
         let here = self.self_meta()?;
-        let others = here.mode() & 0o022 != 0;
-        Ok(others || (here.uid() != 0 && here.uid() != meta.uid()))
+        let is_writable_by_others = here.mode() & 0o022 != 0;
+        Ok(is_writable_by_others || (here.uid() != 0 && here.uid() != meta.uid()))
     }
 
     /// Duplicates the descriptor.
@@ -234,11 +234,7 @@ impl Dir {
     pub fn read(&self, name: &BStr) -> io::Result<File> {
         let flags = OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC | OFlag::O_NOCTTY;
         let fd = fcntl::openat(&self.0, component(name)?, flags, Mode::empty())?;
-        if Meta(stat::fstat(&fd)?).is_file() {
-            Ok(File::from(fd))
-        } else {
-            Err(io::Error::new(io::ErrorKind::InvalidInput, "not a plain file"))
-        }
+        plain_file(fd)
     }
 
     /// Makes a new plain file for writing and reading; it must not exist.
@@ -252,14 +248,10 @@ impl Dir {
     pub fn open_or_create(&self, name: &BStr, mode: u32) -> io::Result<File> {
         let flags = OFlag::O_RDWR | OFlag::O_CREAT | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
         let fd = fcntl::openat(&self.0, component(name)?, flags, Mode::from_bits_truncate(mode))?;
-        if Meta(stat::fstat(&fd)?).is_file() {
-            Ok(File::from(fd))
-        } else {
-            Err(io::Error::new(io::ErrorKind::InvalidInput, "not a plain file"))
-        }
+        plain_file(fd)
     }
 
-    /// What an object in this directory is; a link is not followed.
+    /// The metadata of an object in this directory; a link is not followed.
     pub fn meta(&self, name: &BStr) -> io::Result<Meta> {
         Ok(Meta(stat::fstatat(
             &self.0,
@@ -268,7 +260,7 @@ impl Dir {
         )?))
     }
 
-    /// As [`Dir::meta`], `None` where nothing is.
+    /// As [`Dir::meta`], but `None` if there is no such object.
     pub fn look(&self, name: &BStr) -> io::Result<Option<Meta>> {
         match self.meta(name) {
             Ok(meta) => Ok(Some(meta)),
@@ -277,7 +269,7 @@ impl Dir {
         }
     }
 
-    /// What a link in this directory finally leads to; `None` where it leads nowhere.
+    /// As [`Dir::look`], but links are followed. A broken link gives `None`.
     pub fn look_through(&self, name: &BStr) -> io::Result<Option<Meta>> {
         match stat::fstatat(&self.0, component(name)?, AtFlags::empty()) {
             Ok(found) => Ok(Some(Meta(found))),
@@ -286,7 +278,7 @@ impl Dir {
         }
     }
 
-    /// What this directory itself is.
+    /// The metadata of this directory itself.
     pub fn self_meta(&self) -> io::Result<Meta> {
         Ok(Meta(stat::fstat(&self.0)?))
     }
@@ -296,7 +288,7 @@ impl Dir {
         Ok(fcntl::readlinkat(&self.0, component(name)?)?.into_vec().into())
     }
 
-    /// The names in this directory, sorted by bytes, without `.` and `..`. Not found: it was removed meanwhile.
+    /// The names in this directory, sorted by bytes, without `.` and `..`. Fails with `NotFound` if the directory has been removed.
     pub fn names(&self) -> io::Result<Vec<BString>> {
         // A descriptor of its own: reading moves its offset, and a duplicate would share it.
         let fd = fcntl::openat(&self.0, ".", DIR_FLAGS, Mode::empty())?;
@@ -397,9 +389,7 @@ impl Dir {
             Err(errno) => Err(errno.into()),
         }
     }
-}
 
-impl Dir {
     /// syncfs(2) on the file system of this directory.
     pub fn sync_file_system(&self) -> io::Result<()> {
         Ok(unistd::syncfs(&self.0)?)
@@ -424,7 +414,7 @@ pub enum Node {
 pub struct Object(OwnedFd);
 
 impl Object {
-    /// What it is.
+    /// The metadata of the object.
     pub fn meta(&self) -> io::Result<Meta> {
         Ok(Meta(stat::fstat(&self.0)?))
     }
@@ -463,7 +453,11 @@ impl Object {
 /// Opens a plain file by path for reading, links followed. Pipes and devices are refused; nothing blocks.
 pub fn open_plain(path: &Path) -> io::Result<File> {
     let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC | OFlag::O_NOCTTY;
-    let fd = fcntl::open(path, flags, Mode::empty())?;
+    plain_file(fcntl::open(path, flags, Mode::empty())?)
+}
+
+/// Refuses a descriptor of anything but a plain file.
+fn plain_file(fd: OwnedFd) -> io::Result<File> {
     if Meta(stat::fstat(&fd)?).is_file() {
         Ok(File::from(fd))
     } else {
@@ -471,7 +465,7 @@ pub fn open_plain(path: &Path) -> io::Result<File> {
     }
 }
 
-/// What an open file is.
+/// The metadata of an open file.
 pub fn file_meta(file: &File) -> io::Result<Meta> {
     Ok(Meta(stat::fstat(file)?))
 }
@@ -491,8 +485,8 @@ pub fn file_times(file: &File, atime: i128, mtime: i128) -> io::Result<()> {
     Ok(stat::futimens(file, &timespec(atime), &timespec(mtime))?)
 }
 
-/// Reading an open file no longer changes its access time. Only root and the owner may ask for that; for others nothing
-/// changes.
+/// Keeps reads of an open file from changing its access time. Only root and the owner may ask for that; for others the call has no
+/// effect.
 pub fn keep_access_time(file: &File) {
     let flags = fcntl::fcntl(file, fcntl::FcntlArg::F_GETFL).unwrap_or_default();
     let flags = OFlag::from_bits_truncate(flags) | OFlag::O_NOATIME;

@@ -25,7 +25,7 @@ pub fn code(status: ExitStatus) -> i32 {
     status.code().unwrap_or_else(after_signal)
 }
 
-/// `None`: it still runs after the limit.
+/// Waits for a child to end. Returns `None` if it still runs after the limit.
 pub fn wait(child: &mut Child, limit: Duration) -> io::Result<Option<ExitStatus>> {
     wait_while(child, limit, || true)
 }
@@ -48,6 +48,7 @@ pub fn wait_or_kill(child: &mut Child, limit: Duration) -> io::Result<ExitStatus
     finish(child, limit, Duration::ZERO)
 }
 
+/// As [`wait_or_kill`], when the time `used` of the limit has passed already.
 fn finish(child: &mut Child, limit: Duration, used: Duration) -> io::Result<ExitStatus> {
     if let Some(status) = wait(child, limit.saturating_sub(used))? {
         return Ok(status);
@@ -94,7 +95,8 @@ pub fn communicate(mut child: Child, input: &[u8], limit: Duration, max_output: 
     Ok(Output { status, stdout, stderr })
 }
 
-/// Returns when all pipes have ended, or at the limit.
+/// Writes the input and collects standard output and error, until all pipes have ended or the limit has passed. No pipe blocks, so that
+/// a child that writes before it has read its input causes no deadlock.
 fn exchange(child: &mut Child, mut input: &[u8], limit: Duration, max_output: usize) -> io::Result<[Vec<u8>; 2]> {
     let open = |pipe: OwnedFd| fcntl(&pipe, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).map(|_| File::from(pipe));
     let mut writer = child.stdin.take().map(|pipe| open(pipe.into())).transpose()?;
@@ -108,13 +110,13 @@ fn exchange(child: &mut Child, mut input: &[u8], limit: Duration, max_output: us
     let mut buffer = vec![0; 1 << 16];
 
     loop {
-        match writer
-            .as_mut()
-            .filter(|_| !input.is_empty())
-            .map(|pipe| pipe.write(input))
-        {
-            Some(Ok(length)) => input = &input[length..],
-            Some(Err(error)) if is_temporary(&error) => {}
+        // The input is closed as soon as it is written completely, or refused.
+        match &mut writer {
+            Some(pipe) if !input.is_empty() => match pipe.write(input) {
+                Ok(length) => input = &input[length..],
+                Err(error) if is_temporary(&error) => {}
+                Err(_) => writer = None,
+            },
             _ => writer = None,
         }
 
@@ -127,7 +129,9 @@ fn exchange(child: &mut Child, mut input: &[u8], limit: Duration, max_output: us
             }
         }
 
-        writer = writer.filter(|_| !input.is_empty());
+        if input.is_empty() {
+            writer = None;
+        }
         let mut pipes: Vec<PollFd<'_>> = writer
             .iter()
             .map(|pipe| (pipe, PollFlags::POLLOUT))
@@ -139,7 +143,7 @@ fn exchange(child: &mut Child, mut input: &[u8], limit: Duration, max_output: us
             return Ok(output);
         }
         if left.is_zero() {
-            // With the pipes still open, so that a SIGPIPE cannot pass for an exit in time.
+            // The child is killed while the pipes are still open, so that a SIGPIPE cannot pass for an exit in time.
             return finish(child, limit, limit).map(|_| output);
         }
 

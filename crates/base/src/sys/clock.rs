@@ -57,9 +57,11 @@ fn read(clock: ClockId) -> i128 {
 /// A reading of the system clock and of the time since boot, which nobody can set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Moment {
+    /// The ID of the current boot.
     boot: [u8; BOOT],
+    /// Nanoseconds since the epoch.
     real: i128,
-    /// Since boot, including suspend.
+    /// Nanoseconds since boot, including suspend.
     up: i128,
 }
 
@@ -90,6 +92,7 @@ impl Moment {
     /// reboot only the system clock itself can tell.
     pub fn follows(&self, earlier: &Moment) -> bool {
         if self.boot == earlier.boot {
+            // `real - up` is the time of the boot, which moves when the clock is set.
             self.up >= earlier.up && self.real - self.up >= earlier.real - earlier.up - SLACK
         } else {
             self.real >= earlier.real

@@ -1,4 +1,4 @@
-//! A sandbox for a process that reads the bytes of strangers. Three layers, each of which alone keeps it from files: an
+//! A sandbox for a process that parses untrusted input. It has three layers, each of which alone keeps it from files: an
 //! unprivileged user, Landlock without any grant, and a seccomp filter.
 
 #![allow(unsafe_code)] // Landlock has no wrapper in the C library
@@ -37,9 +37,9 @@ pub fn close_others() -> io::Result<()> {
 
 /// Ignores these signals.
 pub fn ignore(signals: &[Signal]) -> io::Result<()> {
-    for one in signals {
+    for ignored in signals {
         // SAFETY: no handler is set.
-        unsafe { signal(*one, SigHandler::SigIgn) }?;
+        unsafe { signal(*ignored, SigHandler::SigIgn) }?;
     }
     Ok(())
 }
@@ -63,7 +63,7 @@ pub fn confine(uid: u32, gid: u32) -> io::Result<Vec<MissingLayer>> {
     setrlimit(Resource::RLIMIT_CORE, 0, 0)?;
     setrlimit(Resource::RLIMIT_FSIZE, 0, 0)?;
     assume(Some(uid), Some(gid), None, Some(std::path::Path::new("/")))?;
-    // Later than the change of user, which resets both.
+    // These two follow the change of user, which would reset them.
     set_dumpable(false)?;
     set_pdeathsig(Signal::SIGKILL)?;
     set_no_new_privs()?;
@@ -74,7 +74,7 @@ pub fn confine(uid: u32, gid: u32) -> io::Result<Vec<MissingLayer>> {
     Ok(layers.into_iter().filter_map(Result::err).collect())
 }
 
-fn answer(value: libc::c_long) -> io::Result<libc::c_long> {
+fn syscall_result(value: libc::c_long) -> io::Result<libc::c_long> {
     match value {
         -1 => Err(io::Error::last_os_error()),
         value => Ok(value),
@@ -83,25 +83,27 @@ fn answer(value: libc::c_long) -> io::Result<libc::c_long> {
 
 /// `struct landlock_ruleset_attr`: the accesses that are denied unless a rule grants them.
 #[repr(C)]
-struct Handled {
+struct RulesetAttr {
     files: u64,
     net: u64,
     scoped: u64,
 }
 
-impl Handled {
-    /// Everything that a version of the Landlock ABI can deny.
+impl RulesetAttr {
+    /// Everything that a version of the Landlock ABI can deny, and the bytes of the structure that this version knows.
     fn all(version: libc::c_long) -> (Self, usize) {
-        let rights = match version {
+        // Each right is a bit; see landlock(7). Version 4 adds TCP bind and connect, and version 6 the scopes of abstract sockets and
+        // signals.
+        let file_rights = match version {
             1 => 13,
             2 => 14,
             3 | 4 => 15,
             _ => 16,
         };
-        let handled = Handled {
-            files: (1 << rights) - 1,
-            net: if version >= 4 { 3 } else { 0 },
-            scoped: if version >= 6 { 3 } else { 0 },
+        let handled = RulesetAttr {
+            files: (1 << file_rights) - 1,
+            net: if version >= 4 { 0b11 } else { 0 },
+            scoped: if version >= 6 { 0b11 } else { 0 },
         };
 
         let size = match version {
@@ -116,20 +118,21 @@ impl Handled {
 /// Denies opening, making, removing, running and renaming files, binding and connecting TCP ports, and signals to processes
 /// outside, as far as the kernel's Landlock ABI goes. Open descriptors stay usable.
 pub fn landlock() -> io::Result<()> {
-    // SAFETY: with these arguments only the version is asked for.
-    let version = answer(unsafe {
+    // SAFETY: the flag 1 is LANDLOCK_CREATE_RULESET_VERSION, which only asks for the version.
+    let version = syscall_result(unsafe {
         libc::syscall(
             libc::SYS_landlock_create_ruleset,
-            std::ptr::null::<Handled>(),
+            std::ptr::null::<RulesetAttr>(),
             0_usize,
             1_u32,
         )
     })?;
-    let (handled, size) = Handled::all(version);
+    let (handled, size) = RulesetAttr::all(version);
     // SAFETY: `handled` lives through the call and is at least `size` bytes long.
-    let ruleset = answer(unsafe { libc::syscall(libc::SYS_landlock_create_ruleset, &raw const handled, size, 0_u32) })?;
+    let ruleset =
+        syscall_result(unsafe { libc::syscall(libc::SYS_landlock_create_ruleset, &raw const handled, size, 0_u32) })?;
     // SAFETY: the descriptor was just made; nobody else knows of it.
-    let done = answer(unsafe { libc::syscall(libc::SYS_landlock_restrict_self, ruleset, 0_u32) });
+    let done = syscall_result(unsafe { libc::syscall(libc::SYS_landlock_restrict_self, ruleset, 0_u32) });
     // SAFETY: as above.
     unsafe { libc::syscall(libc::SYS_close, ruleset) };
     done.map(|_| ())
@@ -195,12 +198,14 @@ type Rules = BTreeMap<i64, Vec<SeccompRule>>;
 pub fn filter() -> io::Result<()> {
     let rules = rules().map_err(io::Error::other)?;
     let refused = SeccompAction::Errno(libc::EPERM.unsigned_abs());
-    let known = compile(rules, refused, SeccompAction::Allow)?;
-    // The C library falls back to clone when clone3 does not exist. A filter cannot see the flags of clone3.
-    let old = Rules::from([(libc::SYS_clone3, Vec::new())]);
-    let none = SeccompAction::Errno(libc::ENOSYS.unsigned_abs());
-    let old = compile(old, SeccompAction::Allow, none)?;
-    for program in [old, known] {
+    let allow_list = compile(rules, refused, SeccompAction::Allow)?;
+
+    // A filter cannot see the flags of clone3. The C library falls back to clone if clone3 does not seem to exist.
+    let clone3 = Rules::from([(libc::SYS_clone3, Vec::new())]);
+    let missing = SeccompAction::Errno(libc::ENOSYS.unsigned_abs());
+    let hide_clone3 = compile(clone3, SeccompAction::Allow, missing)?;
+
+    for program in [hide_clone3, allow_list] {
         seccompiler::apply_filter_all_threads(&program).map_err(io::Error::other)?;
     }
     Ok(())
@@ -212,15 +217,18 @@ fn compile(rules: Rules, otherwise: SeccompAction, action: SeccompAction) -> io:
     filter.try_into().map_err(io::Error::other)
 }
 
+/// The allowed calls. A call without rules is allowed with any arguments.
 fn rules() -> Result<Rules, seccompiler::BackendError> {
     let mut rules: Rules = CALLS.iter().map(|call| (*call, Vec::new())).collect();
-    let mut some = |call: libc::c_long, argument: u8, op: &dyn Fn(u64) -> SeccompCmpOp, values: &[u64]| {
-        let one = |value: &u64| {
+
+    // Allows a call if the argument with this index matches one of the values.
+    let mut allow_if = |call: libc::c_long, argument: u8, op: &dyn Fn(u64) -> SeccompCmpOp, values: &[u64]| {
+        let rule_for = |value: &u64| {
             // The kernel, too, ignores the upper half of an int argument.
             let condition = SeccompCondition::new(argument, SeccompCmpArgLen::Dword, op(*value), *value)?;
             SeccompRule::new(vec![condition])
         };
-        let conditions = values.iter().map(one).collect::<Result<Vec<_>, _>>()?;
+        let conditions = values.iter().map(rule_for).collect::<Result<Vec<_>, _>>()?;
         rules.insert(call, conditions);
         Ok::<(), seccompiler::BackendError>(())
     };
@@ -229,22 +237,23 @@ fn rules() -> Result<Rules, seccompiler::BackendError> {
     let equal = |_| SeccompCmpOp::Eq;
     // Threads, not processes.
     let thread = word(libc::CLONE_THREAD);
-    some(libc::SYS_clone, 0, &SeccompCmpOp::MaskedEq, &[thread])?;
+    allow_if(libc::SYS_clone, 0, &SeccompCmpOp::MaskedEq, &[thread])?;
 
     // No new executable memory.
-    let not_run = |_| SeccompCmpOp::MaskedEq(word(libc::PROT_EXEC));
-    some(libc::SYS_mmap, 2, &not_run, &[0])?;
-    some(libc::SYS_mprotect, 2, &not_run, &[0])?;
-    let flags = [
+    let without_exec = |_| SeccompCmpOp::MaskedEq(word(libc::PROT_EXEC));
+    allow_if(libc::SYS_mmap, 2, &without_exec, &[0])?;
+    allow_if(libc::SYS_mprotect, 2, &without_exec, &[0])?;
+
+    let fcntl_commands = [
         libc::F_DUPFD_CLOEXEC,
         libc::F_GETFD,
         libc::F_SETFD,
         libc::F_GETFL,
         libc::F_SETFL,
     ];
-    some(libc::SYS_fcntl, 1, &equal, &flags.map(word))?;
-    some(libc::SYS_ioctl, 1, &equal, &[libc::FIONBIO])?;
-    some(libc::SYS_prctl, 0, &equal, &[word(libc::PR_SET_NAME)])?;
+    allow_if(libc::SYS_fcntl, 1, &equal, &fcntl_commands.map(word))?;
+    allow_if(libc::SYS_ioctl, 1, &equal, &[libc::FIONBIO])?;
+    allow_if(libc::SYS_prctl, 0, &equal, &[word(libc::PR_SET_NAME)])?;
     Ok(rules)
 }
 
@@ -283,7 +292,7 @@ mod tests {
             (6, 16, 3, 3, 24),
             (9, 16, 3, 3, 24),
         ] {
-            let (handled, told) = Handled::all(version);
+            let (handled, told) = RulesetAttr::all(version);
             assert_eq!(handled.files.count_ones(), files);
             assert_eq!((handled.net, handled.scoped, told), (net, scoped, size), "{version}");
         }

@@ -9,7 +9,7 @@ use signal_hook::low_level::{emulate_default_handler, register};
 
 /// Signals from the keyboard and from administrators.
 const HELD: [i32; 5] = [SIGINT, SIGQUIT, SIGTSTP, SIGTERM, SIGHUP];
-/// Those that take effect afterwards; the others are ignored.
+/// The signals that take effect when the deferral ends. The others of [`HELD`] are dropped.
 const DEFERRED: [i32; 2] = [SIGTERM, SIGHUP];
 
 /// How many [`DeferredSignals`] exist.

@@ -34,7 +34,7 @@ pub fn complete() {
     }
 
     let path = std::env::var_os("PATH").unwrap_or_default();
-    if let Some(path) = whole_path(path) {
+    if let Some(path) = completed_path(path) {
         missing.push(("PATH", path));
     }
 
@@ -44,17 +44,21 @@ pub fn complete() {
     {
         missing.push(("LANG", lang.into()));
     }
-    missing.into_iter().for_each(|(name, value)| set(name, value));
+
+    for (name, value) in missing {
+        set(name, value);
+    }
 }
 
-/// init(8) sets `HOME=/`, and ssh(1) looks there for the files that its configuration includes. To be called first in `main`.
+/// Replaces the `HOME=/` that init(8) sets, because ssh(1) would look there for the files that its configuration includes. To be called
+/// first in `main`.
 pub fn correct_home() {
     if std::env::var_os("HOME").is_some_and(|home| home == "/") {
         set("HOME", home_of(geteuid()));
     }
 }
 
-/// Does nothing once there are other threads, which may be reading the environment.
+/// Sets a variable. Does nothing once there are other threads, which may be reading the environment.
 #[allow(unsafe_code)]
 fn set(name: &str, value: OsString) {
     if std::fs::read_dir("/proc/self/task").map_or(1, Iterator::count) == 1 {
@@ -69,8 +73,8 @@ pub fn home_of(uid: Uid) -> OsString {
     user.map_or_else(|| "/".into(), |user| user.dir.into_os_string())
 }
 
-/// With the usual directories; `None`: they are there.
-fn whole_path(path: OsString) -> Option<OsString> {
+/// Appends those directories of [`PATH`] that a search path lacks. `None` if it has them all.
+fn completed_path(path: OsString) -> Option<OsString> {
     let mut dirs: Vec<_> = std::env::split_paths(&path)
         .filter(|dir| !dir.as_os_str().is_empty())
         .collect();
@@ -90,8 +94,10 @@ fn whole_path(path: OsString) -> Option<OsString> {
 
 fn locale(file: &Path) -> Option<String> {
     let text = std::fs::read_to_string(file).ok()?;
-    let value = text.lines().find_map(|line| line.trim().strip_prefix("LANG="))?;
-    let value = value.trim_matches(['"', '\'']);
+    let value = text
+        .lines()
+        .find_map(|line| line.trim().strip_prefix("LANG="))?
+        .trim_matches(['"', '\'']);
     (!value.is_empty()).then(|| value.to_string())
 }
 
@@ -101,7 +107,7 @@ mod tests {
 
     #[test]
     fn path_gets_what_it_lacks() {
-        let whole = |path: &str| whole_path(path.into()).map(|path| path.into_string().unwrap());
+        let whole = |path: &str| completed_path(path.into()).map(|path| path.into_string().unwrap());
         let cron = whole("/opt/x:/usr/bin:/bin").unwrap();
         assert_eq!(
             cron,

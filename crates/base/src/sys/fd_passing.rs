@@ -48,28 +48,28 @@ pub fn send(to: BorrowedFd<'_>, bytes: &[u8], fds: &[BorrowedFd<'_>], wait: bool
 /// there. A message that does not fit in `space` is an error.
 #[allow(unsafe_code)]
 pub fn receive(from: BorrowedFd<'_>, space: &mut [u8], wait: bool) -> io::Result<(usize, Vec<OwnedFd>)> {
-    let mut room = nix::cmsg_space!([RawFd; MAX_DESCRIPTORS]);
+    let mut control_buffer = nix::cmsg_space!([RawFd; MAX_DESCRIPTORS]);
     let mut parts = [IoSliceMut::new(space)];
     let mut flags = MsgFlags::MSG_CMSG_CLOEXEC;
     flags.set(MsgFlags::MSG_DONTWAIT, !wait);
-    let got = loop {
-        match recvmsg::<()>(from.as_raw_fd(), &mut parts, Some(&mut room), flags) {
+    let received = loop {
+        match recvmsg::<()>(from.as_raw_fd(), &mut parts, Some(&mut control_buffer), flags) {
             Err(nix::errno::Errno::EINTR) => {}
-            got => break got?,
+            received => break received?,
         }
     };
 
     let mut fds = Vec::new();
-    for message in got.cmsgs()? {
+    for message in received.cmsgs()? {
         if let ControlMessageOwned::ScmRights(raw) = message {
             // SAFETY: the kernel has just made them for us, and nobody else knows of them.
             fds.extend(raw.into_iter().map(|fd| unsafe { OwnedFd::from_raw_fd(fd) }));
         }
     }
-    if got.flags.intersects(MsgFlags::MSG_TRUNC | MsgFlags::MSG_CTRUNC) {
+    if received.flags.intersects(MsgFlags::MSG_TRUNC | MsgFlags::MSG_CTRUNC) {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "message too long"));
     }
-    Ok((got.bytes, fds))
+    Ok((received.bytes, fds))
 }
 
 /// Sends a copy of a descriptor, with one byte that has no meaning.

@@ -10,7 +10,11 @@ use nix::libc;
 /// page cache. Worth it for long work that needs little of what the start needed.
 pub fn release_unused_pages() {
     /// Called for each loaded object. The first one is the program; it ends the iteration.
-    unsafe extern "C" fn each(info: *mut libc::dl_phdr_info, _: libc::size_t, _: *mut c_void) -> libc::c_int {
+    unsafe extern "C" fn release_read_only_segments(
+        info: *mut libc::dl_phdr_info,
+        _: libc::size_t,
+        _: *mut c_void,
+    ) -> libc::c_int {
         // SAFETY: the loader hands over a description of an object that is loaded, with as many headers as it says.
         let (base, headers) = unsafe {
             let info = &*info;
@@ -19,18 +23,18 @@ pub fn release_unused_pages() {
         };
         for header in headers {
             if header.p_type == libc::PT_LOAD && header.p_flags & libc::PF_W == 0 {
-                forget(base + header.p_vaddr, header.p_memsz);
+                release_pages(base + header.p_vaddr, header.p_memsz);
             }
         }
         1
     }
     // SAFETY: the function keeps nothing of what it is given.
-    unsafe { libc::dl_iterate_phdr(Some(each), std::ptr::null_mut()) };
+    unsafe { libc::dl_iterate_phdr(Some(release_read_only_segments), std::ptr::null_mut()) };
     release_free_heap();
 }
 
-/// The C library has a heap for each of several threads, and keeps what was freed in one for that heap alone. Without this call, work
-/// that needs much memory for a moment leaves that amount in each of them.
+/// Returns free heap pages to the kernel. The C library has a heap for each of several threads, and reuses freed memory only within its
+/// heap. Without this call, work that needs much memory for a moment leaves that amount in each of them.
 pub fn release_free_heap() {
     #[cfg(target_env = "gnu")]
     // SAFETY: no memory that is in use is touched.
@@ -50,16 +54,18 @@ pub fn map_large_buffers() {
     }
 }
 
-/// Whole pages only: the first and the last one may be shared with other data.
-fn forget(start: u64, size: u64) {
+/// Returns the pages of a read-only segment to the kernel. Partial pages at its ends stay, as they may hold other data.
+fn release_pages(start: u64, size: u64) {
+    // 64 KiB is a multiple of all usual page sizes.
     let page = 1 << 16;
     let from = start.next_multiple_of(page);
     let to = (start + size) / page * page;
     let (Ok(from), Ok(length)) = (usize::try_from(from), usize::try_from(to.saturating_sub(from))) else {
         return;
     };
-    // SAFETY: a segment that nobody may write to is as it is in the file, and is read from there again. Only memory is at
-    // stake, so that an error is none.
+
+    // SAFETY: a read-only segment is identical to its file, and is read from there again. An error only leaves memory in use, so it is
+    // ignored.
     let _ = unsafe { libc::madvise(from as *mut c_void, length, libc::MADV_DONTNEED) };
 }
 

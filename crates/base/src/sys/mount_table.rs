@@ -107,18 +107,15 @@ impl Mounts {
     }
 }
 
-/// Resolves the octal escapes of blanks, which fstab(5) has, too.
+/// Resolves octal escapes such as `\040`, with which mountinfo and fstab(5) write blanks.
 pub fn unescape(field: &[u8]) -> BString {
     let mut out = BString::default();
     let mut rest = field;
     while let Some((&byte, after)) = rest.split_first() {
-        let digits = after
-            .get(..3)
-            .filter(|digits| digits.iter().all(|digit| (b'0'..=b'7').contains(digit)));
-        match digits {
-            Some([a @ b'0'..=b'3', b, c]) if byte == b'\\' => {
+        match after {
+            [a @ b'0'..=b'3', b @ b'0'..=b'7', c @ b'0'..=b'7', tail @ ..] if byte == b'\\' => {
                 out.push_byte((a - b'0') << 6 | (b - b'0') << 3 | (c - b'0'));
-                rest = &after[3..];
+                rest = tail;
             }
             _ => {
                 out.push_byte(byte);

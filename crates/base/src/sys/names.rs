@@ -83,7 +83,8 @@ pub fn source_address(to: IpAddr) -> Option<IpAddr> {
     let socket = UdpSocket::bind((any, 0)).ok()?;
     // Any port selects the same route; this is that of `discard`.
     socket.connect((to, 9)).ok()?;
-    Some(socket.local_addr().ok()?.ip()).filter(|address| is_reachable_by_others(*address))
+    let address = socket.local_addr().ok()?.ip();
+    is_reachable_by_others(address).then_some(address)
 }
 
 /// The name of an address, or `None` where it has none. Blocks as long as the resolver does.

@@ -1,4 +1,4 @@
-//! Who else has an address on a network, and telling the others that it is here now: ARP (RFC 5227) and neighbour
+//! Finds out whether another host has an IP address, and announces that this host has taken it: ARP (RFC 5227) and neighbour
 //! advertisements (RFC 4861, 7.2.6).
 
 #![allow(unsafe_code)] // packet sockets: bind, sendto
@@ -29,6 +29,9 @@ const REPLY: u8 = 2;
 const BROADCAST: [u8; 6] = [0xff; 6];
 /// Bytes of an ARP packet for IPv4 on Ethernet.
 const ARP_LEN: usize = 28;
+/// The start of such a packet: the types of Ethernet and IPv4, and the lengths of their addresses. The operation follows in bytes 6..8,
+/// the sender's hardware and IP address in 8..14 and 14..18, and those of the target in 18..24 and 24..28.
+const ARP_HEADER: [u8; 6] = [0, 1, 8, 0, 6, 4];
 
 /// An Ethernet interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,19 +71,21 @@ pub fn announce(interface: Ethernet, ip: Ipv4Addr) -> io::Result<()> {
     Ok(())
 }
 
-/// Who claims an address in an ARP packet: its sender, or one that probes for it as we do.
+/// The hardware address of another host that claims `ip` in an ARP packet, either as its own address or by probing for it.
 fn claimant(packet: &[u8], ip: Ipv4Addr, own: [u8; 6]) -> Option<[u8; 6]> {
     let packet: &[u8; ARP_LEN] = packet.get(..ARP_LEN)?.try_into().ok()?;
     let mac: [u8; 6] = packet[8..14].try_into().ok()?;
     let sender = &packet[14..18];
     let target = &packet[24..28];
-    let probes = sender == [0; 4] && target == ip.octets();
-    (packet[..6] == [0, 1, 8, 0, 6, 4] && mac != own && (sender == ip.octets() || probes)).then_some(mac)
+    let is_probe = sender == [0; 4] && target == ip.octets();
+    let claims_ip = sender == ip.octets() || is_probe;
+    (packet[..6] == ARP_HEADER && mac != own && claims_ip).then_some(mac)
 }
 
 fn arp_packet(operation: u8, mac: [u8; 6], sender: Ipv4Addr, target: Ipv4Addr) -> [u8; ARP_LEN] {
     let mut packet = [0; ARP_LEN];
-    packet[..8].copy_from_slice(&[0, 1, 8, 0, 6, 4, 0, operation]);
+    packet[..6].copy_from_slice(&ARP_HEADER);
+    packet[7] = operation;
     packet[8..14].copy_from_slice(&mac);
     packet[14..18].copy_from_slice(&sender.octets());
     if operation == REPLY {
@@ -176,7 +181,7 @@ pub fn advertise(interface: Ethernet, ip: Ipv6Addr) -> io::Result<()> {
         SockFlag::SOCK_CLOEXEC,
         SockProtocol::IcmpV6,
     )?;
-    // RFC 4861 has anything ignored that came over a router.
+    // Receivers require a hop limit of 255, which proves that the packet has passed no router (RFC 4861).
     setsockopt(&socket, sockopt::Ipv6MulticastHops, &255)?;
 
     let address = |ip: Ipv6Addr| SockaddrIn6::from(SocketAddrV6::new(ip, 0, 0, interface.index));
@@ -199,8 +204,11 @@ pub fn advertise(interface: Ethernet, ip: Ipv6Addr) -> io::Result<()> {
 
 /// An unsolicited neighbour advertisement with the override flag. The kernel fills in the checksum.
 fn advertisement(ip: Ipv6Addr, mac: [u8; 6]) -> Vec<u8> {
+    // Type, code, checksum and flags.
     let mut packet = vec![136, 0, 0, 0, 0x20, 0, 0, 0];
     packet.extend(ip.octets());
+
+    // The option "target link-layer address", and its length in units of eight bytes.
     packet.extend([2, 1]);
     packet.extend(mac);
     packet

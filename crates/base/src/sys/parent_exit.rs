@@ -19,7 +19,7 @@ pub fn kill_on_parent_exit(command: &mut Command) {
     unsafe {
         command.pre_exec(move || {
             set_pdeathsig(Signal::SIGTERM)?;
-            // The parent ended before the call.
+            // The parent may have ended before the call.
             if getppid() == parent {
                 Ok(())
             } else {

@@ -63,7 +63,7 @@ impl Paths {
         }
     }
 
-    /// The policy that the administrator edits: on a master that of its tree, of which [`Paths::inputs`] is a copy.
+    /// The policy that the administrator edits. On a master it is in the tree that is served, and [`Paths::inputs`] is only a copy.
     pub fn edited_inputs(&self) -> PathBuf {
         let master = self.master().join("inputs");
         let is_system = self.work() == self.at("/var/opt/dsau/cfengine") && std::env::var_os("CFINPUTS").is_none();

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use super::at::process_exists;
 use super::lock;
 
-/// Attempts to get the file that has the name, while others replace it.
+/// How often the file is opened and locked again if other processes replace it meanwhile.
 const TRIES: u32 = 16;
 
 /// A locked PID file.
@@ -46,19 +46,19 @@ impl PidFile {
                 // An open file is enough for a lock. Users who cannot open it cannot block the start.
                 .mode(0o600)
                 .open(path)?;
-            let found = file.metadata()?;
+            let opened = file.metadata()?;
             if !lock::try_exclusive(&file)? {
-                let noted = fs::read_to_string(path).unwrap_or_default().trim().to_string();
-                if found.mode() & 0o077 == 0 || is_own_process(&noted) {
-                    return Err(PidFileError::Running(noted));
+                let pid = fs::read_to_string(path).unwrap_or_default().trim().to_string();
+                if opened.mode() & 0o077 == 0 || is_own_process(&pid) {
+                    return Err(PidFileError::Running(pid));
                 }
-                // Others could open the file of an earlier version, and one of them holds the lock.
-                remove_if_same(path, &found)?;
+                // Older versions left the file open to other users. One of those holds the lock, so the file is replaced.
+                remove_if_same(path, &opened)?;
                 continue;
             }
 
             // The previous owner may have removed the file between open and lock.
-            if fs::metadata(path).is_ok_and(|there| same(&there, &found)) {
+            if fs::metadata(path).is_ok_and(|current| is_same_file(&current, &opened)) {
                 file.set_permissions(Permissions::from_mode(0o600))?;
                 return Ok(PidFile {
                     path: path.to_path_buf(),
@@ -82,28 +82,29 @@ impl PidFile {
     }
 }
 
-fn same(one: &fs::Metadata, other: &fs::Metadata) -> bool {
+fn is_same_file(one: &fs::Metadata, other: &fs::Metadata) -> bool {
     (one.dev(), one.ino()) == (other.dev(), other.ino())
 }
 
-fn remove_if_same(path: &Path, found: &fs::Metadata) -> io::Result<()> {
+fn remove_if_same(path: &Path, opened: &fs::Metadata) -> io::Result<()> {
     match fs::metadata(path) {
-        Ok(there) if same(&there, found) => fs::remove_file(path),
+        Ok(current) if is_same_file(&current, opened) => fs::remove_file(path),
         _ => Ok(()),
     }
 }
 
-/// Whether the file names a process of this program that has this name. It takes no lock, which could make a start fail.
+/// Whether the PID file names a process that is called `name` and runs the same executable as this one. It takes no lock, which could
+/// make the start of the daemon fail.
 pub fn is_running(path: &Path, name: &str) -> bool {
     let pid = fs::read_to_string(path).ok().and_then(|text| text.trim().parse().ok());
     let program = |process: &str| fs::metadata(format!("/proc/{process}/exe")).map(|file| (file.dev(), file.ino()));
     pid.and_then(super::procfs::Stat::of).is_some_and(|process| {
         process.name == name
-            && matches!((program(&process.pid.to_string()), program("self")), (Ok(its), Ok(own)) if its == own)
+            && matches!((program(&process.pid.to_string()), program("self")), (Ok(theirs), Ok(own)) if theirs == own)
     })
 }
 
-/// Whether the noted process lives and runs as the user of this one.
+/// Whether the process exists and runs as the same user as this one.
 fn is_own_process(pid: &str) -> bool {
     let Ok(pid) = pid.parse::<i32>() else {
         return false;

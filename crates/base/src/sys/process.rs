@@ -25,18 +25,18 @@ use nix::unistd::{Gid, Pid, Uid};
 /// Bytes of one line that are kept; the rest of a longer line is dropped.
 pub const LINE_LIMIT: usize = 64 * 1024;
 
-/// Set in the environment of an agent that cfrun started, and of no other process. A value other than `1` is the first word of the
-/// lines in which the agent prints the report of its run, before it ends.
+/// This variable is set for an agent that cfrun started, and for no other process. With a value other than `1`, the agent prints the
+/// report of its run before it ends, and begins each line of it with that value.
 pub const PUSHED: &str = "DSAU_PUSHED";
 
 /// Bytes of one environment variable. execve(2) allows 128 KiB for name, value and end.
 pub const VALUE_LIMIT: usize = 128 * 1024 - 64;
 
 /// How long the pipe is read after a command has ended: a daemon that it started may hold it open.
-const AFTERMATH: Duration = Duration::from_secs(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How often a silent command is polled for its end.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long a process group has between SIGTERM and SIGKILL.
 const GRACE: Duration = Duration::from_secs(2);
@@ -88,11 +88,11 @@ pub struct Command {
     pub timeout: Option<Duration>,
     /// The file mode mask.
     pub umask: Option<u32>,
-    /// Needs root, unless it is the effective user.
+    /// The user to run as. This needs root, unless it is the effective user.
     pub uid: Option<u32>,
     /// Root also drops the supplementary groups if `uid` or `gid` is given.
     pub gid: Option<u32>,
-    /// The supplementary groups that take their place, besides `gid`.
+    /// The supplementary groups that root then sets, besides `gid`.
     pub groups: Vec<u32>,
     /// Working directory, inside `chroot` when that is given too.
     pub chdir: Option<PathBuf>,
@@ -163,22 +163,19 @@ pub fn run(command: &Command, line: &mut dyn FnMut(&[u8])) -> io::Result<Outcome
 /// As [`run`]. When the callback breaks, the pipe is closed, and the command is awaited.
 pub fn run_until(command: &Command, line: &mut dyn FnMut(&[u8]) -> ControlFlow<()>) -> io::Result<Outcome> {
     let mut builder = build(command)?;
-    let (pipe, writer) = if command.background {
-        (None, None)
+    let pipe = if command.background {
+        builder.stdout(Stdio::null()).stderr(Stdio::null());
+        None
     } else {
         let (reader, writer) = io::pipe()?;
-        (Some(reader), Some(writer))
-    };
-    if let Some(writer) = writer {
         if command.errors_apart {
-            builder.stderr(Stdio::inherit())
+            builder.stderr(Stdio::inherit());
         } else {
-            builder.stderr(writer.try_clone()?)
-        };
+            builder.stderr(writer.try_clone()?);
+        }
         builder.stdout(writer);
-    } else {
-        builder.stdout(Stdio::null()).stderr(Stdio::null());
-    }
+        Some(reader)
+    };
 
     let mut child = builder.spawn()?;
     let pid = child.id();
@@ -197,7 +194,7 @@ pub fn run_until(command: &Command, line: &mut dyn FnMut(&[u8]) -> ControlFlow<(
 
     let deadline = command.timeout.map(|limit| Instant::now() + limit);
     let mut lines = Lines::new(command.line_limit, line);
-    let timed_out = !listen(&mut child, pipe, deadline, &mut lines)?;
+    let timed_out = !read_output(&mut child, pipe, deadline, &mut lines)?;
     if timed_out {
         end_group(&mut child);
     }
@@ -210,8 +207,10 @@ pub fn run_until(command: &Command, line: &mut dyn FnMut(&[u8]) -> ControlFlow<(
         end_group(&mut child);
     }
 
+    // For a child that has ended, `kill` only returns the status.
+    let status = child::kill(&mut child)?;
     Ok(Outcome {
-        status: child::code(child::kill(&mut child)?),
+        status: child::code(status),
         timed_out: timed_out || ended.is_none(),
         pid,
     })
@@ -223,7 +222,7 @@ pub fn output(command: &Command, input: &[u8]) -> io::Result<Output> {
     child::communicate(running, input, command.timeout.unwrap_or(Duration::MAX), usize::MAX)
 }
 
-/// For a caller that needs the streams. It has to wait for the child, and to enforce the time limit.
+/// Prepares a command for a caller that handles the streams itself. That caller must wait for the child, and enforce the time limit.
 pub fn build(command: &Command) -> io::Result<std::process::Command> {
     let invalid = |text: &str| io::Error::new(io::ErrorKind::InvalidInput, text.to_string());
     let mut builder = match &command.argv {
@@ -244,7 +243,7 @@ pub fn build(command: &Command) -> io::Result<std::process::Command> {
     };
     builder.stdin(Stdio::null());
 
-    // What a pushed agent starts is not pushed: a daemon would keep it for ever.
+    // Programs that the agent starts must not inherit this variable: a daemon would keep it for ever.
     builder.env_remove(PUSHED);
     for name in &command.unset {
         builder.env_remove(name);
@@ -254,12 +253,12 @@ pub fn build(command: &Command) -> io::Result<std::process::Command> {
         // The time limit then reaches its children, too. Without a limit it stays in our group, so that Ctrl-C reaches it.
         builder.process_group(0);
     }
-    surroundings(&mut builder, command)?;
+    set_up_child(&mut builder, command)?;
     Ok(builder)
 }
 
 /// Sets mask, root, groups, user and directory in the order that works; std would change the user before the root.
-fn surroundings(builder: &mut std::process::Command, command: &Command) -> io::Result<()> {
+fn set_up_child(builder: &mut std::process::Command, command: &Command) -> io::Result<()> {
     let mask = command.umask.map(|bits| Mode::from_bits_truncate(bits & 0o777));
     let root = command.chroot.as_deref().map(c_path).transpose()?;
     let dir = match (&command.chdir, &root) {
@@ -316,7 +315,13 @@ fn c_path(path: &Path) -> io::Result<CString> {
 }
 
 /// Reads until the pipe ends or the callback breaks. False: the time limit was reached.
-fn listen(child: &mut Child, mut pipe: PipeReader, deadline: Option<Instant>, lines: &mut Lines) -> io::Result<bool> {
+fn read_output(
+    child: &mut Child,
+    mut pipe: PipeReader,
+    deadline: Option<Instant>,
+    lines: &mut Lines,
+) -> io::Result<bool> {
+    // Set once the child has exited: the time of that, or of the last output since.
     let mut ended: Option<Instant> = None;
     let mut buffer = [0; 8192];
     loop {
@@ -324,20 +329,22 @@ fn listen(child: &mut Child, mut pipe: PipeReader, deadline: Option<Instant>, li
         if deadline.is_some_and(|deadline| now >= deadline) {
             return Ok(false);
         }
-        if readable(&pipe, LOOK)? {
+        if readable(&pipe, POLL_INTERVAL)? {
             match pipe.read(&mut buffer) {
                 Ok(0) => return Ok(true),
                 Ok(n) => {
                     if lines.take(&buffer[..n]).is_break() {
                         return Ok(true);
                     }
-                    ended = ended.map(|_| now);
+                    if ended.is_some() {
+                        ended = Some(now);
+                    }
                 }
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
                 Err(e) => return Err(e),
             }
         } else if let Some(since) = ended {
-            if now.duration_since(since) > AFTERMATH {
+            if now.duration_since(since) > DRAIN_TIMEOUT {
                 return Ok(true);
             }
         } else if child.try_wait()?.is_some() {
@@ -371,6 +378,7 @@ fn end_group(child: &mut Child) {
 
 /// Splits a stream into lines.
 struct Lines<'a> {
+    /// The beginning of a line whose end has not arrived yet.
     part: Vec<u8>,
     limit: usize,
     line: &'a mut dyn FnMut(&[u8]) -> ControlFlow<()>,

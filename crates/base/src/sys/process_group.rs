@@ -1,4 +1,4 @@
-//! Programs that the keys of a terminal do not reach.
+//! Starts programs so that Ctrl-C and the other signal keys of the terminal do not reach them.
 
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -14,29 +14,29 @@ const KEYS: [Signal; 3] = [Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTSTP];
 /// until the new process has left the group of this one, its signals wait, and are dropped.
 pub fn spawn_group(command: &mut Command) -> io::Result<Child> {
     let keys: SigSet = KEYS.into_iter().collect();
-    let before = keys.thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
-    let leave = move || {
+    let old_mask = keys.thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
+    let leave_group = move || {
         setpgid(Pid::from_raw(0), Pid::from_raw(0))?;
         for key in KEYS {
             #[allow(unsafe_code)]
             // SAFETY: no handler is installed.
             unsafe {
-                // Ignoring a signal drops it where it waits.
+                // Ignoring a signal discards it if it is pending. The default is then restored, unless it was ignored already.
                 if !matches!(signal(key, SigHandler::SigIgn)?, SigHandler::SigIgn) {
                     signal(key, SigHandler::SigDfl)?;
                 }
             }
         }
-        before.thread_set_mask()?;
+        old_mask.thread_set_mask()?;
         Ok(())
     };
     #[allow(unsafe_code)]
     // SAFETY: the closure only makes system calls that are async-signal-safe, and allocates nothing.
     unsafe {
-        command.pre_exec(leave);
+        command.pre_exec(leave_group);
     }
     let child = command.spawn();
-    before.thread_set_mask()?;
+    old_mask.thread_set_mask()?;
     child
 }
 

@@ -34,6 +34,8 @@ impl Stat {
     fn parse(text: &str) -> Option<Stat> {
         let (pid, rest) = text.split_once(" (")?;
         let (name, rest) = rest.rsplit_once(") ")?;
+
+        // Index 0 is the state, which is field 3 of the manual page.
         let fields: Vec<&str> = rest.split_whitespace().collect();
         let number = |index: usize| fields.get(index)?.parse().ok();
         Some(Stat {
@@ -65,6 +67,8 @@ pub fn is_in_container(pid: i32) -> bool {
         let ids = status.lines().find_map(|line| line.strip_prefix(b"NSpid:"))?;
         Some(ids.fields().count())
     };
+
+    // NSpid has one number for each level of PID namespaces.
     depth(&pid.to_string()) > depth("self").or(Some(1))
 }
 

@@ -27,8 +27,8 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
         Err(e) => return Err(e),
     };
 
-    let (temp, mut file) = fresh(&path)?;
-    let filled = (|| {
+    let (temp, mut file) = create_temporary(&path)?;
+    let mut fill_and_rename = || {
         file.write_all(bytes)?;
         if let Some(old) = &old {
             let new = file.metadata()?;
@@ -40,12 +40,12 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
         file.set_permissions(fs::Permissions::from_mode(mode))?;
         file.sync_all()?;
         fs::rename(&temp, &path)
-    })();
-    if filled.is_err() {
+    };
+    if let Err(error) = fill_and_rename() {
         let _ = fs::remove_file(&temp);
-        return filled;
+        return Err(error);
     }
-    File::open(folder(&path))?.sync_all()
+    File::open(parent_dir(&path))?.sync_all()
 }
 
 /// Puts a symbolic link at `path`, in the place of a link or file that is there.
@@ -62,7 +62,7 @@ pub fn replace_link(path: &Path, target: &Path) -> io::Result<()> {
 }
 
 /// The directory that holds `path`.
-fn folder(path: &Path) -> PathBuf {
+fn parent_dir(path: &Path) -> PathBuf {
     match path.parent() {
         Some(dir) if !dir.as_os_str().is_empty() => dir.to_path_buf(),
         _ => PathBuf::from("."),
@@ -70,7 +70,7 @@ fn folder(path: &Path) -> PathBuf {
 }
 
 /// A new private file in the same directory.
-fn fresh(path: &Path) -> io::Result<(PathBuf, File)> {
+fn create_temporary(path: &Path) -> io::Result<(PathBuf, File)> {
     let name = path
         .file_name()
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "no file name"))?;
@@ -78,7 +78,7 @@ fn fresh(path: &Path) -> io::Result<(PathBuf, File)> {
         let mut temp = std::ffi::OsString::from(".");
         temp.push(name);
         temp.push(format!(".{}-{n}.new", std::process::id()));
-        let temp = folder(path).join(temp);
+        let temp = parent_dir(path).join(temp);
         match OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temp) {
             Ok(file) => return Ok((temp, file)),
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}

@@ -9,8 +9,8 @@ use nix::libc;
 /// `TCP_RTO_MAX_MS` of linux/tcp.h: Linux 6.15 and later.
 const TCP_RTO_MAX_MS: libc::c_int = 44;
 
-/// Limits the interval between two attempts, which doubles each time otherwise: after an interruption of ten seconds the next one
-/// could be six seconds away. The limit is a second at least. False: this kernel cannot.
+/// Limits the interval between two retransmissions, which otherwise doubles each time: after an interruption of ten seconds the next
+/// one could be six seconds away. The limit must be at least a second. Returns false if the kernel does not accept it.
 #[allow(unsafe_code)]
 pub fn limit_interval(tcp: BorrowedFd<'_>, limit: Duration) -> bool {
     let Ok(limit) = libc::c_int::try_from(limit.as_millis()) else {

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use nix::libc;
 
-/// `tcpi_min_rtt` of tcp(7): the minimum, so that a busy machine does not count as a distant one. None before the first
-/// measurement, and for other sockets.
+/// The shortest round-trip time so far, `tcpi_min_rtt` of tcp(7). With the minimum, a busy machine does not count as a distant one.
+/// `None` before the first measurement, and for sockets other than TCP.
 #[allow(unsafe_code)]
 pub fn shortest(tcp: BorrowedFd<'_>) -> Option<Duration> {
     let mut info = MaybeUninit::<libc::tcp_info>::zeroed();
@@ -25,8 +25,10 @@ pub fn shortest(tcp: BorrowedFd<'_>) -> Option<Duration> {
 
     // SAFETY: it is made of numbers alone, and was all zeros.
     let info = unsafe { info.assume_init() };
-    let known = usize::try_from(len).ok()? >= offset_of!(libc::tcp_info, tcpi_min_rtt) + size_of::<u32>();
-    (status == 0 && known && !matches!(info.tcpi_min_rtt, 0 | u32::MAX))
+
+    // An old kernel fills in a shorter structure, which lacks the field.
+    let has_field = usize::try_from(len).ok()? >= offset_of!(libc::tcp_info, tcpi_min_rtt) + size_of::<u32>();
+    (status == 0 && has_field && !matches!(info.tcpi_min_rtt, 0 | u32::MAX))
         .then(|| Duration::from_micros(info.tcpi_min_rtt.into()))
 }
 

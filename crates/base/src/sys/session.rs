@@ -1,4 +1,4 @@
-//! Sessions of processes: programs that start one of their own, and the end of everything that belongs to one.
+//! Starts programs in sessions of their own, and finds or kills all processes that belong to a session or a process group.
 
 #![allow(unsafe_code)] // `pre_exec`
 
@@ -89,13 +89,13 @@ fn kill_members(leader: ProcessId, is_member: impl Fn(&Stat) -> bool) -> bool {
 
 /// The children of this process, which has one thread.
 pub fn children() -> Vec<Pid> {
-    let here = getpid().as_raw();
-    let pids = match std::fs::read_to_string(format!("/proc/self/task/{here}/children")) {
+    let own_pid = getpid().as_raw();
+    let pids = match std::fs::read_to_string(format!("/proc/self/task/{own_pid}/children")) {
         Ok(list) => list.split_whitespace().filter_map(|pid| pid.parse().ok()).collect(),
         // The kernel may lack that file.
         Err(_) => Vec::from_iter(
             processes()
-                .filter(|process| process.parent == here)
+                .filter(|process| process.parent == own_pid)
                 .map(|process| process.pid),
         ),
     };
@@ -104,10 +104,10 @@ pub fn children() -> Vec<Pid> {
 
 /// The living descendants of this process, without the `spared` children and their descendants.
 pub fn descendants(spared: &BTreeSet<Pid>) -> Vec<Stat> {
-    let here = getpid().as_raw();
+    let own_pid = getpid().as_raw();
     let mut table = Vec::from_iter(processes());
-    let is_root = |process: &Stat| process.parent == here && !spared.contains(&Pid::from_raw(process.pid));
-    let chosen = with_descendants(&table, is_root, here);
+    let is_root = |process: &Stat| process.parent == own_pid && !spared.contains(&Pid::from_raw(process.pid));
+    let chosen = with_descendants(&table, is_root, own_pid);
     table.retain(|process| chosen.contains(&process.pid));
     table
 }
@@ -123,7 +123,7 @@ pub fn is_group_alive(leader: ProcessId) -> bool {
         .any(|process| !process.zombie)
 }
 
-/// Kills until nothing is left: a process may fork between the look and the signal.
+/// Kills the chosen processes again and again until none is left, because one may fork between the listing and the signal.
 fn kill_all(choose: impl Fn(&[Stat]) -> BTreeSet<i32>) -> bool {
     super::wait::until(KILL_TIMEOUT, Duration::from_millis(5), || {
         let chosen = choose(&processes().collect::<Vec<_>>());
@@ -134,8 +134,8 @@ fn kill_all(choose: impl Fn(&[Stat]) -> BTreeSet<i32>) -> bool {
     })
 }
 
-/// The processes chosen by `root`, and their children to the last. `su -c` gives its child a session of its own, so the
-/// number of the session or group alone would miss it.
+/// The living processes that `root` chooses, and all their descendants, without the process `except`. `su -c` gives its child a session
+/// of its own, so the number of the session or group alone would miss it.
 fn with_descendants(table: &[Stat], root: impl Fn(&Stat) -> bool, except: i32) -> BTreeSet<i32> {
     let alive = || table.iter().filter(|process| !process.zombie && process.pid != except);
     let mut chosen: BTreeSet<i32> = alive()

@@ -15,7 +15,10 @@ pub const FILES_PER_PART: usize = 256;
 /// Called now and then; its error ends the work.
 pub type Tick<'a> = dyn FnMut() -> io::Result<()> + 'a;
 
-/// Calls `work` for all numbers below `count`, on this thread and others. Gives the results in order.
+/// Calls `work` for all numbers below `count`, on this thread and others, and returns the results in order.
+///
+/// Each thread takes the next free number until none is left. Only this thread calls `tick`. The others pass `work` a tick that fails
+/// with `Interrupted` once any thread has failed.
 pub fn for_each<T: Send>(
     count: usize,
     work: &(dyn Fn(usize, &mut Tick<'_>) -> io::Result<T> + Sync),
@@ -23,7 +26,7 @@ pub fn for_each<T: Send>(
 ) -> io::Result<Vec<T>> {
     let next = AtomicUsize::new(0);
     let stopped = AtomicBool::new(false);
-    let take = |tick: &mut Tick<'_>| -> io::Result<Vec<(usize, T)>> {
+    let work_off = |tick: &mut Tick<'_>| -> io::Result<Vec<(usize, T)>> {
         let mut done = Vec::new();
         loop {
             let number = next.fetch_add(1, Ordering::Relaxed);
@@ -42,25 +45,26 @@ pub fn for_each<T: Send>(
         1
     };
     let others = processors.min(MAX_THREADS).min(count).saturating_sub(1);
-    let here = thread::current();
+    let caller = thread::current();
     let mut done = thread::scope(|scope| {
-        let other = || {
-            let done = take(&mut || {
+        let worker = || {
+            let done = work_off(&mut || {
                 if stopped.load(Ordering::Relaxed) {
                     Err(ErrorKind::Interrupted.into())
                 } else {
                     Ok(())
                 }
             });
-            here.unpark();
+            caller.unpark();
             done
         };
         // Where no thread can be started, this one does it all.
         let started: Vec<_> = (0..others)
-            .map_while(|_| thread::Builder::new().spawn_scoped(scope, other).ok())
+            .map_while(|_| thread::Builder::new().spawn_scoped(scope, worker).ok())
             .collect();
-        let mut done = take(tick);
+        let mut done = work_off(tick);
 
+        // `tick` must still be called while the other threads finish.
         while started.iter().any(|thread| !thread.is_finished()) {
             if done.is_ok()
                 && let Err(error) = tick()
@@ -80,7 +84,7 @@ pub fn for_each<T: Send>(
                     done.extend(more);
                     Ok(done)
                 }
-                // What stopped the others is the cause.
+                // `Interrupted` is only the result of another thread's error, so that error is reported.
                 (Err(first), Err(second)) if first.kind() == ErrorKind::Interrupted => Err(second),
                 (Err(error), _) | (_, Err(error)) => Err(error),
             };
@@ -98,13 +102,13 @@ pub fn map_parts<P: Sync, T: Send>(
 ) -> io::Result<Vec<T>> {
     let parts = Vec::from_iter(parts);
     let has_failed = AtomicBool::new(false);
-    let one = |number: usize, _: &mut Tick<'_>| {
+    let work_on = |number: usize, _: &mut Tick<'_>| {
         if has_failed.load(Ordering::Relaxed) {
             return Err(ErrorKind::Interrupted.into());
         }
         work(&parts[number]).inspect_err(|_| has_failed.store(true, Ordering::Relaxed))
     };
-    for_each(parts.len(), &one, &mut || Ok(()))
+    for_each(parts.len(), &work_on, &mut || Ok(()))
 }
 
 /// Calls two functions at the same time, or in turn where no thread can be started.

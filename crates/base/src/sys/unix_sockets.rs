@@ -15,18 +15,18 @@ pub fn is_in_use(path: &Path) -> bool {
 pub fn is_any_in_use(directory: &Path) -> bool {
     let is_socket = |path: PathBuf| path.symlink_metadata().is_ok_and(|meta| meta.file_type().is_socket());
     any_bound(&|name| {
-        let here = name.file_name().is_some_and(|last| is_socket(directory.join(last)));
-        here || is_socket(directory.join(known_part(name)))
+        name.file_name().is_some_and(|last| is_socket(directory.join(last)))
+            || is_socket(directory.join(known_part(name)))
             || fs::canonicalize(name).is_ok_and(|name| name.starts_with(directory))
     })
 }
 
-/// Without the table every socket may be in use.
+/// Whether the path of any bound socket satisfies `is_meant`. If the table cannot be read, every socket may be in use.
 fn any_bound(is_meant: &dyn Fn(&Path) -> bool) -> bool {
     fs::read("/proc/net/unix").map_or(true, |table| names(&table).any(|name| is_meant(&name)))
 }
 
-/// The components that hold below any root and directory.
+/// The end of a path after its last `..` or its root. This part is the same from any root and working directory.
 fn known_part(name: &Path) -> PathBuf {
     name.components()
         .rev()

@@ -1,4 +1,4 @@
-//! What an object is: type, mode, owner, times.
+//! The metadata of a file, directory or other object: type, mode, owner, times.
 
 use std::io;
 use std::path::Path;
@@ -26,7 +26,8 @@ impl Meta {
         self
     }
 
-    /// Appends it in about a third of its size: each number in groups of seven bits.
+    /// Appends the fields to `out` in about a third of their size. Each is written as LEB128: seven bits per byte, the lowest first,
+    /// with the high bit set in all bytes but the last.
     #[allow(clippy::unnecessary_cast)]
     pub fn pack(&self, out: &mut Vec<u8>) {
         macro_rules! put {
@@ -57,14 +58,15 @@ impl Meta {
         self
     }
 
-    /// Of what a path leads to, through links.
+    /// The metadata of what a path leads to; links are followed.
     pub fn following(path: &Path) -> io::Result<Meta> {
         Ok(Meta(nix::sys::stat::stat(path)?))
     }
+
     /// Whether two names are hard links of one file. An overlay file system may show a name from its lower layer with another
     /// inode after the file was copied up; then all times are the same, to the nanosecond.
     pub fn is_same_file(&self, other: &Meta) -> bool {
-        let seen = |meta: &Meta| {
+        let attributes = |meta: &Meta| {
             (
                 meta.0.st_mode,
                 meta.uid(),
@@ -75,81 +77,101 @@ impl Meta {
             )
         };
         let linked = self.is_file() && self.nlink() > 1 && self.nlink() == other.nlink();
-        self.inode() == other.inode() || (linked && self.0.st_dev != other.0.st_dev && seen(self) == seen(other))
+        self.inode() == other.inode()
+            || (linked && self.0.st_dev != other.0.st_dev && attributes(self) == attributes(other))
     }
+
     /// The type bits, `S_IFMT`.
     fn format(&self) -> SFlag {
         SFlag::from_bits_truncate(self.0.st_mode & SFlag::S_IFMT.bits())
     }
+
     /// A plain file.
     pub fn is_file(&self) -> bool {
         self.format() == SFlag::S_IFREG
     }
+
     /// A directory.
     pub fn is_dir(&self) -> bool {
         self.format() == SFlag::S_IFDIR
     }
+
     /// A symbolic link.
     pub fn is_link(&self) -> bool {
         self.format() == SFlag::S_IFLNK
     }
+
     /// A named pipe.
     pub fn is_fifo(&self) -> bool {
         self.format() == SFlag::S_IFIFO
     }
+
     /// A socket.
     pub fn is_socket(&self) -> bool {
         self.format() == SFlag::S_IFSOCK
     }
+
     /// A character device.
     pub fn is_char(&self) -> bool {
         self.format() == SFlag::S_IFCHR
     }
+
     /// A block device.
     pub fn is_block(&self) -> bool {
         self.format() == SFlag::S_IFBLK
     }
+
     /// Permission bits, `mode & 07777`.
     pub fn mode(&self) -> u32 {
         self.0.st_mode & 0o7777
     }
+
     /// Owner.
     pub fn uid(&self) -> u32 {
         self.0.st_uid
     }
+
     /// Group.
     pub fn gid(&self) -> u32 {
         self.0.st_gid
     }
+
     /// Bytes of content.
     pub fn size(&self) -> u64 {
         u64::try_from(self.0.st_size).unwrap_or(0)
     }
+
     /// Bytes on disk: fewer than the size where the file has holes.
     pub fn allocated(&self) -> u64 {
         u64::try_from(self.0.st_blocks).unwrap_or(0) * 512
     }
+
     /// Device and inode.
     pub fn inode(&self) -> (u64, u64) {
         (self.0.st_dev, self.0.st_ino)
     }
+
     /// Number of hard links.
     #[allow(clippy::useless_conversion, clippy::unnecessary_cast)]
     pub fn nlink(&self) -> u64 {
         self.0.st_nlink as u64
     }
+
     /// The device a device file stands for.
     pub fn rdev(&self) -> u64 {
         self.0.st_rdev
     }
+
     /// Last access, nanoseconds since the epoch.
     pub fn atime(&self) -> i128 {
         nanos(self.0.st_atime, self.0.st_atime_nsec)
     }
+
     /// Last change of content, nanoseconds since the epoch.
     pub fn mtime(&self) -> i128 {
         nanos(self.0.st_mtime, self.0.st_mtime_nsec)
     }
+
     /// Last change of the inode, nanoseconds since the epoch.
     pub fn ctime(&self) -> i128 {
         nanos(self.0.st_ctime, self.0.st_ctime_nsec)

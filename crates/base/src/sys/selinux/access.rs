@@ -9,7 +9,8 @@ use super::{Label, SELINUXFS};
 /// In the flags of a decision: denials of this domain are not enforced.
 const PERMISSIVE: u32 = 1;
 
-fn number(name: &str) -> Option<u32> {
+/// Reads a number from a file of selinuxfs.
+fn read_number(name: &str) -> Option<u32> {
     let text = fs::read_to_string(Path::new(SELINUXFS).join(name)).ok()?;
     text.trim().parse().ok()
 }
@@ -17,7 +18,11 @@ fn number(name: &str) -> Option<u32> {
 /// Whether a daemon of type `domain` may read a file, or search a directory, with this label. `None`: SELinux is not
 /// enforced, or the policy does not know the domain or the label.
 pub fn may_read(domain: &str, label: &Label, is_dir: bool) -> Option<bool> {
-    number("enforce").filter(|enforce| *enforce == 1)?;
+    if read_number("enforce")? != 1 {
+        return None;
+    }
+
+    // The policy numbers the permissions of a class from 1, and a decision has a bit for each.
     let (class, permissions): (_, &[_]) = if is_dir {
         ("dir", &["search"])
     } else {
@@ -25,12 +30,12 @@ pub fn may_read(domain: &str, label: &Label, is_dir: bool) -> Option<bool> {
     };
     let mut needed = 0;
     for permission in permissions {
-        let index = number(&format!("class/{class}/perms/{permission}"))?;
+        let index = read_number(&format!("class/{class}/perms/{permission}"))?;
         needed |= 1_u32.checked_shl(index.checked_sub(1)?)?;
     }
 
-    let level = if number("mls") == Some(1) { ":s0" } else { "" };
-    let class = number(&format!("class/{class}/index"))?;
+    let level = if read_number("mls") == Some(1) { ":s0" } else { "" };
+    let class = read_number(&format!("class/{class}/index"))?;
     let request = format!("system_u:system_r:{domain}{level} {} {class}", label.0);
     let path = Path::new(SELINUXFS).join("access");
     let mut file = File::options().read(true).write(true).open(path).ok()?;
@@ -43,7 +48,8 @@ pub fn may_read(domain: &str, label: &Label, is_dir: bool) -> Option<bool> {
 /// A decision is `ALLOWED DECIDED AUDITALLOW AUDITDENY SEQUENCE FLAGS`.
 fn permits(decision: &str, needed: u32) -> Option<bool> {
     let field = |index| u32::from_str_radix(decision.split_whitespace().nth(index)?, 16).ok();
-    Some(field(0)? & needed == needed || field(5)? & PERMISSIVE != 0)
+    let is_allowed = field(0)? & needed == needed;
+    Some(is_allowed || field(5)? & PERMISSIVE != 0)
 }
 
 #[cfg(test)]

@@ -86,15 +86,15 @@ impl FileContexts {
         let path = CString::new(path.as_os_str().as_bytes())?;
         let mut context = ptr::null_mut();
         // SAFETY: the handle is open, and `path` ends with NUL.
-        if unsafe {
+        let status = unsafe {
             (self.lookup)(
                 self.handle.as_ptr(),
                 &raw mut context,
                 path.as_ptr(),
                 format.cast_signed(),
             )
-        } != 0
-        {
+        };
+        if status != 0 {
             return match io::Error::last_os_error() {
                 error if error.kind() == io::ErrorKind::NotFound => Ok(None),
                 error => Err(error),
@@ -117,12 +117,13 @@ impl Drop for FileContexts {
     }
 }
 
-/// `format` is an `S_IF*` constant. `None`: the policy leaves this path to the kernel, as below /tmp.
+/// The label that the policy configures for a path. `format` is an `S_IF*` constant. `None` if the policy leaves this path to the
+/// kernel, as below /tmp.
 pub(super) fn lookup(path: &Path, format: libc::mode_t) -> io::Result<Option<Label>> {
     static CONTEXTS: Mutex<Option<FileContexts>> = Mutex::new(None);
     let failed = |error| io::Error::other(format!("cannot read the SELinux file contexts: {error}"));
     let mut contexts = CONTEXTS.lock().unwrap_or_else(PoisonError::into_inner);
-    // A package or a command of the same run may have changed them.
+    // The contexts are loaded again if their files have changed, which a package or a command of the same run may cause.
     let current = match contexts.take().filter(|old| old.version == version(&old.path)) {
         Some(current) => current,
         None => FileContexts::open().map_err(failed)?,

@@ -23,7 +23,7 @@ pub use access::may_read;
 pub const ATTRIBUTE: &str = "security.selinux";
 const SELINUXFS: &str = "/sys/fs/selinux";
 
-/// The kernel has a policy, and this system its files: a container may see the first without the second.
+/// Whether the kernel has a policy and this system has its configuration. A container may see the first without the second.
 pub fn is_enabled() -> bool {
     static IS_ENABLED: LazyLock<bool> =
         LazyLock::new(|| Path::new(SELINUXFS).join("class/file").exists() && Path::new("/etc/selinux/config").exists());
@@ -41,14 +41,18 @@ impl Label {
 
     /// `None` where SELinux is off or the label cannot be read.
     pub fn of_file(file: &File) -> Option<Label> {
-        let value = is_enabled().then(|| file.get_xattr(ATTRIBUTE))?;
-        Some(Label::from_bytes(&value.ok()??))
+        if !is_enabled() {
+            return None;
+        }
+        Some(Label::from_bytes(&file.get_xattr(ATTRIBUTE).ok()??))
     }
 
     /// As [`Label::of_file`]; links are followed.
     pub fn of_path(path: &Path) -> Option<Label> {
-        let value = is_enabled().then(|| xattr::get_deref(path, ATTRIBUTE))?;
-        Some(Label::from_bytes(&value.ok()??))
+        if !is_enabled() {
+            return None;
+        }
+        Some(Label::from_bytes(&xattr::get_deref(path, ATTRIBUTE).ok()??))
     }
 
     /// As [`Label::of_file`].
@@ -83,16 +87,17 @@ impl Label {
         Label(bstr::join(":", parts).into())
     }
 
-    /// A file system without labels of its own, such as NFS or vfat, is no error.
+    /// Labels an object. A file system without labels of its own, such as NFS or vfat, is not an error.
     pub fn set_on(&self, object: &Object) -> io::Result<()> {
-        self.outcome(object.set_attribute(ATTRIBUTE, &self.terminated()))
+        self.check_result(object.set_attribute(ATTRIBUTE, &self.with_nul()))
     }
 
-    fn terminated(&self) -> Vec<u8> {
+    fn with_nul(&self) -> Vec<u8> {
         [self.0.as_slice(), b"\0"].concat()
     }
 
-    fn outcome(&self, result: io::Result<()>) -> io::Result<()> {
+    /// Takes the result of setting this label: drops harmless errors, and names the label in the others.
+    fn check_result(&self, result: io::Result<()>) -> io::Result<()> {
         match result {
             Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => Ok(()),
             // Confined users may not choose labels.
@@ -148,7 +153,7 @@ pub fn label_file(file: &File, dir: &Dir, name: &BStr) -> io::Result<()> {
     let Some(label) = configured(dir, name, Kind::File)? else {
         return Ok(());
     };
-    let result = label.outcome(file.set_xattr(ATTRIBUTE, &label.terminated()));
+    let result = label.check_result(file.set_xattr(ATTRIBUTE, &label.with_nul()));
     // A confined process may not relabel, and need not if only user or level differ.
     result.or_else(|error| match Label::of_file(file) {
         Some(now) if now.type_name() == label.type_name() => Ok(()),
@@ -156,7 +161,7 @@ pub fn label_file(file: &File, dir: &Dir, name: &BStr) -> io::Result<()> {
     })
 }
 
-/// What `create` makes has, from the start, the label that is configured for `name` in `dir`.
+/// Calls `create`. The object that it makes has, from the start, the label that is configured for `name` in `dir`.
 pub fn create_labeled<T>(dir: &Dir, name: &BStr, kind: Kind, create: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     let Some(label) = configured(dir, name, kind)? else {
         return create();
@@ -167,8 +172,8 @@ pub fn create_labeled<T>(dir: &Dir, name: &BStr, kind: Kind, create: impl FnOnce
         let mut file = File::options().write(true).open("/proc/thread-self/attr/fscreate")?;
         file.write_all(value)
     };
-    if let Err(error) = set(&label.terminated()) {
-        return label.outcome(Err(error)).and_then(|()| create());
+    if let Err(error) = set(&label.with_nul()) {
+        return label.check_result(Err(error)).and_then(|()| create());
     }
 
     let created = create();
@@ -191,7 +196,7 @@ mod tests {
     #[test]
     fn only_missing_support_is_no_error() {
         let label = Label::from_bytes(b"u:r:t");
-        let outcome = |errno| label.outcome(Err(io::Error::from_raw_os_error(errno)));
+        let outcome = |errno| label.check_result(Err(io::Error::from_raw_os_error(errno)));
         assert!(outcome(libc::EOPNOTSUPP).is_ok());
         assert!(outcome(libc::EINVAL).unwrap_err().to_string().contains("label u:r:t"));
     }
