@@ -3,7 +3,7 @@
 
 use bstr::ByteSlice;
 
-/// Blocks, chained `else`s and brackets within each other. The engine needs stack for each.
+/// The limit for blocks, chained `else`s and brackets within each other. The engine needs stack for each.
 pub(super) const MAX_DEPTH: usize = 1000;
 
 /// Parts are at least this long, in bytes.
@@ -18,28 +18,29 @@ pub(super) enum Split {
     TooDeep(usize),
 }
 
+/// Scans a template tag by tag, and keeps track of the open blocks. Parts can begin only between tags, while no block is open.
 pub(super) fn split(text: &str) -> Split {
     let bytes = text.as_bytes();
     let mut parts = Vec::new();
-    // For each open block: itself and its chained `else`s.
+    // The depth that each open block adds: 1 for itself, and 1 for each chained `else`.
     let mut open: Vec<usize> = Vec::new();
     let mut depth = 0;
     let mut at = 0;
-    let mut last = 0;
+    let mut part_start = 0;
 
     // Partials and decorators are known in the whole template; raw blocks have rules of their own.
-    let whole = ["{{>", "{{#>", "{{*", "{{#*", "{{~>", "{{~#>", "{{{{"]
+    let stays_whole = ["{{>", "{{#>", "{{*", "{{#*", "{{~>", "{{~#>", "{{{{"]
         .iter()
         .any(|tag| text.contains(tag));
     loop {
         let next = bytes[at..].find("{{").map_or(bytes.len(), |found| at + found);
-        if open.is_empty() && !whole {
-            let mut from = at.max(last + MIN_PART);
+        if open.is_empty() && !stays_whole {
+            let mut from = at.max(part_start + MIN_PART);
             while let Some(line) = bytes.get(from..next).and_then(|text| text.find_byte(b'\n')) {
                 from += line + 1;
                 if is_boundary(bytes, from) {
                     parts.push(from);
-                    last = from;
+                    part_start = from;
                     from += MIN_PART;
                 }
             }
@@ -49,6 +50,7 @@ pub(super) fn split(text: &str) -> Split {
             return Split::Parts(parts);
         }
 
+        // Find the end of the tag. Comments and escaped tags do not change the depth.
         let inner = &bytes[next + 2..];
         let word = inner.trim_start_with(|c| c == '~' || c.is_whitespace());
         let comment = word.starts_with(b"!--");
@@ -106,9 +108,9 @@ fn brackets(tag: &[u8]) -> usize {
 /// nothing but a block vanish.
 fn is_boundary(bytes: &[u8], at: usize) -> bool {
     let above = bytes[..at].trim_ascii_end();
-    let blank = bytes[above.len()..at].iter().filter(|b| **b == b'\n').count() != 1;
+    let follows_text = bytes[above.len()..at].iter().filter(|b| **b == b'\n').count() == 1;
     let below = &bytes[at..];
-    !blank
+    follows_text
         && !above.ends_with(b"~}}")
         && !below.starts_with(b"{{~")
         && below.first().is_some_and(|b| !b.is_ascii_whitespace())

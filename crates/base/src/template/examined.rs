@@ -1,29 +1,35 @@
-//! The values whose text can decide whether a golden template renders. All others are only printed, or asked whether they are true, so
-//! a check need not render the template again for a host that differs only in those. In doubt, a value counts as examined.
+//! Finds the *examined* values of a golden template: those whose text can decide whether it renders. A golden template is that of a
+//! reference file, which is rendered for each host.
+//!
+//! All other values are only printed, or tested for truth, so a check need not render the template again for a host that differs only
+//! in those. In doubt, a value counts as examined.
 
 use std::collections::BTreeSet;
 
-use handlebars::template::{BlockParam, HelperTemplate, Parameter, TemplateElement};
+use handlebars::template::{HelperTemplate, Parameter, TemplateElement};
 use handlebars::{Path, PathSeg, Template};
 use serde_json::Value;
 
 use super::typed;
+use super::usage::block_params;
 
-/// Bytes of the longest text that can stand for another.
+/// The longest text that [`is_typical`] accepts, in bytes.
 const MAX_TEXT: usize = 128;
-/// A file of this size stays within the limit of the output if each of its bytes becomes such a text, even one that `json` escapes.
+/// An output of this size stays within the limit even if each of its bytes is replaced by a typical text, escaped by `json`.
 pub const MAX_TYPICAL_OUTPUT: usize = typed::MAX_OUTPUT / MAX_TEXT / 8;
 
 #[derive(Debug, Default)]
 pub struct Examined {
-    /// What has one of these keys, in any table, is examined with all that is below it.
+    /// A value with one of these keys, in any table, is examined with all that is below it.
     keys: BTreeSet<String>,
-    /// Those of `as |element key|`, which may stand for anything.
+    /// The names declared by `as |element key|`, which may stand for any value.
     aliases: BTreeSet<String>,
+    /// The template has something that is not understood here, so every value counts as examined.
     is_all: bool,
 }
 
-/// Whether a value that is not examined can stand for any other such value.
+/// Whether a value is a number or a short text, and true. Where such values are not examined, the template renders with one of them if
+/// it renders with any other.
 pub fn is_typical(value: &Value) -> bool {
     let is_plain = |text: &str| text.len() <= MAX_TEXT && !text.contains('\0');
     (value.is_number() || value.as_str().is_some_and(is_plain)) && typed::is_true(value)
@@ -46,42 +52,34 @@ impl Examined {
         }
     }
 
+    /// Adds a printed tag. The helpers named here do not depend on the text of their arguments.
     fn print(&mut self, call: &HelperTemplate) {
         if !matches!(call.name.as_name(), Some("default" | "first" | "join" | "json")) || !call.hash.is_empty() {
             return self.examine_arguments(call);
         }
-        call.params
-            .iter()
-            .filter_map(call_in)
-            .for_each(|inner| self.print(inner));
+        for inner in call.params.iter().filter_map(call_in) {
+            self.print(inner);
+        }
     }
 
     fn block(&mut self, block: &HelperTemplate) {
         let asks_only_type = matches!(block.name.as_name(), Some("if" | "unless" | "each" | "with"));
-        if !(asks_only_type && matches!(block.params[..], [Parameter::Path(_)]) && block.hash.is_empty()) {
+        let has_single_name = matches!(block.params[..], [Parameter::Path(_)]) && block.hash.is_empty();
+        if !asks_only_type || !has_single_name {
             self.examine_arguments(block);
         }
 
-        let aliases = match &block.block_param {
-            Some(BlockParam::Single(element)) => vec![element],
-            Some(BlockParam::Pair((element, key))) => vec![element, key],
-            _ => Vec::new(),
-        };
-        self.aliases
-            .extend(aliases.into_iter().filter_map(Parameter::as_name).map(String::from));
-        block
-            .template
-            .iter()
-            .chain(&block.inverse)
-            .for_each(|body| self.add(body));
+        self.aliases.extend(block_params(block));
+        for body in block.template.iter().chain(&block.inverse) {
+            self.add(body);
+        }
     }
 
     fn examine_arguments(&mut self, call: &HelperTemplate) {
         self.is_all |= call_in(&call.name).is_some();
-        call.params
-            .iter()
-            .chain(call.hash.values())
-            .for_each(|parameter| self.examine(parameter));
+        for parameter in call.params.iter().chain(call.hash.values()) {
+            self.examine(parameter);
+        }
     }
 
     fn examine(&mut self, parameter: &Parameter) {
@@ -93,7 +91,9 @@ impl Examined {
                     _ => None,
                 });
                 match last_key.filter(|key| !self.aliases.contains(*key) && *key != "this") {
-                    Some(key) => _ = self.keys.insert(key.clone()),
+                    Some(key) => {
+                        self.keys.insert(key.clone());
+                    }
                     None => self.is_all = true,
                 }
             }
@@ -105,6 +105,7 @@ impl Examined {
     }
 }
 
+/// The call of a helper in a parameter such as `(eq a b)`.
 fn call_in(parameter: &Parameter) -> Option<&HelperTemplate> {
     let Parameter::Subexpression(inner) = parameter else {
         return None;

@@ -1,4 +1,7 @@
 //! Templates of golden files: handlebars with the types and helpers of `typed`, compiled once for any number of hosts.
+//!
+//! A golden file is a reference file that the master serves to its hosts. A large template is compiled in parts (see `blocks`). While
+//! it is compiled, its syntax tree is rewritten, so that each value passes through a hidden helper that checks its type.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -12,13 +15,13 @@ use super::typed::{self, Budget, Data};
 use super::{Examined, TemplateError, Usage, partials};
 use crate::text::{TextError, TextFormat};
 
-/// Nesting that the stack of any thread holds.
+/// Up to this depth of nesting, the stack of any thread is enough to render a template.
 const SHALLOW: usize = 12;
 
 pub struct GoldenTemplate {
     file: String,
     engine: Handlebars<'static>,
-    /// The lines above each part. A part is registered under its index.
+    /// For each part, the number of lines above it. A part is registered in the engine under its index.
     parts: Vec<usize>,
     format: TextFormat,
     uses: Uses,
@@ -27,14 +30,15 @@ pub struct GoldenTemplate {
     budget: Budget,
 }
 
+/// The names that a template uses, and how deep it is nested.
 #[derive(Default)]
 struct Uses {
     names: BTreeSet<String>,
-    /// Those that follow `@root`.
+    /// The names that follow `@root`.
     rooted: BTreeSet<String>,
-    /// Those that a helper gets.
+    /// The names in the arguments of helpers.
     arguments: BTreeSet<String>,
-    /// The first line of each.
+    /// The names of the host's values that conditions test, each with the line of its first test.
     conditions: BTreeMap<String, usize>,
     depth: usize,
 }
@@ -44,7 +48,7 @@ struct Uses {
 struct Place {
     line: usize,
     depth: usize,
-    /// Names are those of an element, not of the host.
+    /// Within `each`, `with` or a partial, where names need not be those of the host's values.
     is_nested: bool,
     is_condition: bool,
     is_argument: bool,
@@ -56,6 +60,7 @@ impl GoldenTemplate {
         let (format, decoded) = TextFormat::read(template).map_err(|error| text_error(file, &error))?;
         let (text, parts) = parts_of(file, if format.is_utf16() { &decoded } else { template })?;
         on_large_stack(file, || {
+            // If a part does not compile alone, the template may have been split wrongly.
             Self::of_parts(file, &parts, format).or_else(|error| match parts.len() {
                 2.. if work(text) <= RETRY_WORK => Self::of_parts(file, &[text], format),
                 _ => Err(error),
@@ -104,13 +109,10 @@ impl GoldenTemplate {
 
     /// An error that concerns the whole template.
     pub fn error(&self, what: String) -> TemplateError {
-        let file = self.file.clone();
-        let line = 1;
-        let column = 1;
         TemplateError::Bad {
-            file,
-            line,
-            column,
+            file: self.file.clone(),
+            line: 1,
+            column: 1,
             what: what.into(),
         }
     }
@@ -137,7 +139,7 @@ impl GoldenTemplate {
         self.uses.arguments.iter().map(String::as_str)
     }
 
-    /// The names that conditions ask of the host, with their lines. One without a value is false.
+    /// The names of the host's values that conditions test, with their lines. A name without a value counts as false.
     pub fn conditions(&self) -> impl Iterator<Item = (&str, usize)> {
         self.uses.conditions.iter().map(|(name, line)| (name.as_str(), *line))
     }
@@ -177,6 +179,7 @@ pub(super) fn text_error(file: &str, error: &TextError) -> TemplateError {
     }
 }
 
+/// An output buffer that fails when it gets too large.
 struct Limited(Vec<u8>);
 
 impl io::Write for Limited {
@@ -207,38 +210,35 @@ impl Uses {
                 TemplateElement::Expression(tag) | TemplateElement::HtmlExpression(tag) => self.printed(tag, place),
                 TemplateElement::HelperBlock(block) => {
                     self.call(block, place);
-                    let depth = place.depth + 1;
-                    let is_nested = place.is_nested || matches!(block.name.as_name(), Some("each" | "with"));
-                    for (inner, is_nested) in [(&mut block.template, is_nested), (&mut block.inverse, place.is_nested)]
-                    {
-                        let place = Place {
-                            depth,
-                            is_nested,
-                            ..place
-                        };
-                        inner.iter_mut().for_each(|inner| self.template(inner, lines, place));
+                    let place = Place {
+                        depth: place.depth + 1,
+                        ..place
+                    };
+                    if let Some(body) = &mut block.template {
+                        let is_nested = place.is_nested || matches!(block.name.as_name(), Some("each" | "with"));
+                        self.template(body, lines, Place { is_nested, ..place });
+                    }
+                    if let Some(else_body) = &mut block.inverse {
+                        self.template(else_body, lines, place);
                     }
                 }
                 TemplateElement::PartialExpression(tag)
                 | TemplateElement::PartialBlock(tag)
                 | TemplateElement::DecoratorExpression(tag)
                 | TemplateElement::DecoratorBlock(tag) => {
-                    // A partial may include itself.
-                    let depth = SHALLOW + 1;
-                    let is_nested = true;
+                    // A partial may include itself, so it needs the large stack.
                     let place = Place {
-                        depth,
-                        is_nested,
+                        depth: SHALLOW + 1,
+                        is_nested: true,
                         ..place
                     };
-                    tag.params
-                        .iter_mut()
-                        .chain(tag.hash.values_mut())
-                        .chain([&mut tag.name])
-                        .for_each(|parameter| self.parameter(parameter, place));
-                    tag.template
-                        .iter_mut()
-                        .for_each(|inner| self.template(inner, lines, place));
+                    for parameter in tag.params.iter_mut().chain(tag.hash.values_mut()) {
+                        self.parameter(parameter, place);
+                    }
+                    self.parameter(&mut tag.name, place);
+                    if let Some(body) = &mut tag.template {
+                        self.template(body, lines, place);
+                    }
                 }
                 _ => {}
             }
@@ -246,6 +246,7 @@ impl Uses {
         }
     }
 
+    /// Rewrites a printed tag, so that its value becomes the argument of the helper [`typed::TEXT`].
     fn printed(&mut self, tag: &mut HelperTemplate, place: Place) {
         let mut value = std::mem::replace(&mut tag.name, Parameter::Name(typed::TEXT.into()));
         if !tag.params.is_empty() || !tag.hash.is_empty() {
@@ -258,6 +259,7 @@ impl Uses {
     }
 
     fn call(&mut self, call: &mut HelperTemplate, place: Place) {
+        // The hidden helper that checks the arguments, and the number of arguments that it applies to.
         let check = match call.name.as_name().unwrap_or_default() {
             "if" | "unless" if !call.hash.contains_key("includeZero") => Some((typed::TRUTH, 1)),
             "not" | "and" | "or" => Some((typed::TRUTH, usize::MAX)),
@@ -282,10 +284,9 @@ impl Uses {
         }
 
         if let Some((helper, count)) = check {
-            call.params
-                .iter_mut()
-                .take(count)
-                .for_each(|parameter| pass_through(parameter, helper));
+            for parameter in call.params.iter_mut().take(count) {
+                pass_through(parameter, helper);
+            }
         }
     }
 
@@ -304,16 +305,24 @@ impl Uses {
                     self.conditions.entry(name).or_insert(place.line);
                 }
 
-                self.arguments.extend(names.clone().filter(|_| place.is_argument));
+                if place.is_argument {
+                    self.arguments.extend(names.clone());
+                }
                 self.names.extend(names);
-                let mut names = segments.iter_mut().filter(|_| written.starts_with("@root"));
-                if let Some(PathSeg::Named(name)) = names.find(|segment| matches!(segment, PathSeg::Named(_))) {
+
+                // `@root.NAME` is redirected to the host's value, which an element may have replaced; see `Data::set_element`.
+                if written.starts_with("@root")
+                    && let Some(PathSeg::Named(name)) =
+                        segments.iter_mut().find(|segment| matches!(segment, PathSeg::Named(_)))
+                {
                     self.rooted.insert(name.clone());
                     name.insert_str(0, typed::OF_HOST);
                 }
             }
-            // For `lookup`.
-            Parameter::Literal(Value::String(name)) => drop(self.names.insert(name.clone())),
+            // A string may be the key of a `lookup`.
+            Parameter::Literal(Value::String(name)) => {
+                self.names.insert(name.clone());
+            }
             Parameter::Subexpression(inner) => {
                 if let TemplateElement::Expression(call) = inner.element.as_mut() {
                     self.call(call, place);

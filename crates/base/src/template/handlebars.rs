@@ -1,17 +1,17 @@
-//! Renders handlebars.
+//! Renders handlebars templates. A large one is rendered in parts (see `blocks`), on a thread with a large stack.
 
 use handlebars::{Context, Handlebars, RenderErrorReason, TemplateErrorReason};
 
 use super::blocks::{MAX_DEPTH, Split, split};
 use super::{Cause, TemplateError, Values, partials};
 
-/// Of the thread that renders: enough for [`MAX_DEPTH`] in an unoptimized program too.
+/// The stack of the thread that renders. It is enough for [`MAX_DEPTH`] even in an unoptimized program.
 pub(super) const STACK_BYTES: usize = 256 << 20;
 
-/// Tags times bytes of one part, beyond which the engine would take minutes.
+/// The limit for the [`work`] of one part, beyond which the engine would take minutes.
 const MAX_WORK: usize = 20_000_000_000;
 
-/// Tags times bytes up to which the whole template is tried where a part alone is wrong: a second.
+/// If a part fails, the template is tried again as a whole, provided that its [`work`] is at most this: about a second.
 pub(super) const RETRY_WORK: usize = MAX_WORK / 20;
 
 /// Renders a template; `file` is its name in messages.
@@ -44,22 +44,21 @@ pub(super) fn parts_of<'t>(file: &str, template: &'t [u8]) -> Result<(&'t str, V
         let what = "a handlebars template must be UTF-8".to_string();
         bad(line_start.map_or(0, |end| end + 1), what)
     })?;
-    let parts = match split(text) {
-        Split::Parts(parts) => parts,
+
+    let starts = match split(text) {
+        Split::Parts(starts) => starts,
         Split::TooDeep(at) => return Err(bad(at, format!("blocks are nested more than {MAX_DEPTH} deep"))),
     };
-    let ends = parts.iter().copied().chain([text.len()]);
-    let parts: Vec<&str> = [0]
-        .into_iter()
-        .chain(parts.iter().copied())
-        .zip(ends)
-        .map(|(from, to)| &text[from..to])
-        .collect();
-    for part in &parts {
+
+    let mut parts = Vec::new();
+    let mut start = 0;
+    for end in starts.into_iter().chain([text.len()]) {
+        let part = &text[start..end];
         if work(part) > MAX_WORK {
-            let at = part.as_ptr() as usize - text.as_ptr() as usize;
-            return Err(bad(at, "this block is too large; split the template".to_string()));
+            return Err(bad(start, "this block is too large; split the template".to_string()));
         }
+        parts.push(part);
+        start = end;
     }
     Ok((text, parts))
 }
@@ -80,6 +79,7 @@ pub(super) fn on_large_stack<T: Send>(
     })
 }
 
+/// An estimate of the time that the engine needs for a text: its tags times its bytes.
 pub(super) fn work(part: &str) -> usize {
     part.matches("{{").count().saturating_mul(part.len())
 }
@@ -91,7 +91,7 @@ pub(super) fn engine() -> Handlebars<'static> {
     engine
 }
 
-/// `lines` are those above the part that has the error.
+/// An error at a line and column of a part, above which the template has `lines` lines.
 fn error_at(file: &str, lines: usize, (line, column): (Option<usize>, Option<usize>), what: Cause) -> TemplateError {
     TemplateError::Bad {
         file: file.to_string(),

@@ -1,15 +1,17 @@
-//! What handlebars accepts, and then ignores or copies into the file. Only checks report it, so a stored template keeps its result.
+//! Finds mistakes that handlebars accepts, and then ignores or copies into the file. Only the checks of cfcheck(7) report them;
+//! rendering does not, so a stored template keeps its result.
 
 use std::sync::LazyLock;
 
 use handlebars::template::{HelperTemplate, Parameter};
-use regex::Regex;
+use regex::{Captures, Regex};
 
 use crate::text::{Diagnostic, Pos, did_you_mean};
 
 /// The name of a check in cfcheck(7), and what it has found.
 pub type Mistake = (&'static str, Diagnostic);
 
+/// Whether a helper is called as a block, `{{#if x}}`, or for its value, `{{len x}}`.
 #[derive(Clone, Copy, PartialEq)]
 enum Form {
     Block,
@@ -17,7 +19,7 @@ enum Form {
     Either,
 }
 
-/// The names, the fewest and most arguments, the form, and the usage.
+/// The known helpers. Each row has their names, the fewest and the most arguments, the form, and the usage for hints.
 const HELPERS: &[(&[&str], usize, usize, Form, &str)] = &[
     (
         &["if", "unless"],
@@ -81,6 +83,7 @@ fn mistake(check: &'static str, pos: &Pos, message: String, hint: String) -> Mis
     (check, Diagnostic::new(pos, message).with_hint(Some(hint)))
 }
 
+/// The mistake in a call of a helper, if there is one.
 pub(super) fn in_call(call: &HelperTemplate, pos: &Pos) -> Option<Mistake> {
     let name = call.name.as_name()?;
     let count = call.params.len();
@@ -149,7 +152,8 @@ fn handlebars_form(keyword: &str) -> Option<&'static str> {
     })
 }
 
-/// The alternatives without a name are text that is skipped.
+/// Finds tags, Jinja syntax and `$(name)` references. The alternatives without a named group match text that is to be skipped: raw
+/// blocks, comments, and the `${#` of the shell.
 static SYNTAX: LazyLock<Option<Regex>> = LazyLock::new(|| {
     Regex::new(
         r"(?xs)
@@ -166,7 +170,7 @@ static SYNTAX: LazyLock<Option<Regex>> = LazyLock::new(|| {
     .ok()
 });
 
-/// False for the tags of Go templates and the like, which are escaped on purpose.
+/// Whether a tag is a simple name. The tags of Go templates and the like are not; they are escaped on purpose.
 fn is_plain(tag: &str) -> bool {
     let is_path = tag.chars().all(|c| c.is_alphanumeric() || "@_./-".contains(c));
     is_path && !tag.trim_start_matches("../").starts_with('.') && !["else", "end"].contains(&tag)
@@ -183,66 +187,66 @@ pub fn mistakes_in_text(file: &str, text: &str, is_name: &dyn Fn(&str) -> bool) 
     };
     for found in SYNTAX.iter().flat_map(|syntax| syntax.captures_iter(text)) {
         let before = &text[..found.get_match().start()];
-        for byte in before[std::mem::replace(&mut counted, before.len())..].bytes() {
-            (pos.line, pos.col) = if byte == b'\n' {
-                (pos.line + 1, 1)
+        for byte in before[counted..].bytes() {
+            if byte == b'\n' {
+                pos.line += 1;
+                pos.col = 1;
             } else {
-                (pos.line, pos.col + 1)
-            };
+                pos.col += 1;
+            }
         }
-
-        let group = |name: &str| found.name(name).map(|group| group.as_str().trim());
-        let before_escape = before.strip_suffix('\\').filter(|rest| !rest.ends_with('\\'));
-        let is_in_word = |rest: &str| rest.ends_with(|c: char| c.is_alphanumeric() || ":}.$".contains(c));
-        let is_filter = |tag: &&str| {
-            tag.split(['"', '\''])
-                .next()
-                .is_some_and(|code| code.contains('|') && !code.contains(" as"))
-        };
-        let (check, message, hint) = if let Some(keyword) = group("statement") {
-            let Some(hint) = handlebars_form(keyword) else { continue };
-            (
-                "jinja-syntax",
-                format!("the Jinja statement {{% {keyword} %}} is copied into the file"),
-                hint.into(),
-            )
-        } else if group("comment").is_some() {
-            (
-                "jinja-syntax",
-                "this Jinja comment is copied into the file".into(),
-                "write {{! comment }}".into(),
-            )
-        } else if let Some(name) = group("reference").filter(|name| is_name(name)) {
-            (
-                "unexpanded-reference",
-                format!("$({name}) is not expanded in a template"),
-                format!("write {{{{{name}}}}}"),
-            )
-        } else if let Some(rest) = before_escape {
-            let is_meant = |name: &&str| is_in_word(rest) && is_plain(name);
-            let Some(name) = group("tag").filter(is_meant) else {
-                continue;
-            };
-            let hint = format!(r"write \\{{{{{name}}}}} for a backslash and the value");
-            (
-                "template-braces",
-                format!("the backslash is dropped, and {{{{{name}}}}} stays text"),
-                hint,
-            )
-        } else if group("triple").is_some() {
-            let hint = "write { {{~name~}} } for a value in braces, or else {{name}}";
-            (
-                "template-braces",
-                "the third pair of braces is dropped".into(),
-                hint.into(),
-            )
-        } else if group("tag").filter(is_filter).is_some() {
-            let hint = "write the helper first, as in {{default x \"text\"}} and {{join list \",\"}}";
-            ("jinja-syntax", "handlebars has no filters".into(), hint.into())
-        } else {
-            continue;
-        };
-        all.push(mistake(check, &pos, message, hint));
+        counted = before.len();
+        all.extend(in_match(&found, before, &pos, is_name));
     }
     all
+}
+
+/// The mistake in one match of [`SYNTAX`], if there is one. `before` is all text before the match.
+fn in_match(found: &Captures<'_>, before: &str, pos: &Pos, is_name: &dyn Fn(&str) -> bool) -> Option<Mistake> {
+    let group = |name: &str| found.name(name).map(|group| group.as_str().trim());
+    let report = |check, message: &str, hint: &str| Some(mistake(check, pos, message.into(), hint.into()));
+
+    if let Some(keyword) = group("statement") {
+        let message = format!("the Jinja statement {{% {keyword} %}} is copied into the file");
+        return report("jinja-syntax", &message, handlebars_form(keyword)?);
+    }
+    if group("comment").is_some() {
+        return report(
+            "jinja-syntax",
+            "this Jinja comment is copied into the file",
+            "write {{! comment }}",
+        );
+    }
+    if let Some(name) = group("reference")
+        && is_name(name)
+    {
+        let message = format!("$({name}) is not expanded in a template");
+        return report("unexpanded-reference", &message, &format!("write {{{{{name}}}}}"));
+    }
+
+    // A single backslash escapes a tag. Within a word, as in `C:\{{dir}}`, that is probably not intended.
+    if let Some(before_escape) = before.strip_suffix('\\')
+        && !before_escape.ends_with('\\')
+    {
+        let name = group("tag")?;
+        let is_in_word = before_escape.ends_with(|c: char| c.is_alphanumeric() || ":}.$".contains(c));
+        if !is_in_word || !is_plain(name) {
+            return None;
+        }
+        let message = format!("the backslash is dropped, and {{{{{name}}}}} stays text");
+        let hint = format!(r"write \\{{{{{name}}}}} for a backslash and the value");
+        return report("template-braces", &message, &hint);
+    }
+    if group("triple").is_some() {
+        let hint = "write { {{~name~}} } for a value in braces, or else {{name}}";
+        return report("template-braces", "the third pair of braces is dropped", hint);
+    }
+
+    // A bar before the first quote is a Jinja filter, unless it belongs to `as |item|`.
+    let code = group("tag")?.split(['"', '\'']).next()?;
+    if code.contains('|') && !code.contains(" as") {
+        let hint = "write the helper first, as in {{default x \"text\"}} and {{join list \",\"}}";
+        return report("jinja-syntax", "handlebars has no filters", hint);
+    }
+    None
 }

@@ -11,12 +11,13 @@ use handlebars::{
 
 use super::blocks::MAX_DEPTH;
 
-/// Helpers that are called at the beginning and at the end of each partial. The names in a template have no blanks.
+/// The helpers that are called at the beginning and at the end of each partial. A template cannot use these names itself, because they
+/// have blanks.
 const BEGIN: &str = "partial begins";
 const END: &str = "partial ends";
 
 thread_local! {
-    /// The partials that are being rendered, and the template itself.
+    /// How many partials are being rendered, counting the template itself as one.
     static DEPTH: Cell<usize> = const { Cell::new(0) };
     /// The address of the stack when the rendering began.
     static START: Cell<usize> = const { Cell::new(0) };
@@ -40,18 +41,19 @@ pub(super) fn register(
     let mut template = Template::compile_with_name(text, name.to_string())?;
     adapt(&mut template);
     let calls = (call(BEGIN)?, call(END)?);
-    count_inner(&mut template, &calls);
-    count(&mut template, &calls);
+    wrap_partials(&mut template, &calls);
+    wrap(&mut template, &calls);
     engine.register_template(name, template);
-    let counter = Counter { most: stack / 2 };
+    let counter = Counter { max_stack: stack / 2 };
     engine.register_helper(BEGIN, Box::new(counter.clone()));
     engine.register_helper(END, Box::new(counter));
     Ok(())
 }
 
+/// The helper behind [`BEGIN`] and [`END`]. It fails if the depth, or the bytes of stack in use, exceed their limits.
 #[derive(Clone)]
 struct Counter {
-    most: usize,
+    max_stack: usize,
 }
 
 impl HelperDef for Counter {
@@ -64,9 +66,13 @@ impl HelperDef for Counter {
     ) -> Result<ScopedJson<'rc>, RenderError> {
         if helper.name() == END {
             DEPTH.set(DEPTH.get() - 1);
-        } else if DEPTH.replace(DEPTH.get() + 1) > MAX_DEPTH || START.get().abs_diff(stack_address()) > self.most {
-            let what = format!("partials are nested more than {MAX_DEPTH} deep");
-            return Err(RenderErrorReason::Other(what).into());
+        } else {
+            let depth = DEPTH.get();
+            DEPTH.set(depth + 1);
+            if depth > MAX_DEPTH || START.get().abs_diff(stack_address()) > self.max_stack {
+                let what = format!("partials are nested more than {MAX_DEPTH} deep");
+                return Err(RenderErrorReason::Other(what).into());
+            }
         }
         Ok(ScopedJson::Derived("".into()))
     }
@@ -77,7 +83,7 @@ fn stack_address() -> usize {
     std::ptr::from_ref(std::hint::black_box(&here)).addr()
 }
 
-/// The element that calls a helper.
+/// The element that calls a helper. Its name cannot be parsed, so it is put into a compiled placeholder.
 fn call(name: &str) -> Result<TemplateElement, TemplateError> {
     let mut elements = Template::compile("{{x}}")?.elements;
     for element in &mut elements {
@@ -89,30 +95,33 @@ fn call(name: &str) -> Result<TemplateElement, TemplateError> {
 }
 
 /// Puts the calls around the content of a template.
-fn count(template: &mut Template, (begin, end): &(TemplateElement, TemplateElement)) {
+fn wrap(template: &mut Template, (begin, end): &(TemplateElement, TemplateElement)) {
     template.elements.insert(0, begin.clone());
     template.elements.push(end.clone());
-    // The places of the elements, for messages.
+    // The mapping has the line and column of each element, for messages. It must stay in step with the elements.
     if let Some(first) = template.mapping.first().cloned() {
         template.mapping.insert(0, first);
     }
 }
 
-/// Does this for all inline partials in a template.
-fn count_inner(template: &mut Template, calls: &(TemplateElement, TemplateElement)) {
+/// Applies [`wrap`] to all inline partials in a template.
+fn wrap_partials(template: &mut Template, calls: &(TemplateElement, TemplateElement)) {
     for element in &mut template.elements {
         match element {
             TemplateElement::HelperBlock(block) => {
-                let inner = [&mut block.template, &mut block.inverse];
-                inner.into_iter().flatten().for_each(|inner| count_inner(inner, calls));
+                for inner in block.template.iter_mut().chain(&mut block.inverse) {
+                    wrap_partials(inner, calls);
+                }
             }
             TemplateElement::PartialBlock(block) => {
-                block.template.iter_mut().for_each(|inner| count_inner(inner, calls));
+                if let Some(inner) = &mut block.template {
+                    wrap_partials(inner, calls);
+                }
             }
             TemplateElement::DecoratorBlock(block) => {
                 if let Some(inner) = &mut block.template {
-                    count_inner(inner, calls);
-                    count(inner, calls);
+                    wrap_partials(inner, calls);
+                    wrap(inner, calls);
                 }
             }
             _ => {}

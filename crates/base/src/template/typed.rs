@@ -1,5 +1,9 @@
 //! The data of a golden template, and the helpers that know its types. Handlebars itself would print a table as `[object]`, and take
 //! the text `false` for true.
+//!
+//! A golden template is that of a reference file, which is rendered with the values of each host. `golden` rewrites the template, so
+//! that each value passes through one of the hidden helpers here. What they need beyond the values is kept in the same JSON data, under
+//! keys that begin with NUL.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +19,7 @@ use serde_json::{Map, Number, Value};
 use super::Cause;
 use crate::text::versions;
 
-/// Helpers that the compiler inserts. The names in a template have no blanks.
+/// The hidden helpers that `golden` inserts. A template cannot use these names itself, because they have blanks.
 pub(super) const TEXT: &str = "as text";
 pub(super) const TRUTH: &str = "as truth";
 pub(super) const ELEMENTS: &str = "as elements";
@@ -24,17 +28,21 @@ pub(super) const OPERAND: &str = "as operand";
 pub(super) const OPTIONAL_OPERAND: &str = "as optional operand";
 pub(super) const NUMBER: &str = "as number";
 pub(super) const INDEX: &str = "as index";
-/// Before a name of the host that follows `@root`.
+/// The prefix of the key under which `@root.NAME` finds the host's own value.
 pub(super) const OF_HOST: &str = "\0host ";
 
-/// Members that are no values begin with NUL.
+/// The first character of all keys that are not values of the user.
 const HIDDEN: char = '\0';
+/// Holds the key of the current element; see [`Data::set_element`].
 const KEY: &str = "\0key";
+/// Holds the current element.
 const ELEMENT: &str = "\0element";
+/// Holds the list form of each variable; see [`Data::set_variable`].
 const LISTS: &str = "\0lists";
+/// Holds the names of [`Data::set_unknown`].
 const UNKNOWN: &str = "\0unknown";
 
-/// Before the text of a [`decimal`].
+/// The prefix that marks a string as a [`decimal`].
 const DECIMAL: &str = "\0decimal ";
 
 /// The largest rendered file in bytes, and the largest result of a helper.
@@ -50,7 +58,7 @@ pub fn decimal(written: &str) -> Value {
     format!("{DECIMAL}{written}").into()
 }
 
-/// A [`decimal`] as its text.
+/// Turns a [`decimal`] into its plain text. Other values stay as they are.
 fn unmarked(value: Value) -> Value {
     value
         .as_str()
@@ -71,9 +79,10 @@ pub(super) fn check_size(bytes: usize) -> Result<(), String> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Data {
     values: Map<String, Value>,
+    /// The list form of the variables of the policy, whose text is in `values`.
     lists: Map<String, Value>,
     unknown: BTreeSet<String>,
-    /// The value and the list of each name before an element has replaced them.
+    /// For each name that [`Data::replace`] has changed, its original value and list form.
     replaced: BTreeMap<String, [Option<Value>; 2]>,
 }
 
@@ -88,12 +97,13 @@ impl Data {
         self.unknown.contains(name)
     }
 
+    /// Sets a value, and keeps the original one for `@root`.
     fn replace(&mut self, name: &str, value: Value) {
         let old = [self.values.insert(name.into(), value), self.lists.remove(name)];
         self.replaced.entry(name.into()).or_insert(old);
     }
 
-    /// A text that is a list too, where one is needed.
+    /// Sets a variable of the policy, which is printed as `text`, but has these `elements` where a list is needed.
     pub fn set_variable(&mut self, name: &str, text: String, elements: Vec<String>) {
         self.values.insert(name.into(), text.into());
         self.lists.insert(name.into(), elements.into());
@@ -106,20 +116,31 @@ impl Data {
         self.unknown.insert(name.into());
     }
 
-    /// Makes a name stand for one element of its list or table, and the template the body of a loop over them.
+    /// Prepares the data for one element of the list or table `name`, as if the template were the body of a loop over it.
+    ///
+    /// The fields of the element become names of their own. `name` stands for the element, or for its `key` if it has one and is not a
+    /// table.
     pub fn set_element(&mut self, name: &str, key: Option<&str>, mut element: Value) {
         if let Value::Object(fields) = &mut element {
-            fields
-                .iter()
-                .for_each(|(name, field)| self.replace(name, field.clone()));
-            fields.extend(key.map(|key| (KEY.into(), key.into())));
+            for (name, field) in fields.iter() {
+                self.replace(name, field.clone());
+            }
+            if let Some(key) = key {
+                fields.insert(KEY.into(), key.into());
+            }
         }
-        self.values.extend(key.map(|key| (KEY.into(), key.into())));
+        if let Some(key) = key {
+            self.values.insert(KEY.into(), key.into());
+        }
         self.values.insert(ELEMENT.into(), element.clone());
-        self.replace(name, key.filter(|_| !element.is_object()).map_or(element, Value::from));
+
+        match key {
+            Some(key) if !element.is_object() => self.replace(name, key.into()),
+            _ => self.replace(name, element),
+        }
     }
 
-    /// After [`Data::set_element`]: if the list is in this table, its full name stands for the element too.
+    /// Follows [`Data::set_element`] for `list`: if `table` has that key, `table.list` stands for the element too.
     pub fn set_element_in(&mut self, table: &str, list: &str) {
         if let (Some(Value::Object(keys)), Some(element)) = (self.values.get(table), self.values.get(list))
             && keys.contains_key(list)
@@ -130,15 +151,19 @@ impl Data {
         }
     }
 
-    /// `rooted` are the names that follow `@root`.
+    /// The data for the engine, with the hidden keys. `rooted` are the names that follow `@root` in the template.
     pub(super) fn to_json(&self, rooted: &BTreeSet<String>) -> Value {
         let mut root = self.values.clone();
         let mut lists = self.lists.clone();
         for name in rooted {
             let current = || [self.values.get(name).cloned(), self.lists.get(name).cloned()];
             let [value, list] = self.replaced.get(name).map_or_else(current, Clone::clone);
-            root.extend(value.map(|value| (format!("{OF_HOST}{name}"), value)));
-            lists.extend(list.map(|list| (format!("{OF_HOST}{name}"), list)));
+            if let Some(value) = value {
+                root.insert(format!("{OF_HOST}{name}"), value);
+            }
+            if let Some(list) = list {
+                lists.insert(format!("{OF_HOST}{name}"), list);
+            }
         }
         root.insert(LISTS.into(), lists.into());
         root.insert(UNKNOWN.into(), Value::from_iter(self.unknown.iter().cloned()));
@@ -170,8 +195,13 @@ impl Budget {
 
 type Work = fn(&Call<'_, '_>) -> Result<Value, Cause>;
 
-struct Typed(Work, Budget);
+/// Adapts a function to the helper interface of the engine.
+struct TypedHelper {
+    work: Work,
+    budget: Budget,
+}
 
+/// Registers all helpers, and returns the budget that they share.
 pub(super) fn register(engine: &mut Handlebars<'_>) -> Budget {
     let helpers: [(&str, Work); 19] = [
         (TEXT, |call| call.text(call.required(0)?).map(Value::from)),
@@ -219,7 +249,13 @@ pub(super) fn register(engine: &mut Handlebars<'_>) -> Budget {
 
     let budget = Budget::default();
     for (name, work) in helpers {
-        engine.register_helper(name, Box::new(Typed(work, budget.clone())));
+        engine.register_helper(
+            name,
+            Box::new(TypedHelper {
+                work,
+                budget: budget.clone(),
+            }),
+        );
     }
     engine.register_helper("lookup", Box::new(Lookup));
     budget
@@ -259,7 +295,7 @@ impl HelperDef for Lookup {
     }
 }
 
-impl HelperDef for Typed {
+impl HelperDef for TypedHelper {
     fn call_inner<'reg: 'rc, 'rc>(
         &self,
         helper: &Helper<'rc>,
@@ -268,8 +304,8 @@ impl HelperDef for Typed {
         _: &mut RenderContext<'reg, 'rc>,
     ) -> Result<ScopedJson<'rc>, RenderError> {
         let root = context.data();
-        let budget = &self.1;
-        let value = self.0(&Call { helper, root, budget }).and_then(|value| budget.charge(value));
+        let budget = &self.budget;
+        let value = (self.work)(&Call { helper, root, budget }).and_then(|value| budget.charge(value));
         // The result of a block is printed as it is.
         let value = if helper.is_block() { value.map(unmarked) } else { value };
         match value {
@@ -280,6 +316,7 @@ impl HelperDef for Typed {
     }
 }
 
+/// One call of a helper. `root` is the whole data, and an `index` is that of an argument.
 struct Call<'a, 'rc> {
     helper: &'a Helper<'rc>,
     root: &'a Value,
@@ -291,11 +328,13 @@ impl Call<'_, '_> {
         self.helper.param(index)?.relative_path().map(String::as_str)
     }
 
+    /// What messages call an argument.
     fn name(&self, index: usize) -> String {
         self.path(index)
             .map_or("the result".into(), |path| format!("{{{{{path}}}}}"))
     }
 
+    /// The value of an argument. Below a name of [`Data::set_unknown`], a missing value becomes the placeholder `<path>`.
     fn get(&self, index: usize) -> Option<Value> {
         let parameter = self.helper.param(index)?;
         if !parameter.is_value_missing() {
@@ -312,7 +351,8 @@ impl Call<'_, '_> {
         is_unknown.then(|| format!("<{path}>").into())
     }
 
-    /// Within a loop, a name of the host that the element lacks is a mistake, not an absent value.
+    /// An argument that may have no value. But if the element of a loop lacks a name that is true for the host, the author probably
+    /// meant the host's value, and that is an error.
     fn optional(&self, index: usize) -> Result<Option<Value>, Cause> {
         let value = self.get(index);
         let path = self.path(index).unwrap_or_default();
@@ -335,6 +375,7 @@ impl Call<'_, '_> {
             })
     }
 
+    /// A value as it is printed. An element that has a key is printed as that key; other lists and tables are an error.
     fn text(&self, value: Value) -> Result<String, Cause> {
         let value = unmarked(value);
         match value.get(KEY).unwrap_or(&value) {
@@ -356,14 +397,19 @@ impl Call<'_, '_> {
         }
     }
 
+    /// The first argument, which must be a list or a table.
     fn collection(&self) -> Result<Value, Cause> {
-        match self.variable().cloned().map_or_else(|| self.required(0), Ok)? {
+        let argument = match self.variable() {
+            Some(list) => list.clone(),
+            None => self.required(0)?,
+        };
+        match argument {
             value @ (Value::Array(_) | Value::Object(_)) => Ok(without_hidden(value)),
             other => Err(format!("{} is {}, not a list", self.name(0), kind(&other)).into()),
         }
     }
 
-    /// A table is the list of its keys.
+    /// The first argument as a list. A table gives the list of its keys.
     fn list(&self) -> Result<Vec<Value>, Cause> {
         Ok(match self.collection()? {
             Value::Array(list) => list,
@@ -397,8 +443,8 @@ fn without_hidden(mut value: Value) -> Value {
 }
 
 pub(super) fn is_true(value: &Value) -> bool {
-    let is_word = |text: &str| ["false", "off", "no", "0"].contains(&text.trim().to_ascii_lowercase().as_str());
-    value.is_truthy(false) && !value.as_str().is_some_and(is_word)
+    let is_false_word = |text: &str| ["false", "off", "no", "0"].contains(&text.trim().to_ascii_lowercase().as_str());
+    value.is_truthy(false) && !value.as_str().is_some_and(is_false_word)
 }
 
 /// Single values are compared as they are printed: the variables of a policy are all text.
@@ -409,6 +455,7 @@ fn operand(value: Value) -> Value {
     }
 }
 
+/// What `each` loops over. The elements are counted against [`MAX_STEPS`].
 fn elements(call: &Call<'_, '_>) -> Result<Value, Cause> {
     let collection = call.collection()?;
     let count = collection
@@ -484,11 +531,12 @@ fn write_json(value: &Value, out: &mut String) -> Result<(), String> {
 }
 
 fn compare_versions(call: &Call<'_, '_>, holds: fn(Ordering) -> bool) -> Result<Value, Cause> {
-    let [version, other] = [call.text(call.required(0)?)?, call.text(call.required(1)?)?];
+    let version = call.text(call.required(0)?)?;
+    let other = call.text(call.required(1)?)?;
     let has_unknown = call.root.get(UNKNOWN).is_some_and(is_true);
     match versions::compare(&version, &other) {
         Some(order) => Ok(holds(order).into()),
-        // See `Data::set_unknown`.
+        // A placeholder of `Data::set_unknown` is not a version, but the host's real value may be one.
         None if has_unknown && (version.starts_with('<') || other.starts_with('<')) => Ok(false.into()),
         None => Err(format!("{} needs two versions, which begin with a number", call.helper.name()).into()),
     }

@@ -1,4 +1,7 @@
-//! What a golden template asks of its data, in all its branches and without rendering it.
+//! Finds the values that a golden template (that of a reference file) reads and compares, in all its branches and without rendering it.
+//!
+//! The syntax tree is walked once. Each argument is resolved to the names or literals that it may stand for, which can be several
+//! because of `default`.
 
 use handlebars::template::{BlockParam, HelperTemplate, Parameter, TemplateElement};
 use handlebars::{JsonRender, Path, PathSeg, Template};
@@ -6,7 +9,7 @@ use handlebars::{JsonRender, Path, PathSeg, Template};
 use super::mistakes::{self, Mistake};
 use crate::text::Pos;
 
-/// Alternatives of nested `default`s that are followed.
+/// The most alternatives of one argument that are followed. Nested `default`s could multiply them.
 const MAX_ALTERNATIVES: usize = 8;
 
 /// A part of the name of a value.
@@ -33,6 +36,7 @@ pub enum Operand {
 /// How much of a value is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
+    /// Only the value itself.
     Single,
     /// Its elements, in their order.
     Ordered,
@@ -57,8 +61,9 @@ pub struct Usage {
 /// A block that changes what names mean.
 #[derive(Default)]
 struct Scope {
+    /// What `this` may stand for in the block.
     this: Vec<Operand>,
-    /// Those of `as |element key|`.
+    /// The names declared by `as |element key|`.
     names: Vec<String>,
 }
 
@@ -92,6 +97,7 @@ impl Usage {
     }
 }
 
+/// Appends steps to each name among the operands, and drops the literals.
 fn below(operands: &[Operand], steps: &[Step]) -> Vec<Operand> {
     let extended = |operand: &Operand| match operand {
         Operand::Name(path) => Some(Operand::Name([path, steps].concat())),
@@ -100,16 +106,33 @@ fn below(operands: &[Operand], steps: &[Step]) -> Vec<Operand> {
     operands.iter().filter_map(extended).take(MAX_ALTERNATIVES).collect()
 }
 
+/// The names that a block declares by `as |element key|`.
+pub(super) fn block_params(block: &HelperTemplate) -> Vec<String> {
+    let names = match &block.block_param {
+        Some(BlockParam::Single(element)) => vec![element],
+        Some(BlockParam::Pair((element, key))) => vec![element, key],
+        _ => Vec::new(),
+    };
+    names
+        .into_iter()
+        .filter_map(Parameter::as_name)
+        .map(String::from)
+        .collect()
+}
+
 impl Walk<'_> {
     fn template(&mut self, template: &Template) {
         for (index, element) in template.elements.iter().enumerate() {
             if let Some(at) = template.mapping.get(index) {
-                (self.pos.line, self.pos.col) = ((self.lines + at.0) as u32, at.1 as u32);
+                self.pos.line = (self.lines + at.0) as u32;
+                self.pos.col = at.1 as u32;
             }
             match element {
                 TemplateElement::Expression(tag)
                 | TemplateElement::HtmlExpression(tag)
-                | TemplateElement::HelperBlock(tag) => drop(self.call(tag)),
+                | TemplateElement::HelperBlock(tag) => {
+                    self.call(tag);
+                }
                 TemplateElement::PartialExpression(tag)
                 | TemplateElement::PartialBlock(tag)
                 | TemplateElement::DecoratorExpression(tag)
@@ -125,7 +148,9 @@ impl Walk<'_> {
 
     fn within(&mut self, scope: Scope, body: Option<&Template>) {
         self.scopes.push(scope);
-        body.into_iter().for_each(|body| self.template(body));
+        if let Some(body) = body {
+            self.template(body);
+        }
         self.scopes.pop();
     }
 
@@ -137,6 +162,7 @@ impl Walk<'_> {
         }
     }
 
+    /// Records what a tag or a subexpression reads, walks its blocks, and returns what its result may stand for.
     fn call(&mut self, call: &HelperTemplate) -> Vec<Operand> {
         if !call.block && call.params.is_empty() && call.hash.is_empty() {
             return self.parameter(&call.name);
@@ -144,8 +170,18 @@ impl Walk<'_> {
 
         let helper = call.name.as_name().unwrap_or_default();
         self.usage.mistakes.extend(mistakes::in_call(call, &self.pos));
-        let mut arguments = Vec::from_iter(call.params.iter().map(|parameter| self.parameter(parameter))).into_iter();
-        let [first, second] = [(); 2].map(|()| arguments.next().unwrap_or_default());
+
+        // All arguments are recorded, but only the first two matter for the result.
+        let mut first = Vec::new();
+        let mut second = Vec::new();
+        for (index, parameter) in call.params.iter().enumerate() {
+            let operands = self.parameter(parameter);
+            match index {
+                0 => first = operands,
+                1 => second = operands,
+                _ => {}
+            }
+        }
         let result = match (helper, second.as_slice()) {
             ("each" | "first" | "join", _) => {
                 self.refer(&first, Access::Ordered);
@@ -170,27 +206,17 @@ impl Walk<'_> {
         self.refer(&result, Access::Single);
 
         if matches!(helper, "each" | "with") {
-            let names = match &call.block_param {
-                Some(BlockParam::Single(element)) => vec![element],
-                Some(BlockParam::Pair((element, key))) => vec![element, key],
-                _ => Vec::new(),
+            let scope = Scope {
+                this: result.clone(),
+                names: block_params(call),
             };
-            let names = names
-                .into_iter()
-                .filter_map(Parameter::as_name)
-                .map(String::from)
-                .collect();
-            self.within(
-                Scope {
-                    this: result.clone(),
-                    names,
-                },
-                call.template.as_ref(),
-            );
-        } else {
-            call.template.iter().for_each(|body| self.template(body));
+            self.within(scope, call.template.as_ref());
+        } else if let Some(body) = &call.template {
+            self.template(body);
         }
-        call.inverse.iter().for_each(|body| self.template(body));
+        if let Some(else_body) = &call.inverse {
+            self.template(else_body);
+        }
         result
     }
 
@@ -217,6 +243,7 @@ impl Walk<'_> {
         }
     }
 
+    /// What a path in the template stands for, given the blocks around it.
     fn resolve(&self, segments: &[PathSeg], written: &str) -> Vec<Operand> {
         let mut steps: Vec<_> = segments
             .iter()
@@ -229,12 +256,10 @@ impl Walk<'_> {
             return vec![Operand::Name(steps)];
         }
 
+        // The path may begin with a name of `as |element key|`. The first is the element; the second is no value of the data.
+        let begins_path = |name: &String| matches!(steps.first(), Some(Step::Key(key)) if key == name);
         for scope in self.scopes.iter().rev() {
-            match scope
-                .names
-                .iter()
-                .position(|name| matches!(steps.first(), Some(Step::Key(key)) if key == name))
-            {
+            match scope.names.iter().position(begins_path) {
                 Some(0) => return below(&scope.this, &[&[Step::This], &steps[1..]].concat()),
                 Some(_) => return Vec::new(),
                 None => {}
@@ -245,6 +270,7 @@ impl Walk<'_> {
             steps.insert(0, Step::This);
         }
 
+        // Each `../` leads one block further out.
         let scope = self
             .scopes
             .iter()

@@ -86,7 +86,8 @@ impl Values {
     }
 }
 
-/// Parses a JSON file as people save it. A number that would be written in another way stays as it is written, as text: `1.10`.
+/// Parses a JSON file in any encoding that `text` reads. A number that would not be printed as it is written, such as `1.10`, becomes a
+/// string.
 pub fn parse_json(bytes: &[u8]) -> Result<Value, ValueError> {
     let json = text::read(bytes)?;
     if let Err(e) = json.to_str() {
@@ -114,21 +115,13 @@ fn with_written_numbers(json: &[u8]) -> Vec<u8> {
     while let Some(&byte) = json.get(at) {
         let rest = &json[at..];
         let length = match byte {
-            b'"' => {
-                let mut escaped = false;
-                let end = rest[1..].iter().position(|b| {
-                    let end = *b == b'"' && !escaped;
-                    escaped = *b == b'\\' && !escaped;
-                    end
-                });
-                end.map_or(rest.len(), |end| end + 2)
-            }
+            b'"' => string_length(rest),
             b'-' | b'0'..=b'9' => {
                 let in_number = |b: &&u8| matches!(b, b'-' | b'+' | b'.' | b'e' | b'E' | b'0'..=b'9');
                 let length = rest.iter().take_while(in_number).count();
-                let same = serde_json::from_slice::<Number>(&rest[..length])
+                let round_trips = serde_json::from_slice::<Number>(&rest[..length])
                     .is_ok_and(|number| number.to_string().as_bytes() == &rest[..length]);
-                if !same {
+                if !round_trips {
                     out.push(b'"');
                     out.extend_from_slice(&rest[..length]);
                     out.push(b'"');
@@ -145,11 +138,24 @@ fn with_written_numbers(json: &[u8]) -> Vec<u8> {
     out
 }
 
-fn text(value: &Value, lists: bool) -> Result<String, &'static str> {
+/// The length of the JSON string at the start of a text, with its quotes.
+fn string_length(json: &[u8]) -> usize {
+    let mut at = 1;
+    while let Some(byte) = json.get(at) {
+        match byte {
+            b'"' => return at + 1,
+            b'\\' => at += 2,
+            _ => at += 1,
+        }
+    }
+    json.len()
+}
+
+fn text(value: &Value, allows_list: bool) -> Result<String, &'static str> {
     match value {
         Value::String(text) => Ok(text.clone()),
         Value::Number(_) | Value::Bool(_) => Ok(value.to_string()),
-        Value::Array(items) if lists => {
+        Value::Array(items) if allows_list => {
             let parts: Result<Vec<String>, _> = items.iter().map(|item| text(item, false)).collect();
             Ok(parts?.join(","))
         }
