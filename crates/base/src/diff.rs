@@ -1,20 +1,23 @@
 //! Unified diffs of small texts, as lines of bytes.
+//!
+//! The texts are `a` (old) and `b` (new). They are first turned into a list of edits, one for each line, and the edits are then grouped
+//! into hunks.
 
 use bstr::{BString, ByteSlice};
 
 /// Lines of context around a change.
 const CONTEXT: usize = 3;
-/// Where more lines differ than this, whole blocks are shown instead of the smallest change.
+/// If more lines than this differ, whole blocks are shown instead of the smallest change.
 const MOST_EDITS: usize = 2_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Edit {
     Same,
-    Gone,
-    New,
+    Delete,
+    Insert,
 }
 
-/// The lines of a unified diff from one text to another, with what each is called; none when they are the same.
+/// The lines of a unified diff from `old` to `new`, with their names in the header. Equal texts give no lines.
 pub fn unified(old_name: &str, new_name: &str, old: &[u8], new: &[u8]) -> Vec<BString> {
     if old == new {
         return Vec::new();
@@ -29,7 +32,7 @@ pub fn unified(old_name: &str, new_name: &str, old: &[u8], new: &[u8]) -> Vec<BS
     out
 }
 
-/// The shortest list of edits (Myers), after equal beginnings and ends were taken off.
+/// The edits that turn `a` into `b`. Lines that are equal at the beginning and at the end are left out of the search.
 fn edits(a: &[&[u8]], b: &[&[u8]]) -> Vec<Edit> {
     let head = a.iter().zip(b).take_while(|(x, y)| x == y).count();
     let tail = a[head..]
@@ -42,29 +45,35 @@ fn edits(a: &[&[u8]], b: &[&[u8]]) -> Vec<Edit> {
     let mid_b = &b[head..b.len() - tail];
     let mut out = vec![Edit::Same; head];
     out.extend(myers(mid_a, mid_b).unwrap_or_else(|| {
-        let mut whole = vec![Edit::Gone; mid_a.len()];
-        whole.extend(vec![Edit::New; mid_b.len()]);
+        let mut whole = vec![Edit::Delete; mid_a.len()];
+        whole.extend(vec![Edit::Insert; mid_b.len()]);
         whole
     }));
     out.extend(vec![Edit::Same; tail]);
     out
 }
 
+/// Finds the shortest list of edits (Myers, "An O(ND) Difference Algorithm"); `None` if it exceeds [`MOST_EDITS`].
+///
+/// At the point (x, y), x lines of `a` and y lines of `b` are done. A step to the right deletes a line, a step down inserts one, and
+/// equal lines are passed for free along the diagonal k = x - y. Round `d` finds how far `d` edits reach on each diagonal.
 fn myers(a: &[&[u8]], b: &[&[u8]]) -> Option<Vec<Edit>> {
     let most = (a.len() + b.len()).min(MOST_EDITS);
     let offset = most + 1;
-    // furthest[k + offset]: how far in `a` diagonal k was reached.
+    // `furthest[k + offset]` is the largest x on diagonal k. `trace` keeps these values as they were before each round.
     let mut furthest = vec![0usize; 2 * offset + 1];
     let mut trace = Vec::new();
     for d in 0..=most {
         trace.push(furthest[offset - d..=offset + d].to_vec());
         for at in (offset - d..=offset + d).step_by(2) {
+            // Come from the neighbouring diagonal that has got further.
             let down = at == offset - d || (at != offset + d && furthest[at - 1] < furthest[at + 1]);
             let mut x = if down { furthest[at + 1] } else { furthest[at - 1] + 1 };
             // y = x - k, with k = at - offset.
             let mut y = (x + offset).checked_sub(at)?;
             while x < a.len() && y < b.len() && a[x] == b[y] {
-                (x, y) = (x + 1, y + 1);
+                x += 1;
+                y += 1;
             }
             furthest[at] = x;
             if x >= a.len() && y >= b.len() {
@@ -75,28 +84,40 @@ fn myers(a: &[&[u8]], b: &[&[u8]]) -> Option<Vec<Edit>> {
     None
 }
 
+/// Reads the edits off the `trace` of [`myers`], from the end point (x, y) in round `last` back to the start.
 fn walk_back(mut x: usize, mut y: usize, trace: &[Vec<usize>], last: usize) -> Option<Vec<Edit>> {
     let mut out = Vec::new();
     for d in (1..=last).rev() {
         let row = &trace[d];
-        // The row holds diagonals -d ..= d; k + d is its index.
+
+        // The row holds the diagonals from -d to d, so diagonal k has the index k + d.
         let at = (x + d).checked_sub(y)?;
         let down = at == 0 || (at != 2 * d && row.get(at.wrapping_sub(1))? < row.get(at + 1)?);
         let from = if down { at + 1 } else { at - 1 };
         let from_x = *row.get(from)?;
         let from_y = (from_x + d).checked_sub(from)?;
-        while x > from_x && y > from_y && (x, y) != (from_x + usize::from(!down), from_y + usize::from(down)) {
+
+        // Equal lines lie between the edit of this round and the current point.
+        let after_edit = if down {
+            (from_x, from_y + 1)
+        } else {
+            (from_x + 1, from_y)
+        };
+        while x > from_x && y > from_y && (x, y) != after_edit {
             out.push(Edit::Same);
-            (x, y) = (x - 1, y - 1);
+            x -= 1;
+            y -= 1;
         }
-        out.push(if down { Edit::New } else { Edit::Gone });
-        (x, y) = (from_x, from_y);
+        out.push(if down { Edit::Insert } else { Edit::Delete });
+        x = from_x;
+        y = from_y;
     }
     out.extend(vec![Edit::Same; x]);
     out.reverse();
     Some(out)
 }
 
+/// Writes all hunks. Changes whose contexts touch or overlap share one hunk.
 fn hunks(edits: &[Edit], a: &[&[u8]], b: &[&[u8]], out: &mut Vec<BString>) {
     let changes: Vec<usize> = (0..edits.len()).filter(|at| edits[*at] != Edit::Same).collect();
     let mut next = 0;
@@ -112,22 +133,31 @@ fn hunks(edits: &[Edit], a: &[&[u8]], b: &[&[u8]], out: &mut Vec<BString>) {
     }
 }
 
+/// Writes the header and the lines of `edits[start..end]`.
 fn hunk(edits: &[Edit], start: usize, end: usize, a: &[&[u8]], b: &[&[u8]], out: &mut Vec<BString>) {
-    let count = |range: &[Edit], other: Edit| range.iter().filter(|edit| **edit != other).count();
-    let mut in_a = count(&edits[..start], Edit::New);
-    let mut in_b = count(&edits[..start], Edit::Gone);
-    let len_a = count(&edits[start..end], Edit::New);
-    let len_b = count(&edits[start..end], Edit::Gone);
+    // The lines of `a` are all edits but insertions, and those of `b` all but deletions.
+    let count_without = |range: &[Edit], other: Edit| range.iter().filter(|edit| **edit != other).count();
+    let mut in_a = count_without(&edits[..start], Edit::Insert);
+    let mut in_b = count_without(&edits[..start], Edit::Delete);
+    let len_a = count_without(&edits[start..end], Edit::Insert);
+    let len_b = count_without(&edits[start..end], Edit::Delete);
+
+    // The header counts lines from 1. For an empty range it names the line before.
     let first = |at: usize, len: usize| if len == 0 { at } else { at + 1 };
     out.push(format!("@@ -{},{len_a} +{},{len_b} @@", first(in_a, len_a), first(in_b, len_b)).into());
+
     for edit in &edits[start..end] {
         let (sign, line) = match edit {
             Edit::Same => (b' ', a[in_a]),
-            Edit::Gone => (b'-', a[in_a]),
-            Edit::New => (b'+', b[in_b]),
+            Edit::Delete => (b'-', a[in_a]),
+            Edit::Insert => (b'+', b[in_b]),
         };
-        in_a += usize::from(*edit != Edit::New);
-        in_b += usize::from(*edit != Edit::Gone);
+        if *edit != Edit::Insert {
+            in_a += 1;
+        }
+        if *edit != Edit::Delete {
+            in_b += 1;
+        }
         let mut text = BString::from(vec![sign]);
         text.extend_from_slice(line.trim_end_with(|c| c == '\n'));
         out.push(text);
@@ -156,8 +186,8 @@ mod tests {
             for edit in edits(&a, &b) {
                 match edit {
                     Edit::Same => { result.push(*from.next().unwrap()); fresh.next(); }
-                    Edit::Gone => { from.next(); }
-                    Edit::New => result.push(*fresh.next().unwrap()),
+                    Edit::Delete => { from.next(); }
+                    Edit::Insert => result.push(*fresh.next().unwrap()),
                 }
             }
             prop_assert_eq!(result, b);

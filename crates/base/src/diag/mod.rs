@@ -47,6 +47,7 @@ pub struct Fail {
     exit: Exit,
     what: String,
     cause: Option<String>,
+    /// Lines that are printed indented below the sentence.
     shown: Vec<String>,
     hints: Vec<String>,
 }
@@ -119,9 +120,9 @@ pub fn plain(text: &str) -> String {
     let mut parts = text.split(" (os error ");
     let mut plain = parts.next().unwrap_or_default().to_string();
     for part in parts {
-        let digits = part.trim_start_matches(|c: char| c.is_ascii_digit());
-        match digits.strip_prefix(')') {
-            Some(rest) if digits.len() < part.len() => plain.push_str(rest),
+        let after_number = part.trim_start_matches(|c: char| c.is_ascii_digit());
+        match after_number.strip_prefix(')') {
+            Some(rest) if after_number.len() < part.len() => plain.push_str(rest),
             _ => plain.push_str(&format!(" (os error {part}")),
         }
     }

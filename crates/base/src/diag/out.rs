@@ -35,7 +35,8 @@ impl Out {
         self.write_all(b"\n")
     }
 
-    fn quiet<T>(&mut self, result: io::Result<T>, done: T) -> io::Result<T> {
+    /// Turns a broken pipe into success with the value `done`, and remembers that the reader has exited.
+    fn ignore_broken_pipe<T>(&mut self, result: io::Result<T>, done: T) -> io::Result<T> {
         match result {
             Err(e) if e.kind() == io::ErrorKind::BrokenPipe => {
                 self.closed = true;
@@ -52,7 +53,7 @@ impl Write for Out {
             return Ok(buf.len());
         }
         let result = self.inner.write(buf);
-        self.quiet(result, buf.len())
+        self.ignore_broken_pipe(result, buf.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -60,7 +61,7 @@ impl Write for Out {
             return Ok(());
         }
         let result = self.inner.flush();
-        self.quiet(result, ())
+        self.ignore_broken_pipe(result, ())
     }
 }
 

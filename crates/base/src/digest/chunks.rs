@@ -17,11 +17,12 @@ const NORMAL_BITS: u32 = 16;
 const LARGE_BITS: u32 = 32;
 /// Chunks of the largest files are larger by this factor, as a power of 2.
 const MAX_GROWTH: u32 = 4;
-/// No chunk has more bytes.
+/// The size of the largest possible chunk, in bytes.
 pub const MAX_CHUNK: usize = 4 << (NORMAL_BITS + MAX_GROWTH);
-/// The table is derived from this text.
+/// The table [`GEAR`] is derived from this text.
 const SEED: &[u8] = b"dsau gear";
 
+/// A pseudo-random number for each byte: the first eight bytes of the digest of [`SEED`] and that byte.
 static GEAR: LazyLock<[u64; 256]> = LazyLock::new(|| {
     let mut byte = 0u8;
     [(); 256].map(|()| {
@@ -34,7 +35,7 @@ static GEAR: LazyLock<[u64; 256]> = LazyLock::new(|| {
 /// One chunk of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Chunk {
-    /// Bytes.
+    /// Its size in bytes.
     pub len: u32,
     /// The first half of its BLAKE3 digest.
     pub id: [u8; 16],
@@ -59,14 +60,17 @@ impl Chunk {
 /// Cuts one file into chunks.
 #[derive(Clone, Debug)]
 pub struct Chunker {
-    /// No chunk is smaller, but the last one.
+    /// Only the last chunk of a file may be smaller than this.
     min: usize,
     /// Before this size a cut is rare, after it likely, so most chunks have about this size.
     normal: usize,
     /// No chunk is larger.
     max: usize,
+    /// A chunk ends where these bits of the hash are all 0. This mask applies below the normal size.
     strict_mask: u64,
+    /// The mask from the normal size on. It has four bits fewer.
     loose_mask: u64,
+    /// The rolling hash of the current chunk. `len` and `digest` also describe that chunk.
     hash: u64,
     len: usize,
     digest: blake3::Hasher,
@@ -75,6 +79,7 @@ pub struct Chunker {
 impl Chunker {
     /// For a file of `size` bytes. Client and server both use the size of the new version.
     pub fn new(size: u64) -> Chunker {
+        // Beyond 2^LARGE_BITS bytes, the normal size doubles whenever the size of the file does.
         let over = size.saturating_sub(1) >> LARGE_BITS;
         let bits = NORMAL_BITS + (u64::BITS - over.leading_zeros()).min(MAX_GROWTH);
         let normal = 1usize << bits;
@@ -113,15 +118,20 @@ impl Chunker {
     fn take(&mut self) -> Chunk {
         let chunk = Chunk::new(self.len, &self.digest.finalize());
         self.digest.reset();
-        (self.hash, self.len) = (0, 0);
+        self.hash = 0;
+        self.len = 0;
         chunk
     }
 
     /// Returns how many of these bytes belong to the current chunk, and whether it ends with them.
     fn scan(&mut self, bytes: &[u8]) -> (usize, bool) {
-        let end = |limit: usize| limit.saturating_sub(self.len).min(bytes.len());
-        let mut at = end(self.min);
-        for (end, mask) in [(end(self.normal), self.strict_mask), (end(self.max), self.loose_mask)] {
+        // The offset in `bytes` at which the chunk reaches a size. Bytes below the minimum size are not hashed.
+        let offset_of = |size: usize| size.saturating_sub(self.len).min(bytes.len());
+        let mut at = offset_of(self.min);
+        for (end, mask) in [
+            (offset_of(self.normal), self.strict_mask),
+            (offset_of(self.max), self.loose_mask),
+        ] {
             let part = bytes.get(at..end).unwrap_or_default();
             match roll(&mut self.hash, part, mask) {
                 Some(count) => return (at + count, true),
@@ -136,7 +146,9 @@ impl Chunker {
 fn roll(hash: &mut u64, bytes: &[u8], mask: u64) -> Option<usize> {
     let gear = &*GEAR;
     let step = |hash: u64, byte: u8| (hash << 1).wrapping_add(gear[usize::from(byte)]);
-    // Four bytes at a time: only one step in four depends on the one before.
+
+    // The hash is linear, so the share of four bytes can be computed without the hash before them, which is added afterwards. Only one
+    // step in four then has to wait for the previous one.
     let (fours, rest) = bytes.as_chunks::<4>();
     let mut at = 0;
     for [a, b, c, d] in fours {
@@ -145,7 +157,8 @@ fn roll(hash: &mut u64, bytes: &[u8], mask: u64) -> Option<usize> {
         let three = step(two, *c);
         let four = step(three, *d);
 
-        // Written out, because it must be fast in a program that is optimized for size.
+        // These are the hashes after each of the four bytes. They are written out, because a loop would be slow in a program that is
+        // optimized for size.
         let one = (*hash << 1).wrapping_add(one);
         let two = (*hash << 2).wrapping_add(two);
         let three = (*hash << 3).wrapping_add(three);

@@ -1,5 +1,7 @@
 //! Digests and chunks of large files, on several threads. The results are those of one thread: BLAKE3 is a tree whose parts
 //! can be hashed in any order, and chunks depend only on the bytes since the last cut.
+//!
+//! The `tick` of each function is called before each read, and its error ends the work.
 
 use std::io::{self, ErrorKind};
 use std::ops::Range;
@@ -13,12 +15,13 @@ use crate::sys::threads::{Tick, for_each};
 pub const MIN_PARALLEL: u64 = 8 << 20;
 /// Bytes that one thread hashes at a time.
 const SUBTREE: u64 = 4 << 20;
-/// Bytes that one thread cuts at a time. A multiple of the largest chunk, so that a file of zeros is cut at the seams.
+/// Bytes that one thread cuts at a time. It is a multiple of the largest chunk, so that a file of zeros is cut exactly at the ends of
+/// the segments.
 const SEGMENT: u64 = 4 * MAX_CHUNK as u64;
 /// Bytes that are read at once.
 const PIECE: usize = 128 * 1024;
 
-/// Reads bytes from an offset; 0 at the end.
+/// Reads bytes from an offset and returns their number, which is 0 at the end of the file.
 pub type ReadAt<'a> = dyn Fn(&mut [u8], u64) -> io::Result<usize> + Sync + 'a;
 
 /// BLAKE3 of the first `len` bytes; `UnexpectedEof` where there are fewer.
@@ -41,12 +44,13 @@ pub fn blake3_of(len: u64, read_at: &ReadAt<'_>, tick: &mut Tick<'_>) -> io::Res
     }
 
     let mut values = hashed.iter().map(HasherExt::finalize_non_root);
-    let left = left_subtree_len(len);
-    let (left, right) = (merge(left, &mut values), merge(len - left, &mut values));
+    let left_len = left_subtree_len(len);
+    let left = merge(left_len, &mut values);
+    let right = merge(len - left_len, &mut values);
     Ok(*merge_subtrees_root(&left, &right, Mode::Hash).as_bytes())
 }
 
-/// Offsets and lengths of the subtrees that are hashed apart.
+/// Collects the offsets and lengths of the subtrees that are hashed separately, from left to right.
 fn split(at: u64, len: u64, subtrees: &mut Vec<(u64, u64)>) {
     if len <= SUBTREE {
         return subtrees.push((at, len));
@@ -56,17 +60,21 @@ fn split(at: u64, len: u64, subtrees: &mut Vec<(u64, u64)>) {
     split(at + left, len - left, subtrees);
 }
 
-/// The value of the part of the tree that [`split`] made of `len` bytes.
+/// The chaining value of a subtree of `len` bytes. `values` yields those of its parts, in the order of [`split`].
 fn merge(len: u64, values: &mut dyn Iterator<Item = ChainingValue>) -> ChainingValue {
     if len <= SUBTREE {
         return values.next().unwrap_or_default();
     }
-    let left = left_subtree_len(len);
-    let (left, right) = (merge(left, values), merge(len - left, values));
+    let left_len = left_subtree_len(len);
+    let left = merge(left_len, values);
+    let right = merge(len - left_len, values);
     merge_subtrees_non_root(&left, &right, Mode::Hash)
 }
 
-/// The chunks of a file of `size` bytes; `UnexpectedEof` where it is shorter. Each chunk is cut with a copy of `chunker`.
+/// The chunks of a file of `size` bytes; `UnexpectedEof` if it is shorter. `chunker` is copied for each part that is cut.
+///
+/// The threads cut each segment as if a chunk began at its start, so its first cuts may be wrong. This thread then cuts on from the
+/// last true cut until it meets a cut of the segment. From there on, all cuts of the segment are true.
 pub fn chunks_of(size: u64, chunker: &Chunker, read_at: &ReadAt<'_>, tick: &mut Tick<'_>) -> io::Result<Vec<Chunk>> {
     let count = usize::try_from(size.div_ceil(SEGMENT)).unwrap_or(usize::MAX);
     let cut = |number: usize, tick: &mut Tick<'_>| {
@@ -79,14 +87,16 @@ pub fn chunks_of(size: u64, chunker: &Chunker, read_at: &ReadAt<'_>, tick: &mut 
         Ok(chunks)
     };
     let segments = for_each(count, &cut, tick)?;
-    let mut chunks: Vec<Chunk> = Vec::new();
-    let mut end = 0;
 
+    let mut chunks: Vec<Chunk> = Vec::new();
+    // The offset of the last true cut.
+    let mut end = 0;
     for (number, segment) in segments.into_iter().enumerate() {
-        // A segment begins anywhere. Its cuts count from the first one that is also found from the left.
         let mut cuts = segment.into_iter();
         let mut at = number as u64 * SEGMENT;
-        let mut take_until = |place: u64| {
+
+        // Drops the chunks of the segment that begin before `place`, and returns whether the segment has a cut exactly there.
+        let mut skip_to = |place: u64| {
             while at < place {
                 match cuts.next() {
                     Some(chunk) => at += u64::from(chunk.len),
@@ -95,14 +105,14 @@ pub fn chunks_of(size: u64, chunker: &Chunker, read_at: &ReadAt<'_>, tick: &mut 
             }
             at == place
         };
-        let mut joined = take_until(end);
+        let mut joined = skip_to(end);
 
         if !joined {
             let limit = size.min((number as u64 + 1) * SEGMENT);
             cut_from(end..limit, size, chunker, read_at, tick, &mut |chunk| {
                 end += u64::from(chunk.len);
                 chunks.push(chunk);
-                joined = take_until(end);
+                joined = skip_to(end);
                 !joined
             })?;
         }
@@ -137,8 +147,11 @@ pub fn cut_from(
             more
         },
     )?;
-    if more && part.end == size {
-        chunker.end().map(found);
+    if more
+        && part.end == size
+        && let Some(last) = chunker.end()
+    {
+        found(last);
     }
     Ok(())
 }

@@ -29,7 +29,7 @@ struct Backend {
 pub fn init(prog: &'static CStr, level: LevelFilter) {
     let backend = BACKEND.get_or_init(|| Backend {
         prog,
-        journal: std::env::var("JOURNAL_STREAM").is_ok_and(|stream| is_file(io::stderr(), &stream)),
+        journal: std::env::var("JOURNAL_STREAM").is_ok_and(|stream| is_same_stream(io::stderr(), &stream)),
         syslog: AtomicBool::new(false),
     });
     if ::log::set_logger(backend).is_ok() {
@@ -37,8 +37,9 @@ pub fn init(prog: &'static CStr, level: LevelFilter) {
     }
 }
 
-/// Whether a descriptor is `DEVICE:INODE`. Programs inherit `JOURNAL_STREAM` with standard error redirected, see systemd.exec(5).
-fn is_file(fd: impl AsFd, stream: &str) -> bool {
+/// Whether a descriptor has the `DEVICE:INODE` in `stream`. The variable `JOURNAL_STREAM` alone proves nothing, because a program
+/// inherits it even if its standard error is redirected; see systemd.exec(5).
+fn is_same_stream(fd: impl AsFd, stream: &str) -> bool {
     fstat(fd).is_ok_and(|stat| format!("{}:{}", stat.st_dev, stat.st_ino) == stream)
 }
 
@@ -133,8 +134,8 @@ mod tests {
         use std::os::unix::fs::MetadataExt;
         let file = tempfile::tempfile().unwrap();
         let meta = file.metadata().unwrap();
-        assert!(is_file(&file, &format!("{}:{}", meta.dev(), meta.ino())));
-        assert!(!is_file(&file, "9:1") && !is_file(&file, ""));
+        assert!(is_same_stream(&file, &format!("{}:{}", meta.dev(), meta.ino())));
+        assert!(!is_same_stream(&file, "9:1") && !is_same_stream(&file, ""));
     }
 
     #[test]

@@ -24,6 +24,7 @@ pub(super) struct Assignment {
     pub value: BString,
     /// There are blanks around the `=`.
     pub spaced: bool,
+    /// The range of the name in `raw`.
     name: Range<usize>,
     word: Range<usize>,
 }
@@ -42,7 +43,7 @@ impl Assignment {
         found
     }
 
-    /// Replaces the value; a quoted one stays quoted. Blanks around the `=` go.
+    /// Replaces the value, and removes the blanks around the `=`. A quoted value stays quoted.
     pub fn replace(&mut self, value: &[u8]) {
         if self.spaced {
             let length = self.word.len();
@@ -62,7 +63,7 @@ impl Assignment {
 /// Whether a line is blank, a comment, or the end-of-file character of DOS.
 pub(super) fn is_blank(raw: &[u8]) -> bool {
     matches!(
-        raw[blanks(raw, 0)..].trim_ascii_start().first(),
+        raw[skip_blanks(raw, 0)..].trim_ascii_start().first(),
         None | Some(b'#' | 0x1a)
     )
 }
@@ -83,23 +84,24 @@ pub(super) fn is_key(key: &[u8]) -> bool {
     name_ok && index_ok && key.len() <= 255
 }
 
-pub(super) fn parse(raw: &[u8], other: UnknownLines) -> Result<RcLine, String> {
+/// Parses one line. Anything but a plain assignment is [`RcLine::Verbatim`]; only an invalid value is an error.
+pub(super) fn parse(raw: &[u8], unknown_lines: UnknownLines) -> Result<RcLine, String> {
     let verbatim = || Ok(RcLine::Verbatim(BString::from(raw)));
-    let mut at = blanks(raw, 0);
+    let mut at = skip_blanks(raw, 0);
     if raw[at..].starts_with(b"export ") {
-        at = blanks(raw, at + "export ".len());
+        at = skip_blanks(raw, at + "export ".len());
     }
 
-    let length = raw[at..].iter().take_while(|b| **b != b'=' && !b.is_ascii_whitespace());
-    let key = &raw[at..at + length.count()];
-    let key = &key[..key.find_non_ascii_byte().unwrap_or(key.len())];
-    let equals = blanks(raw, at + key.len());
+    let is_in_key = |b: &&u8| b.is_ascii() && **b != b'=' && !b.is_ascii_whitespace();
+    let length = raw[at..].iter().take_while(is_in_key).count();
+    let key = &raw[at..at + length];
+    let equals = skip_blanks(raw, at + key.len());
     if !is_key(key) || raw.get(equals) != Some(&b'=') {
         return verbatim();
     }
 
     let name = at..at + key.len();
-    let start = blanks(raw, equals + 1);
+    let start = skip_blanks(raw, equals + 1);
     let spaced = equals > name.end || start > equals + 1;
     let (mut value, mut end) = match raw.get(start) {
         Some(b'#') if spaced => (Vec::new(), equals + 1),
@@ -109,18 +111,20 @@ pub(super) fn parse(raw: &[u8], other: UnknownLines) -> Result<RcLine, String> {
         end += 1;
     }
 
-    let rest = blanks(raw, end);
+    let rest = skip_blanks(raw, end);
     let comment = raw.get(rest) == Some(&b'#') && rest > end;
     if !comment && !raw[rest..].trim_ascii().is_empty() {
-        // Only a comment may follow: `A=1 command` and `A=1; B=2` are shell code. Files that no shell reads have none.
+        // More words follow the value. In an rc file that is shell code: `A=1 command` or `A=1; B=2`. In a file that no shell
+        // reads they are part of the value, unless they have quotes or backslashes.
         let text = raw[start..]
             .find(" #")
             .map_or(&raw[start..], |at| &raw[start..start + at]);
         let text = text.trim_ascii_end();
-        if other == UnknownLines::Keep || text.find_byteset(b"\"'\\").is_some() {
+        if unknown_lines == UnknownLines::Keep || text.find_byteset(b"\"'\\").is_some() {
             return verbatim();
         }
-        (value, end) = (crate::text::blanks(text).trim_ascii().to_vec(), start + text.len());
+        value = crate::text::blanks(text).trim_ascii().to_vec();
+        end = start + text.len();
     }
 
     Ok(RcLine::Setting(Assignment {
@@ -141,8 +145,8 @@ pub(super) fn begins_as_setting(raw: &[u8]) -> bool {
     is_key(&line[..equals]) && line.get(equals + 1).is_some_and(|b| !b.is_ascii_whitespace())
 }
 
-/// The end of the blanks at `at`, also of special ones that look like a blank or like nothing.
-fn blanks(raw: &[u8], mut at: usize) -> usize {
+/// The offset after the blanks at `at`. Special spaces and invisible characters count as blanks.
+fn skip_blanks(raw: &[u8], mut at: usize) -> usize {
     loop {
         at += match raw.get(at) {
             Some(b' ' | b'\t') => 1,
@@ -157,14 +161,14 @@ fn blanks(raw: &[u8], mut at: usize) -> usize {
 
 /// Parses the word at `at`; returns its value and its end.
 fn word(raw: &[u8], mut at: usize) -> Result<(Vec<u8>, usize), String> {
-    const OPEN: &str = "unterminated quote";
+    const UNTERMINATED: &str = "unterminated quote";
     let mut value = Vec::new();
     let start = at;
     loop {
         match raw.get(at) {
             None | Some(b'\n' | b'\r' | b' ' | b'\t' | b';') => return Ok((value, at)),
             Some(b'\'') => {
-                let length = raw[at + 1..].iter().position(|&b| b == b'\'').ok_or(OPEN)?;
+                let length = raw[at + 1..].iter().position(|&b| b == b'\'').ok_or(UNTERMINATED)?;
                 value.extend_from_slice(&raw[at + 1..at + 1 + length]);
                 at += length + 2;
             }
@@ -181,7 +185,7 @@ fn word(raw: &[u8], mut at: usize) -> Result<(Vec<u8>, usize), String> {
                             value.push(*b);
                             at += 1;
                         }
-                        (None, _) => return Err(OPEN.to_string()),
+                        (None, _) => return Err(UNTERMINATED.to_string()),
                     }
                 }
                 at += 1;
@@ -195,8 +199,8 @@ fn word(raw: &[u8], mut at: usize) -> Result<(Vec<u8>, usize), String> {
                 match found.map(|found| found.kind) {
                     Some(Kind::Blank) => return Ok((value, at)),
                     Some(Kind::Invisible) if is_blank_rest(&raw[at..]) => return Ok((value, at)),
-                    Some(Kind::Invisible) => return Err(in_quotes(found)),
-                    Some(Kind::Quote) if at == start => return Err(in_quotes(found)),
+                    Some(Kind::Invisible) => return Err(look_alike_error(found)),
+                    Some(Kind::Quote) if at == start => return Err(look_alike_error(found)),
                     _ => {
                         let length = bstr::decode_utf8(&raw[at..]).1;
                         value.extend_from_slice(&raw[at..at + length]);
@@ -214,10 +218,10 @@ fn word(raw: &[u8], mut at: usize) -> Result<(Vec<u8>, usize), String> {
 
 /// Whether only blanks and look-alikes of them follow on this line.
 fn is_blank_rest(raw: &[u8]) -> bool {
-    matches!(raw.get(blanks(raw, 0)), None | Some(b'\n' | b'\r'))
+    matches!(raw.get(skip_blanks(raw, 0)), None | Some(b'\n' | b'\r'))
 }
 
-fn in_quotes(found: Option<LookAlike>) -> String {
+fn look_alike_error(found: Option<LookAlike>) -> String {
     let what = found.map_or(String::new(), |found| found.to_string());
     format!("the value contains {what}; if this is intended, enclose the value in plain quotes: \"...\"")
 }

@@ -78,7 +78,7 @@ impl RcFile {
     }
 
     /// Parses a file; `file` is its name in messages.
-    pub fn parse(file: impl Into<String>, bytes: &[u8], other: UnknownLines) -> Result<Self, RcError> {
+    pub fn parse(file: impl Into<String>, bytes: &[u8], unknown_lines: UnknownLines) -> Result<Self, RcError> {
         let file = file.into();
         let (format, text) = TextFormat::read(bytes).map_err(|e| RcError::Line {
             file: file.clone(),
@@ -87,8 +87,8 @@ impl RcFile {
         })?;
         let mut lines = Vec::new();
         for (number, raw) in text.lines_with_terminator().enumerate() {
-            let parsed = line::parse(raw, other).and_then(|parsed| match parsed {
-                RcLine::Verbatim(raw) if other == UnknownLines::Refuse && !line::is_blank(&raw) => {
+            let parsed = line::parse(raw, unknown_lines).and_then(|parsed| match parsed {
+                RcLine::Verbatim(raw) if unknown_lines == UnknownLines::Refuse && !line::is_blank(&raw) => {
                     Err("expected NAME=VALUE or a comment".to_string())
                 }
                 parsed => Ok(parsed),
@@ -103,7 +103,7 @@ impl RcFile {
     }
 
     /// Reads and parses a file.
-    pub fn load(path: &Path, other: UnknownLines) -> Result<Self, RcError> {
+    pub fn load(path: &Path, unknown_lines: UnknownLines) -> Result<Self, RcError> {
         let failed = |source| RcError::Io {
             path: path.to_path_buf(),
             source,
@@ -112,7 +112,11 @@ impl RcFile {
         if size > MAX_BYTES {
             return Err(failed(io::Error::other("larger than 1 MiB")));
         }
-        RcFile::parse(path.display().to_string(), &std::fs::read(path).map_err(failed)?, other)
+        RcFile::parse(
+            path.display().to_string(),
+            &std::fs::read(path).map_err(failed)?,
+            unknown_lines,
+        )
     }
 
     /// The value of a setting; the last line wins, as in the shell.
@@ -186,8 +190,8 @@ impl RcFile {
         }
     }
 
-    /// The lines that a shell takes for a command with a setting of its own, `NAME=VALUE command`, or for several commands. They
-    /// may be values that lack their quotes.
+    /// The numbers of the lines that a shell takes for `NAME=VALUE command`, or for several commands. They may be values that lack
+    /// their quotes.
     pub fn commands(&self) -> impl Iterator<Item = usize> {
         self.lines.iter().enumerate().filter_map(|(n, line)| match line {
             RcLine::Verbatim(raw) if line::begins_as_setting(raw) => Some(n + 1),
@@ -219,7 +223,7 @@ pub fn set_in_file(path: &Path, key: &str, value: &str) -> Result<bool, RcError>
         Err(e) => return Err(e),
     };
 
-    // Of `NAME = value` the shell reads nothing.
+    // The shell does not take `NAME = value` for an assignment, so such a line is rewritten even if its value is right.
     let spaced = |line: &RcLine| matches!(line, RcLine::Setting(found) if found.key == key && found.spaced);
     if file.get(key) == Some(value.as_bytes().as_bstr()) && !file.lines.iter().any(spaced) {
         return Ok(false);

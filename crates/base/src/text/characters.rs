@@ -26,7 +26,7 @@ pub struct LookAlike {
     /// Its length in the text, in bytes.
     pub len: usize,
     char: char,
-    /// The byte, in text of Windows-1252.
+    /// The original byte, if the text is Windows-1252 and not UTF-8.
     byte: Option<u8>,
 }
 
@@ -135,7 +135,9 @@ pub fn blanks(text: &[u8]) -> Cow<'_, [u8]> {
     for (at, found) in look_alikes(text) {
         if matches!(found.kind, Kind::Blank | Kind::Invisible) {
             plain.extend_from_slice(&text[from..at]);
-            plain.extend(found.ascii().map(|_| b' '));
+            if found.kind == Kind::Blank {
+                plain.push(b' ');
+            }
             from = at + found.len;
         }
     }
@@ -145,9 +147,11 @@ pub fn blanks(text: &[u8]) -> Cow<'_, [u8]> {
     }
 }
 
-/// Text without quoted parts, as its author sees it: each special blank is a space, invisible characters are gone. A
-/// typographic quote or dash is an error for the caller to place, unless a dash is the only reading: `n[1–3]`, `web–1`.
-/// An em dash is what programs make of `--`, so it has more than one.
+/// Replaces the look-alikes in a text that has no quoted parts: a special blank becomes a space, a typographic dash becomes `-`
+/// (`n[1–3]`, `web–1`), and invisible characters are dropped.
+///
+/// A typographic quote or an em dash is returned as the error, for the caller to report. An em dash is ambiguous, because programs also
+/// make it of `--`.
 pub fn plain(text: &str) -> Result<Cow<'_, str>, LookAlike> {
     let mut plain = String::new();
     let mut from = 0;
@@ -179,15 +183,16 @@ pub fn hint(text: &[u8]) -> Option<String> {
 
 /// At most the bytes `from..to` of a text, without half a character at either end.
 pub fn whole_chars(text: &[u8], from: usize, to: usize) -> &[u8] {
-    let inside = |at: usize| {
+    // A character has at most three continuation bytes, which have the form 10xxxxxx.
+    let is_inside_char = |at: usize| {
         let start = (at.saturating_sub(3)..at)
             .rev()
             .find(|&start| text[start] & 0xc0 != 0x80);
         start.is_some_and(|start| start + bstr::decode_utf8(&text[start..]).1 > at)
     };
     let to = to.min(text.len());
-    let from = (from..to).find(|&at| !inside(at)).unwrap_or(to);
-    let to = (from..=to).rev().find(|&at| !inside(at)).unwrap_or(from);
+    let from = (from..to).find(|&at| !is_inside_char(at)).unwrap_or(to);
+    let to = (from..=to).rev().find(|&at| !is_inside_char(at)).unwrap_or(from);
     &text[from..to]
 }
 

@@ -16,7 +16,7 @@ pub enum TextError {
         /// Counted from 1.
         line: usize,
     },
-    /// No editor writes it by itself.
+    /// UTF-32 is not supported, because no editor writes it by default.
     #[error("the text is UTF-32; save it as UTF-8")]
     Utf32,
     /// Text that a UTF-16 file cannot take.
@@ -48,7 +48,7 @@ enum LineEnds {
     CrLf,
     /// Old Macintosh programs.
     Cr,
-    /// Both; most are CRLF, or not. Such text keeps the CR at the ends of its lines.
+    /// The text has both LF and CRLF; `crlf` says whether most lines end in CRLF. Such text keeps the CR at the ends of its lines.
     Mixed {
         crlf: bool,
     },
@@ -58,6 +58,7 @@ enum LineEnds {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TextFormat {
     encoding: Encoding,
+    /// Whether the file begins with a byte-order mark.
     mark: bool,
     ends: LineEnds,
 }
@@ -77,8 +78,8 @@ impl TextFormat {
     /// The format of a file, and its text: without a mark, UTF-16 as UTF-8, lines that end in `\n`. Where the file has both
     /// line ends, a `\r` stays before the `\n`, so that an editor leaves the lines alone that it does not change.
     pub fn read(bytes: &[u8]) -> Result<(Self, Cow<'_, [u8]>), TextError> {
-        let (encoding, mark) = encoding(bytes)?;
-        let body = &bytes[mark..];
+        let (encoding, mark_len) = encoding(bytes)?;
+        let body = &bytes[mark_len..];
         let text = match encoding {
             Encoding::Bytes => Cow::Borrowed(body),
             Encoding::Utf16Le => Cow::Owned(decode(body, u16::from_le_bytes)?),
@@ -90,7 +91,7 @@ impl TextFormat {
             LineEnds::CrLf => Cow::Owned(text.replace("\r\n", "\n")),
             LineEnds::Cr => Cow::Owned(text.replace("\r", "\n")),
         };
-        let mark = mark > 0;
+        let mark = mark_len > 0;
         Ok((TextFormat { encoding, mark, ends }, text))
     }
 

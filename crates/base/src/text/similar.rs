@@ -7,11 +7,11 @@ pub fn did_you_mean<'a>(word: &[u8], candidates: impl IntoIterator<Item = &'a st
 
 fn most_similar(word: &[u8], candidates: &mut dyn Iterator<Item = &str>) -> Option<String> {
     let word: Vec<u8> = word.iter().take(64).map(u8::to_ascii_lowercase).collect();
-    let most = 1 + word.len() / 4;
+    let max_edits = 1 + word.len() / 4;
     candidates
         .map(|name| (distance(&word, name.to_ascii_lowercase().as_bytes()), name))
-        .filter(|(far, _)| *far <= most)
-        .min_by_key(|(far, _)| *far)
+        .filter(|(edits, _)| *edits <= max_edits)
+        .min_by_key(|(edits, _)| *edits)
         .map(|(_, name)| format!("did you mean '{name}'?"))
 }
 
@@ -34,16 +34,23 @@ pub fn is_typo(word: &str, name: &str) -> bool {
         swapped == name
     };
 
-    let most = match word.len().max(name.len()) {
+    let max_edits = match word.len().max(name.len()) {
         0..3 => 0,
-        // Two other letters often give another word, as `min` and `max` are.
+        // At equal length only one edit is allowed: two replaced letters often give another word, as with `min` and `max`.
         10.. if word.len() != name.len() => 2,
         _ => 1,
     };
-    word == name || (distance(&word, &name) <= most || (1..word.len()).any(is_swap)) && letters(&word) != letters(&name)
+    // The two differ only in case, or in `-` and `_`.
+    if word == name {
+        return true;
+    }
+    let is_close = distance(&word, &name) <= max_edits || (1..word.len()).any(is_swap);
+    is_close && letters(&word) != letters(&name)
 }
 
-/// Edit distance; swapping two neighbours costs two.
+/// The Levenshtein distance: how many bytes must be inserted, deleted or replaced. Swapping two neighbours costs two.
+///
+/// Only one row of the usual table is kept. After `i` bytes of `a`, `row[j]` is their distance from the first `j` bytes of `b`.
 pub fn distance(a: &[u8], b: &[u8]) -> usize {
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, x) in a.iter().enumerate() {

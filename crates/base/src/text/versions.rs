@@ -6,64 +6,84 @@ use bstr::ByteSlice;
 
 /// Compares `[epoch:]version[-release]`. A wanted version without a release matches any.
 pub fn rpm(installed: &[u8], wanted: &[u8]) -> Ordering {
-    let parts = |text: &[u8]| {
-        let (epoch, rest) = match text.split_once_str(":") {
-            Some((epoch, rest)) => (
-                epoch.to_str().ok().and_then(|e| e.parse().ok()).unwrap_or(0_u64),
-                rest.to_vec(),
-            ),
-            None => (0, text.to_vec()),
-        };
-        let (version, release) = match rest.rfind_byte(b'-') {
-            Some(at) => (rest[..at].to_vec(), Some(rest[at + 1..].to_vec())),
-            None => (rest, None),
-        };
-        (epoch, version, release)
-    };
-    let a = parts(installed);
-    let b = parts(wanted);
-    let releases = || match (&a.2, &b.2) {
+    let a = Version::parse(installed);
+    let b = Version::parse(wanted);
+    let releases = || match (a.release, b.release) {
         (Some(a), Some(b)) => segments(a, b),
         _ => Ordering::Equal,
     };
-    a.0.cmp(&b.0).then_with(|| segments(&a.1, &b.1)).then_with(releases)
+    a.epoch
+        .cmp(&b.epoch)
+        .then_with(|| segments(a.version, b.version))
+        .then_with(releases)
+}
+
+struct Version<'a> {
+    epoch: u64,
+    version: &'a [u8],
+    release: Option<&'a [u8]>,
+}
+
+impl<'a> Version<'a> {
+    fn parse(text: &'a [u8]) -> Self {
+        let (epoch, rest) = match text.split_once_str(":") {
+            Some((epoch, rest)) => (epoch.to_str().ok().and_then(|e| e.parse().ok()).unwrap_or(0), rest),
+            None => (0, text),
+        };
+        let (version, release) = match rest.rfind_byte(b'-') {
+            Some(at) => (&rest[..at], Some(&rest[at + 1..])),
+            None => (rest, None),
+        };
+        Version {
+            epoch,
+            version,
+            release,
+        }
+    }
 }
 
 /// As [`rpm`], for versions as people write them: `v1.2` is `1.2.0`, and the release begins at the first hyphen.
 /// `None` if one does not begin with a number.
 pub fn compare(version: &str, other: &str) -> Option<Ordering> {
-    let normalized = |text: &str| {
-        let text = text.trim().trim_start_matches('v');
-        let end = text.find(|c: char| !c.is_ascii_digit() && c != '.' && c != ':');
-        let (numbers, rest) = text.split_at(end.unwrap_or(text.len()));
-        let is_version = text.starts_with(|c: char| c.is_ascii_digit());
-        is_version.then(|| {
-            (
-                numbers.to_string(),
-                rest.split_once('-').map_or(rest.into(), |(end, release)| {
-                    format!("{end}-{}", release.replace('-', "."))
-                }),
-            )
-        })
-    };
-    let both = [normalized(version)?, normalized(other)?];
+    let (numbers, rest) = split_numbers(version)?;
+    let (other_numbers, other_rest) = split_numbers(other)?;
+
+    // The version with fewer numbers is filled up with zeros.
     let dots = |numbers: &str| numbers.trim_end_matches('.').matches('.').count();
-    let most = dots(&both[0].0).max(dots(&both[1].0));
-    let [version, other] = both.map(|(numbers, rest)| format!("{numbers}{}{rest}", ".0".repeat(most - dots(&numbers))));
-    Some(rpm(version.as_bytes(), other.as_bytes()))
+    let most = dots(numbers).max(dots(other_numbers));
+    let padded = |numbers: &str, rest: &str| format!("{numbers}{}{rest}", ".0".repeat(most - dots(numbers)));
+    Some(rpm(
+        padded(numbers, &rest).as_bytes(),
+        padded(other_numbers, &other_rest).as_bytes(),
+    ))
+}
+
+/// Splits a version into its leading numbers and the rest. All hyphens but the first become dots, because [`rpm`] splits at the last.
+fn split_numbers(text: &str) -> Option<(&str, String)> {
+    let text = text.trim().trim_start_matches('v');
+    if !text.starts_with(|c: char| c.is_ascii_digit()) {
+        return None;
+    }
+    let end = text.find(|c: char| !c.is_ascii_digit() && c != '.' && c != ':');
+    let (numbers, rest) = text.split_at(end.unwrap_or(text.len()));
+    let rest = match rest.split_once('-') {
+        Some((end, release)) => format!("{end}-{}", release.replace('-', ".")),
+        None => rest.into(),
+    };
+    Some((numbers, rest))
 }
 
 /// Digits compare as numbers, letters as text. Numbers are newer than letters, `~` is older than everything, and the longer
 /// version is newer. `^` is newer than the end, and older than anything else, see rpm-version(7).
 fn segments(mut a: &[u8], mut b: &[u8]) -> Ordering {
     loop {
-        let skip = |text: &[u8]| {
+        let count_separators = |text: &[u8]| {
             text.iter()
                 .take_while(|byte| !byte.is_ascii_alphanumeric() && !b"~^".contains(byte))
                 .count()
         };
-        a = &a[skip(a)..];
-        b = &b[skip(b)..];
+        a = &a[count_separators(a)..];
+        b = &b[count_separators(b)..];
         match (a.first() == Some(&b'~'), b.first() == Some(&b'~')) {
             (true, true) => {
                 a = &a[1..];
@@ -87,18 +107,19 @@ fn segments(mut a: &[u8], mut b: &[u8]) -> Ordering {
         }
 
         let (Some(first_a), Some(first_b)) = (a.first(), b.first()) else {
-            return a.len().min(1).cmp(&b.len().min(1));
+            // At least one has ended; one that goes on is newer.
+            return a.len().cmp(&b.len());
         };
 
-        let digits = first_a.is_ascii_digit();
-        if digits != first_b.is_ascii_digit() {
-            return if digits { Ordering::Greater } else { Ordering::Less };
+        let is_number = first_a.is_ascii_digit();
+        if is_number != first_b.is_ascii_digit() {
+            return if is_number { Ordering::Greater } else { Ordering::Less };
         }
 
-        let run = |text: &[u8]| {
+        let segment_length = |text: &[u8]| {
             text.iter()
                 .take_while(|byte| {
-                    if digits {
+                    if is_number {
                         byte.is_ascii_digit()
                     } else {
                         byte.is_ascii_alphabetic()
@@ -106,9 +127,9 @@ fn segments(mut a: &[u8], mut b: &[u8]) -> Ordering {
                 })
                 .count()
         };
-        let (word_a, rest_a) = a.split_at(run(a));
-        let (word_b, rest_b) = b.split_at(run(b));
-        let order = if digits {
+        let (word_a, rest_a) = a.split_at(segment_length(a));
+        let (word_b, rest_b) = b.split_at(segment_length(b));
+        let order = if is_number {
             let trim = |word: &[u8]| {
                 word.iter()
                     .skip_while(|byte| **byte == b'0')

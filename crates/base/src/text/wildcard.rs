@@ -3,7 +3,10 @@
 use bstr::{BStr, BString, ByteSlice};
 
 /// Whether the whole name matches. `*` matches anything, slashes included, so that one pattern serves names and relative
-/// paths alike. Time is bounded by the product of the lengths.
+/// paths alike.
+///
+/// Pattern and name are read from the left, and a star at first matches nothing. After a mismatch the latest star takes one more
+/// character, and matching resumes behind it. Earlier stars are never revisited, so time is bounded by the product of the lengths.
 pub fn matches(pattern: &[u8], name: &[u8]) -> bool {
     // Most patterns end in a literal, which rules out most names without a search.
     if pattern
@@ -13,34 +16,35 @@ pub fn matches(pattern: &[u8], name: &[u8]) -> bool {
         return false;
     }
 
-    let mut p = 0;
-    let mut n = 0;
-    // Where to go on when the part after the last star does not fit: one character further in the name.
+    let mut pattern_at = 0;
+    let mut name_at = 0;
+
+    // The offset in the pattern after the latest star, and the offset in the name up to which that star matches.
     let mut retry: Option<(usize, usize)> = None;
-    while n < name.len() {
-        if pattern.get(p) == Some(&b'*') {
-            retry = Some((p + 1, n));
-            p += 1;
+    while name_at < name.len() {
+        if pattern.get(pattern_at) == Some(&b'*') {
+            retry = Some((pattern_at + 1, name_at));
+            pattern_at += 1;
             continue;
         }
 
-        let (character, len) = first_character(&name[n..]);
-        match match_one(&pattern[p..], character) {
+        let (character, len) = first_character(&name[name_at..]);
+        match match_one(&pattern[pattern_at..], character) {
             Some(used) => {
-                p += used;
-                n += len;
+                pattern_at += used;
+                name_at += len;
             }
             None => match retry {
                 Some((after_star, at)) => {
-                    p = after_star;
-                    n = at + first_character(&name[at..]).1;
-                    retry = Some((after_star, n));
+                    pattern_at = after_star;
+                    name_at = at + first_character(&name[at..]).1;
+                    retry = Some((after_star, name_at));
                 }
                 None => return false,
             },
         }
     }
-    pattern[p..].iter().all(|byte| *byte == b'*')
+    pattern[pattern_at..].iter().all(|byte| *byte == b'*')
 }
 
 /// Whether any of the patterns matches the last component or the whole relative path.
@@ -51,7 +55,8 @@ pub fn any_matches(patterns: &[BString], path: &BStr) -> bool {
         .any(|pattern| matches(pattern, name) || (name.len() != path.len() && matches(pattern, path)))
 }
 
-/// The first character of a text that is not empty, and its length. Bytes that are no UTF-8 come after all characters.
+/// The code of the first character of a text that is not empty, and its length. A byte that is not UTF-8 gets a code above those of all
+/// characters.
 fn first_character(text: &[u8]) -> (u32, usize) {
     match bstr::decode_utf8(text) {
         (Some(character), len) => (character.into(), len),
@@ -69,7 +74,7 @@ fn match_one(pattern: &[u8], character: u32) -> Option<usize> {
         [] => None,
         [b'?', ..] => Some(1),
         [b'\\', rest @ ..] if !rest.is_empty() => literal(rest).map(|len| len + 1),
-        [b'[', rest @ ..] => match set(rest, character) {
+        [b'[', rest @ ..] => match match_set(rest, character) {
             Some((true, used)) => Some(used + 1),
             Some((false, _)) => None,
             // Not closed: a bracket like any other character.
@@ -80,9 +85,9 @@ fn match_one(pattern: &[u8], character: u32) -> Option<usize> {
 }
 
 /// Matches a character against what follows a `[`: whether it is in the set, and how long the set is with its `]`.
-fn set(pattern: &[u8], character: u32) -> Option<(bool, usize)> {
+fn match_set(pattern: &[u8], character: u32) -> Option<(bool, usize)> {
     let negated = matches!(pattern.first(), Some(b'!' | b'^'));
-    let start = usize::from(negated);
+    let start = if negated { 1 } else { 0 };
     // A `]` that comes first stands for itself.
     let end = pattern.get(start + 1..)?.find_byte(b']')? + start + 1;
     let mut members = &pattern[start..end];
