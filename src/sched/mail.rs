@@ -29,16 +29,19 @@ pub fn compose(
     }
 
     let (lines, more) = record.head(limit)?;
-    let strange = lines
+
+    // A mail whose text has the word "entropy" gets a mark in its subject.
+    let mentions_entropy = lines
         .iter()
         .any(|line| line.windows(7).any(|word| word.eq_ignore_ascii_case(b"entropy")));
     let address = address.map_or_else(|| "unknown".to_string(), |a| a.to_string());
-    let sign = if strange { "**!! " } else { "" };
+    let sign = if mentions_entropy { "**!! " } else { "" };
 
-    // The name has the host and the second.
+    // The name of the output file is a unique ID, because it has the host and the time.
     let id = record.file.file_name().unwrap_or_default().to_string_lossy();
     let lines = lines.iter().map(|line| line.as_slice());
-    let mut mail = message(settings, (to, host), (&format!("{sign}({host}/{address})"), &id), lines)?;
+    let subject = format!("{sign}({host}/{address})");
+    let mut mail = message(settings, (to, host), (&subject, &id), lines)?;
     if more {
         let file = record.file.display();
         writeln!(mail.text, "[Mail truncated by cfengine. File is at {file} on {host}]")?;
@@ -62,16 +65,22 @@ pub fn message<'l>(
          Auto-Submitted: auto-generated\n\
          MIME-Version: 1.0\nContent-Type: text/plain; charset=utf-8\nContent-Transfer-Encoding: 8bit\n\n"
     )?;
-    for piece in lines.flat_map(|line| line.chunks(smtp::MAX_LINE).chain(line.is_empty().then_some(line))) {
-        text.write_all(piece)?;
-        text.push(b'\n');
+
+    for line in lines {
+        if line.is_empty() {
+            text.push(b'\n');
+        }
+        for piece in line.chunks(smtp::MAX_LINE) {
+            text.write_all(piece)?;
+            text.push(b'\n');
+        }
     }
     let to = to.to_string();
     Ok(Mail { from, to, text })
 }
 
-/// Sends a message to the server, or with sendmail(8). The latter is also used for a server on this host, if it exists.
-/// `host`: the name of this host.
+/// Sends a message to the SMTP server, or without one by sendmail(8). If the server is this host and sendmail(8) exists, that is used
+/// too. `host` is the name of this host.
 pub fn send(mail: &Mail, server: Option<&SmtpServer>, host: &str) -> Result<(), SchedError> {
     match server {
         Some(server) if server.is_here() && sendmail().is_some() => by_sendmail(mail),
@@ -91,6 +100,9 @@ fn sendmail() -> Option<&'static str> {
 /// Some implementations of sendmail(8) deliver before they exit.
 const SENDMAIL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
+/// The statuses of sendmail(8) after which another attempt cannot succeed: `EX_USAGE`, `EX_DATAERR`, `EX_NOUSER` and `EX_NOHOST`.
+const PERMANENT_FAILURES: [i32; 4] = [64, 65, 67, 68];
+
 fn by_sendmail(mail: &Mail) -> Result<(), SchedError> {
     let failed = |why: String| SchedError::Mail {
         to: mail.to.clone(),
@@ -108,8 +120,7 @@ fn by_sendmail(mail: &Mail) -> Result<(), SchedError> {
 
     match child::communicate(started, &mail.text, SENDMAIL_TIMEOUT, 0).map(|output| output.status) {
         Ok(status) if status.success() => Ok(()),
-        // sysexits.h: wrong usage or data, unknown user or host. Nothing of that changes by itself.
-        Ok(status) if matches!(status.code(), Some(64 | 65 | 67 | 68)) => Err(SchedError::Mail {
+        Ok(status) if status.code().is_some_and(|code| PERMANENT_FAILURES.contains(&code)) => Err(SchedError::Mail {
             to: mail.to.clone(),
             why: format!("{program}: {status}"),
             again: None,

@@ -8,6 +8,7 @@
 //! | `run` | one run of the agent |
 //! | `mail` | composing and sending the message |
 //! | `smtp` | the SMTP client |
+//! | `unsent` | mail that waits for another attempt |
 //!
 //! Arguments and the loop of the daemon are in `tools/cf/cfexecd`.
 

@@ -34,8 +34,8 @@ pub struct RunOutput {
     writer: BufWriter<File>,
     written: usize,
     lines: usize,
-    cut: bool,
-    summary: bool,
+    is_truncated: bool,
+    has_summary: bool,
 }
 
 impl Outputs {
@@ -52,7 +52,7 @@ impl Outputs {
 
     /// Creates the file of a run: `cf_HOST_2026-11-21--20-48-37_1795294117`.
     pub fn begin(&self, host: &str, now: &Zoned) -> Result<RunOutput, SchedError> {
-        // Of runs that begin in the same second the later ones get the next free one.
+        // If a file of this second exists already, the name gets the next free second.
         let mut started = now.clone();
         let (file, opened) = loop {
             let file = self.dir.join(name(host, &started));
@@ -69,8 +69,8 @@ impl Outputs {
             writer: BufWriter::new(opened),
             written: 0,
             lines: 0,
-            cut: false,
-            summary: false,
+            is_truncated: false,
+            has_summary: false,
         })
     }
 
@@ -101,14 +101,14 @@ impl Outputs {
         files.sort_unstable_by(|a, b| b.cmp(a));
 
         let newest = self.previous();
-        let mut gone = 0;
+        let mut removed = 0;
         for (_, path) in files.into_iter().skip(keep) {
             if Some(&path) != newest.as_ref() && fs::symlink_metadata(&path)?.is_file() {
                 fs::remove_file(&path)?;
-                gone += 1;
+                removed += 1;
             }
         }
-        Ok(gone)
+        Ok(removed)
     }
 
     /// The file of the last run.
@@ -123,11 +123,11 @@ impl RunOutput {
     /// Adds a line unless it is blank.
     pub fn line(&mut self, line: &[u8]) -> io::Result<()> {
         let line = line.trim_end();
-        if line.is_empty() || self.cut {
+        if line.is_empty() || self.is_truncated {
             return Ok(());
         }
         if self.written + line.len() > MAX_OUTPUT {
-            self.cut = true;
+            self.is_truncated = true;
             return writeln!(self.writer, "[Output truncated: more than {MAX_OUTPUT} bytes]");
         }
         self.written += line.len() + 1;
@@ -141,7 +141,7 @@ impl RunOutput {
         if self.is_empty() {
             return Ok(());
         }
-        self.summary = true;
+        self.has_summary = true;
         writeln!(self.writer, "{SUMMARY}{run}]")
     }
 
@@ -159,7 +159,7 @@ impl RunOutput {
             if reader.read_until(b'\n', &mut line)? == 0 {
                 return Ok((lines.into(), false));
             }
-            if self.summary && is_summary(&line) && reader.fill_buf()?.is_empty() {
+            if self.has_summary && is_summary(&line) && reader.fill_buf()?.is_empty() {
                 return Ok((lines.into(), false));
             }
             if lines.len() == limit {
@@ -188,7 +188,7 @@ fn start_time(name: &str) -> Option<i64> {
     seconds.parse().ok()
 }
 
-/// Times and dates in the usual formats of messages.
+/// Times and dates in the usual formats of messages: `Sat Nov 21 20:48:37 2026`, `2026-11-21 20:48:37` and `20:48`.
 static TIME_PATTERN: LazyLock<Option<Regex>> = LazyLock::new(|| {
     let day = "(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)[a-z]*,?";
     let month = "(?:Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)[a-z]*";
@@ -224,14 +224,14 @@ fn differ(old: &Path, new: &Path) -> io::Result<bool> {
     };
 
     loop {
-        let mut a = Vec::new();
-        let mut b = Vec::new();
-        let n = next(&mut old, &mut a)?;
-        let m = next(&mut new, &mut b)?;
-        if n == 0 && m == 0 {
+        let mut old_line = Vec::new();
+        let mut new_line = Vec::new();
+        let old_has_ended = next(&mut old, &mut old_line)? == 0;
+        let new_has_ended = next(&mut new, &mut new_line)? == 0;
+        if old_has_ended && new_has_ended {
             return Ok(false);
         }
-        if (n == 0) != (m == 0) || without_times(&a) != without_times(&b) {
+        if old_has_ended != new_has_ended || without_times(&old_line) != without_times(&new_line) {
             return Ok(true);
         }
     }

@@ -13,6 +13,10 @@ use dsau_base::sys::Paths;
 use dsau_base::sys::process::{self, Argv, Command, Outcome};
 use dsau_transfer::state::{RunSummary, Runs, Store};
 
+/// The status of a program that could not be started, as in the shell.
+const CANNOT_RUN: i32 = 127;
+
+/// How cfexecd starts the agent.
 pub struct AgentRun {
     /// The path of cfagent.
     pub agent: PathBuf,
@@ -77,32 +81,40 @@ impl AgentRun {
             command.env.push(("LD_LIBRARY_PATH".into(), path.clone()));
         }
         if let Some(pid) = self.ended {
-            let told =
+            let message =
                 format!("cfexecd: the previous run (process {pid}) took more than ten minutes and was terminated");
-            record.line(told.as_bytes()).map_err(SchedError::file(&record.file))?;
+            record
+                .line(message.as_bytes())
+                .map_err(SchedError::file(&record.file))?;
         }
 
-        let mut lost = None;
+        let mut write_error = None;
         let outcome = process::run(&command, &mut |line| {
             if let Err(error) = record.line(line) {
-                lost.get_or_insert(error);
+                write_error.get_or_insert(error);
             }
         });
-        let outcome = outcome
-            .or_else(|error| {
-                let told = format!("cfexecd: cannot run {}: {error}", self.agent.display());
-                record.line(told.as_bytes()).map(|()| Outcome {
-                    status: 127,
+        let outcome = match outcome {
+            Ok(outcome) => outcome,
+            Err(error) => {
+                let message = format!("cfexecd: cannot run {}: {error}", self.agent.display());
+                record
+                    .line(message.as_bytes())
+                    .map_err(SchedError::file(&record.file))?;
+                Outcome {
+                    status: CANNOT_RUN,
                     timed_out: false,
                     pid: 0,
-                })
-            })
-            .map_err(SchedError::file(&record.file))?;
+                }
+            }
+        };
         if outcome.status != 0 {
-            let told = format!("cfexecd: {} ended with status {}", self.agent.display(), outcome.status);
-            record.line(told.as_bytes()).map_err(SchedError::file(&record.file))?;
+            let message = format!("cfexecd: {} ended with status {}", self.agent.display(), outcome.status);
+            record
+                .line(message.as_bytes())
+                .map_err(SchedError::file(&record.file))?;
         }
-        if let Some(error) = lost {
+        if let Some(error) = write_error {
             return Err(SchedError::file(&record.file)(error));
         }
         if let Some(summary) = self.summary(&outcome, now) {
@@ -111,9 +123,7 @@ impl AgentRun {
         let differs = outputs.finish(&mut record)?;
         Ok((record, differs, outcome))
     }
-}
 
-impl AgentRun {
     /// The result that the agent has recorded; `None` if it was killed.
     fn summary(&self, outcome: &Outcome, now: &Zoned) -> Option<RunSummary> {
         let runs = Store::peek::<Runs>(&self.state.join(Runs::FILE)).ok()??;

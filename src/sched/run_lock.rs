@@ -45,8 +45,8 @@ pub struct RunLock {
 }
 
 impl RunLock {
-    /// Takes the lock. `now` is in seconds since the epoch; `anyway` ignores the five minutes.
-    pub fn take(path: &Path, now: i64, anyway: bool) -> Result<RunLock, SchedError> {
+    /// Takes the lock. `now` is in seconds since the epoch; `force` ignores the five minutes.
+    pub fn take(path: &Path, now: i64, force: bool) -> Result<RunLock, SchedError> {
         let mut file = File::options()
             .read(true)
             .write(true)
@@ -58,14 +58,16 @@ impl RunLock {
 
         let mut ended = None;
         if !lock::try_exclusive(&file).map_err(SchedError::file(path))? {
-            let (pid, since) = read(&mut file).unwrap_or((0, now));
+            let (pid, since) = read_holder(&mut file).unwrap_or((0, now));
             let seconds = (now - since).max(0);
-            if pid <= 1 || seconds < EXPIRE_AFTER || !end(&mut file, pid)? {
+            let is_expired = pid > 1 && seconds >= EXPIRE_AFTER;
+            let has_taken_over = is_expired && kill_expired(&mut file, pid)?;
+            if !has_taken_over {
                 return Err(RunLockError::Running { pid, seconds }.into());
             }
             ended = Some(pid);
-        } else if let Some((_, since)) = read(&mut file)
-            && !anyway
+        } else if let Some((_, since)) = read_holder(&mut file)
+            && !force
             && (0..IF_ELAPSED).contains(&(now - since))
         {
             return Err(RunLockError::TooSoon(now - since).into());
@@ -81,7 +83,7 @@ impl RunLock {
 }
 
 /// Process and start time in the lock file.
-fn read(file: &mut File) -> Option<(i32, i64)> {
+fn read_holder(file: &mut File) -> Option<(i32, i64)> {
     let mut text = String::new();
     file.rewind().ok()?;
     file.take(64).read_to_string(&mut text).ok()?;
@@ -105,15 +107,15 @@ fn handles_packages(run: i32) -> bool {
     processes().any(|stat| PACKAGE_MANAGERS.contains(&&*stat.name) && is_below(stat.pid))
 }
 
-/// Kills an expired run and its agent, unless it handles packages. Returns whether the lock is taken.
-fn end(file: &mut File, pid: i32) -> Result<bool, SchedError> {
+/// Kills an expired run and its agent, unless it handles packages. Returns whether this process has got the lock.
+fn kill_expired(file: &mut File, pid: i32) -> Result<bool, SchedError> {
     if handles_packages(pid) {
         return Ok(false);
     }
 
     // A new run may have taken the lock but not yet written its pid; then the old pid must not be killed.
     std::thread::sleep(Duration::from_millis(200));
-    if read(file).is_none_or(|(again, _)| again != pid) {
+    if read_holder(file).is_none_or(|(holder, _)| holder != pid) {
         return Ok(false);
     }
     for signal in [Signal::SIGTERM, Signal::SIGKILL] {

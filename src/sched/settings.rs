@@ -94,16 +94,15 @@ impl Settings {
         };
         let mut mailbox = |name: &str| {
             let value = words(name).join(", ");
-            let fit = address(&value);
-            if fit.is_none() && !value.is_empty() {
+            let valid = address(&value);
+            if valid.is_none() && !value.is_empty() {
                 settings.faults.push(format!("{name}: invalid mail address {value:?}"));
             }
-            fit
+            valid
         };
-        let to = mailbox("EmailTo").or_else(|| mailbox("sysadm"));
-        let from = mailbox("EmailFrom");
-        let alert_to = mailbox("FleetAlertMail");
-        (settings.to, settings.from, settings.alert_to) = (to, from, alert_to);
+        settings.to = mailbox("EmailTo").or_else(|| mailbox("sysadm"));
+        settings.from = mailbox("EmailFrom");
+        settings.alert_to = mailbox("FleetAlertMail");
 
         let command = |name: &str| {
             context
@@ -136,13 +135,15 @@ impl Settings {
         if let Some(value) = words("ScheduleSplay").last() {
             match value.parse() {
                 Ok(minutes) => settings.splay = minutes,
-                Err(_) => (settings.faults).push(format!("ScheduleSplay must be a number of minutes, not {value:?}")),
+                Err(_) => settings
+                    .faults
+                    .push(format!("ScheduleSplay must be a number of minutes, not {value:?}")),
             }
         }
 
         let mut schedule = Vec::new();
-        for words in words("schedule") {
-            for word in words.split([':', ',', ' ', '\t']).filter(|word| !word.is_empty()) {
+        for entry in words("schedule") {
+            for word in entry.split([':', ',', ' ', '\t']).filter(|word| !word.is_empty()) {
                 match ClassExpr::parse(word) {
                     Ok(class) => schedule.push(class),
                     Err(why) => settings.faults.push(format!("schedule: {why}")),
@@ -161,13 +162,14 @@ impl Settings {
         self.alert_to.is_some() || self.alert_command.is_some()
     }
 
-    /// The time by which this host follows the schedule: it is behind by a fixed part of `ScheduleSplay`.
+    /// The time by which this host follows the schedule. It lags behind `now` by less than `ScheduleSplay`. The lag comes from a digest
+    /// of the host's name and address, so it is the same each time, but differs between hosts.
     pub fn clock(&self, host: &HostFacts, now: &Zoned) -> Zoned {
         let address = host
             .interfaces
             .iter()
-            .map(|own| own.address)
-            .find(|own| !own.is_loopback());
+            .map(|interface| interface.address)
+            .find(|address| !address.is_loopback());
         let [a, b, c, d, ..] = dsau_base::digest::blake3(format!("{} {address:?}", host.full).as_bytes());
         let seconds = u32::from_le_bytes([a, b, c, d]).checked_rem(u32::from(self.splay) * 60);
         now.saturating_sub(jiff::SignedDuration::from_secs(seconds.unwrap_or(0).into()))
@@ -183,8 +185,8 @@ impl Settings {
 /// Checks an address for use in a header and as an argument: printable, one line, no option.
 fn address(text: &str) -> Option<String> {
     let text = text.trim();
-    let fit = !text.is_empty() && text.len() <= 1000 && !text.starts_with('-') && !text.chars().any(char::is_control);
-    fit.then(|| text.to_string())
+    let valid = !text.is_empty() && text.len() <= 1000 && !text.starts_with('-') && !text.chars().any(char::is_control);
+    valid.then(|| text.to_string())
 }
 
 #[cfg(test)]

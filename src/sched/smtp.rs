@@ -34,6 +34,13 @@ const WRITE_SIZE: usize = 16 << 10;
 /// Bytes of a line in the message; RFC 5321 allows 998.
 pub(super) const MAX_LINE: usize = 990;
 
+/// The reply codes of RFC 5321, section 4.2.3.
+const SERVICE_READY: u16 = 220;
+const CLOSING: u16 = 221;
+const COMPLETED: u16 = 250;
+const WILL_FORWARD: u16 = 251;
+const START_INPUT: u16 = 354;
+
 /// The value of `smtpserver`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SmtpServer {
@@ -48,7 +55,7 @@ impl SmtpServer {
         let (host, port) = match text.strip_prefix('[') {
             Some(rest) => {
                 let (host, port) = rest.split_once(']')?;
-                (host, port.strip_prefix(':').or(port.is_empty().then_some("25"))?)
+                (host, if port.is_empty() { "25" } else { port.strip_prefix(':')? })
             }
             None => text.split_once(':').unwrap_or((text, "25")),
         };
@@ -62,9 +69,7 @@ impl SmtpServer {
             port: port.parse().ok()?,
         })
     }
-}
 
-impl SmtpServer {
     /// Whether it is port 25 of this host, for which sendmail(8) needs no connection.
     pub(super) fn is_here(&self) -> bool {
         self.port == 25 && ["localhost", "127.0.0.1", "::1"].contains(&self.host.as_str())
@@ -155,30 +160,30 @@ fn send_until<'a>(
         end,
         step: STEP_TIMEOUT,
     };
-    session.expect(220, "the greeting")?;
-    session.say(&format!("HELO {host}"), 250)?;
+    session.expect(SERVICE_READY, "the greeting")?;
+    session.command(&format!("HELO {host}"), COMPLETED)?;
 
     let from = mailbox(&mail.from).map_err(StepError::permanent)?;
-    session.say(&format!("MAIL FROM:<{from}>"), 250)?;
+    session.command(&format!("MAIL FROM:<{from}>"), COMPLETED)?;
     let mut accepted = 0;
     for to in mail.to.split(',').filter(|to| !to.trim().is_empty()) {
         let address = mailbox(to).map_err(StepError::permanent);
-        match address.and_then(|to| session.say(&format!("RCPT TO:<{to}>"), 250)) {
+        match address.and_then(|to| session.command(&format!("RCPT TO:<{to}>"), COMPLETED)) {
             Ok(()) => accepted += 1,
             Err(why) => refused.push((to, why)),
         }
     }
 
     if accepted == 0 {
-        let _ = session.say("QUIT", 221);
+        let _ = session.command("QUIT", CLOSING);
         return Ok(());
     }
-    session.say("DATA", 354)?;
+    session.command("DATA", START_INPUT)?;
     session.write(&encode_data(&mail.text))?;
     session.step = MESSAGE_TIMEOUT;
-    session.expect(250, "the message")?;
+    session.expect(COMPLETED, "the message")?;
     // The server has accepted the message; errors after that do not matter.
-    let _ = session.say("QUIT", 221);
+    let _ = session.command("QUIT", CLOSING);
     Ok(())
 }
 
@@ -206,6 +211,7 @@ struct SmtpSession {
     stream: TcpStream,
     reader: BufReader<TcpStream>,
     end: Instant,
+    /// The time-out of one read or write; `end` is the deadline of the whole session.
     step: Duration,
 }
 
@@ -235,30 +241,31 @@ impl SmtpSession {
         while !line.ends_with(b"\n") {
             let left = self.left()?;
             let timed = self.stream.set_read_timeout(left);
-            let (got, room) = match timed.and_then(|()| self.reader.fill_buf()) {
-                Ok(got) => (got, most - line.len()),
+            let received = match timed.and_then(|()| self.reader.fill_buf()) {
+                Ok(received) => received,
                 Err(error) => {
                     timeout_or(error)?;
                     continue;
                 }
             };
-            if got.is_empty() || room == 0 {
+            let room = most - line.len();
+            if received.is_empty() || room == 0 {
                 return Err("connection closed, or unterminated reply".to_string());
             }
 
-            let end = got.find_byte(b'\n').map_or(got.len(), |at| at + 1).min(room);
-            line.extend_from_slice(&got[..end]);
+            let end = received.find_byte(b'\n').map_or(received.len(), |at| at + 1).min(room);
+            line.extend_from_slice(&received[..end]);
             self.reader.consume(end);
         }
         Ok(line)
     }
 
-    fn say(&mut self, line: &str, wanted: u16) -> Result<(), StepError> {
+    fn command(&mut self, line: &str, wanted: u16) -> Result<(), StepError> {
         self.write(format!("{line}\r\n").as_bytes())?;
         self.expect(wanted, line)
     }
 
-    /// Reads a reply of one or more lines. 251 (will forward) counts as 250.
+    /// Reads a reply of one or more lines, and checks its code. `to` says what it replies to, for the error.
     fn expect(&mut self, wanted: u16, to: &str) -> Result<(), StepError> {
         let mut left = MAX_REPLY;
         loop {
@@ -270,11 +277,11 @@ impl SmtpSession {
 
             let code = line.get(..3).and_then(|code| code.to_str().ok()?.parse::<u16>().ok());
             return match code {
-                Some(code) if code == wanted || (code == 251 && wanted == 250) => Ok(()),
+                Some(code) if code == wanted || (code == WILL_FORWARD && wanted == COMPLETED) => Ok(()),
                 _ => {
-                    let said = dsau_base::log::clean(&line.trim_end().to_str_lossy());
+                    let reply = dsau_base::log::clean(&line.trim_end().to_str_lossy());
                     Err(StepError {
-                        why: format!("reply to {to}: '{said}'"),
+                        why: format!("reply to {to}: '{reply}'"),
                         is_final: matches!(code, Some(500..=599)),
                     })
                 }
@@ -309,6 +316,7 @@ fn mailbox(text: &str) -> Result<&str, String> {
 fn encode_data(text: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len() + text.len() / 32);
     for line in ByteSlice::lines(text) {
+        // An empty line has no chunks, but is sent as one empty piece.
         let mut pieces = line.chunks(MAX_LINE);
         let mut next = Some(pieces.next().unwrap_or_default());
         while let Some(piece) = next {

@@ -65,12 +65,14 @@ impl Unsent {
                     continue;
                 }
             };
+
+            // A mail stays only for those recipients for whom a later attempt may succeed.
             let outcome = send(&mail);
-            let again = match &outcome {
+            let retry_for = match &outcome {
                 Err(SchedError::Mail { again, .. }) if now - since < GIVE_UP => again.clone(),
                 _ => None,
             };
-            let stored = match &again {
+            let stored = match &retry_for {
                 Some(to) if *to == mail.to => Ok(()),
                 Some(to) => {
                     mail.to.clone_from(to);
@@ -81,7 +83,7 @@ impl Unsent {
 
             errors.extend(outcome.err());
             errors.extend(stored.map_err(SchedError::file(&path)).err());
-            if again.is_some() {
+            if retry_for.is_some() {
                 break;
             }
         }
