@@ -1,19 +1,19 @@
 //! Delta transfer: makes a large file of chunks. Those found in basis files (rsync's term for older files of this machine)
 //! are taken from there, the others come from the server in one stream. No network and no file system here: both are traits.
 //!
-//! A basis file may change after it was searched. A reader therefore gets the last bytes only when the whole file has its digest, and
-//! whoever has the pieces written gets each only when it is the chunk. Otherwise both end in [`RefetchWhole`].
+//! A basis file may change after it was searched. A reader therefore gets the last bytes only if the digest of the whole file is right,
+//! and [`ContentReader::write_pieces`] checks each chunk before it is written. A mismatch ends in [`RefetchWhole`].
 
 use std::io::{self, ErrorKind, Read};
 
-use super::plan::{Old, Piece, Plan, read_whole};
+use super::plan::{BasisFile, Piece, Plan, read_whole};
 use crate::fsx::{ContentReader, RefetchWhole, WriteAt};
 use crate::wire::{ByteRange, MAX_RANGES};
 use dsau_base::digest::{Blake3, Chunk, Digest};
 
-/// Bytes of the file that one request for ranges covers. Basis files are read between the ranges that arrive, and the server
-/// waits only so long: this much is read within seconds.
-const REACH: u64 = 128 << 20;
+/// One request for ranges covers at most this many bytes of the file. Basis files are read between the ranges that arrive, and the
+/// server does not wait long for its client; this much can be read within seconds.
+const REQUEST_SPAN: u64 = 128 << 20;
 
 /// Where the missing bytes come from.
 pub trait RangeSource {
@@ -27,43 +27,43 @@ pub trait RangeSource {
 /// A reader of the new file.
 pub struct Assembly<'a, O, A> {
     plan: Plan,
-    olds: &'a [O],
+    basis_files: &'a [O],
     digest: [u8; 32],
     /// The source of the bytes that no basis file has.
     pub afar: A,
     /// The current piece, and how many of its bytes are done.
-    at: usize,
-    within: usize,
+    piece: usize,
+    piece_done: usize,
     /// Bytes of the last request that have not come yet.
     due: u64,
     /// Bytes from the server, used up to `taken`.
-    came: Vec<u8>,
+    received: Vec<u8>,
     taken: usize,
     /// `None`: the caller digests the file.
     hasher: Option<Blake3>,
     /// Bytes of the file that are still to be made.
     left: u64,
-    /// Bytes that are made, given up to `used`.
-    made: Vec<u8>,
+    /// The output of the last [`Assembly::advance`], which the reader has got up to `used`.
+    output: Vec<u8>,
     used: usize,
 }
 
-impl<'a, O: Old, A: RangeSource> Assembly<'a, O, A> {
+impl<'a, O: BasisFile, A: RangeSource> Assembly<'a, O, A> {
     /// `digest`: the expected digest of the whole file.
-    pub fn new(plan: Plan, olds: &'a [O], digest: [u8; 32], afar: A) -> Self {
+    pub fn new(plan: Plan, basis_files: &'a [O], digest: [u8; 32], afar: A) -> Self {
         Assembly {
             left: plan.size,
             plan,
-            olds,
+            basis_files,
             digest,
             afar,
-            at: 0,
-            within: 0,
+            piece: 0,
+            piece_done: 0,
             due: 0,
-            came: Vec::new(),
+            received: Vec::new(),
             taken: 0,
             hasher: Some(Blake3::new()),
-            made: Vec::new(),
+            output: Vec::new(),
             used: 0,
         }
     }
@@ -71,10 +71,10 @@ impl<'a, O: Old, A: RangeSource> Assembly<'a, O, A> {
     /// Searches the basis files, unless that is done.
     fn search(&mut self, write_at: Option<&WriteAt<'_>>) -> io::Result<()> {
         if !self.plan.searched {
-            self.plan.search(self.olds, write_at)?;
+            self.plan.search(self.basis_files, write_at)?;
         }
         // If no basis file has any of the chunks, fetching the whole file is faster.
-        if self.plan.here == 0 && self.plan.size > 0 && !self.olds.is_empty() {
+        if self.plan.local_bytes == 0 && self.plan.size > 0 && !self.basis_files.is_empty() {
             Err(RefetchWhole::error())
         } else {
             Ok(())
@@ -84,19 +84,19 @@ impl<'a, O: Old, A: RangeSource> Assembly<'a, O, A> {
     /// Writes the chunks that were not written while the basis files were searched.
     fn write_rest(&mut self, write_at: &WriteAt<'_>) -> io::Result<()> {
         let mut whole = Vec::new();
-        while let Some(Piece { chunk, written, .. }) = self.plan.pieces.get(self.at) {
+        while let Some(Piece { chunk, written, .. }) = self.plan.pieces.get(self.piece) {
             let chunk = *chunk;
-            let number = self.at;
+            let number = self.piece;
             let at = self.plan.size - self.left;
             if *written {
-                self.at += 1;
+                self.piece += 1;
                 self.left -= u64::from(chunk.len);
                 continue;
             }
             whole.clear();
-            while self.at == number {
+            while self.piece == number {
                 self.advance()?;
-                whole.extend_from_slice(&self.made);
+                whole.extend_from_slice(&self.output);
             }
             if Chunk::of(&whole) != chunk {
                 return Err(RefetchWhole::error());
@@ -106,64 +106,65 @@ impl<'a, O: Old, A: RangeSource> Assembly<'a, O, A> {
         Ok(())
     }
 
-    /// Makes the next bytes.
+    /// Replaces `output` with the next bytes of the file: a whole chunk of a basis file, or a part of a chunk from the server.
     fn advance(&mut self) -> io::Result<()> {
         self.used = 0;
-        let Some(Piece { chunk, old, .. }) = self.plan.pieces.get(self.at) else {
-            self.made.clear();
+        let Some(Piece { chunk, basis, .. }) = self.plan.pieces.get(self.piece) else {
+            self.output.clear();
             return Err(RefetchWhole::error());
         };
 
         let len = chunk.len as usize;
-        match *old {
-            Some((which, at)) => {
-                self.made.resize(len, 0);
-                let file = self.olds.get(which);
-                if file.is_none_or(|file| read_whole(file, &mut self.made, at).is_err()) {
-                    self.made.clear();
+        match *basis {
+            Some((file_index, at)) => {
+                self.output.resize(len, 0);
+                let file = self.basis_files.get(file_index);
+                if file.is_none_or(|file| read_whole(file, &mut self.output, at).is_err()) {
+                    self.output.clear();
                     return Err(RefetchWhole::error());
                 }
-                self.at += 1;
+                self.piece += 1;
             }
             None => {
-                self.made.clear();
-                if self.taken == self.came.len() {
+                self.output.clear();
+                if self.taken == self.received.len() {
                     self.receive()?;
                 }
-                let rest = self.came.get(self.taken..).unwrap_or_default();
-                let rest = rest.get(..len - self.within).unwrap_or(rest);
-                self.made.extend_from_slice(rest);
+                let rest = self.received.get(self.taken..).unwrap_or_default();
+                let rest = rest.get(..len - self.piece_done).unwrap_or(rest);
+                self.output.extend_from_slice(rest);
                 self.taken += rest.len();
-                self.within += rest.len();
-                if self.within == len {
-                    self.at += 1;
-                    self.within = 0;
+                self.piece_done += rest.len();
+                if self.piece_done == len {
+                    self.piece += 1;
+                    self.piece_done = 0;
                 }
             }
         }
-        self.left -= self.made.len() as u64;
+        self.left -= self.output.len() as u64;
         Ok(())
     }
 
-    /// Whether the digest of the bytes so far is not that of the whole file.
-    fn is_wrong(&self) -> bool {
+    /// Whether the bytes that were read have another digest than the file must have. False if the caller digests them.
+    fn has_wrong_digest(&self) -> bool {
         self.hasher
             .as_ref()
             .is_some_and(|hasher| hasher.finish() != self.digest)
     }
 
+    /// Replaces `received` with the next bytes from the server. Requests more ranges first if none are due.
     fn receive(&mut self) -> io::Result<()> {
         if self.due == 0 {
             let ranges = self.ranges();
             self.afar.ask(&ranges)?;
             self.due = ranges.iter().map(|range| range.len).sum();
         }
-        self.came = self.afar.next()?;
+        self.received = self.afar.next()?;
         self.taken = 0;
 
-        let count = self.came.len() as u64;
+        let count = self.received.len() as u64;
         if count == 0 || count > self.due {
-            self.came.clear();
+            self.received.clear();
             return Err(io::Error::new(ErrorKind::InvalidData, "unrequested parts of a file"));
         }
         self.due -= count;
@@ -173,16 +174,17 @@ impl<'a, O: Old, A: RangeSource> Assembly<'a, O, A> {
     /// The missing ranges of the next part of the file.
     fn ranges(&self) -> Vec<ByteRange> {
         let mut at = self.plan.size - self.left;
-        let end = at + REACH;
+        let end = at + REQUEST_SPAN;
         let mut ranges: Vec<ByteRange> = Vec::new();
-        for Piece { chunk, old, .. } in self.plan.pieces.get(self.at..).unwrap_or_default() {
+        for Piece { chunk, basis, .. } in self.plan.pieces.get(self.piece..).unwrap_or_default() {
             let len = u64::from(chunk.len);
             let full = ranges.len() == MAX_RANGES;
-            match ranges.last_mut() {
-                _ if old.is_some() => {}
-                Some(last) if last.at + last.len == at => last.len += len,
-                _ if full => break,
-                _ => ranges.push(ByteRange { at, len }),
+            if basis.is_none() {
+                match ranges.last_mut() {
+                    Some(last) if last.at + last.len == at => last.len += len,
+                    _ if full => break,
+                    _ => ranges.push(ByteRange { at, len }),
+                }
             }
             at += len;
             if at >= end {
@@ -193,7 +195,7 @@ impl<'a, O: Old, A: RangeSource> Assembly<'a, O, A> {
     }
 }
 
-impl<O: Old, A: RangeSource> ContentReader for Assembly<'_, O, A> {
+impl<O: BasisFile, A: RangeSource> ContentReader for Assembly<'_, O, A> {
     fn write_pieces(&mut self, write_at: &WriteAt<'_>) -> Option<io::Result<u64>> {
         let is_new = !self.plan.searched && self.plan.size > 0;
         is_new.then(|| {
@@ -216,14 +218,14 @@ impl<O: Old, A: RangeSource> ContentReader for Assembly<'_, O, A> {
     }
 }
 
-impl<O: Old, A: RangeSource> Read for Assembly<'_, O, A> {
+impl<O: BasisFile, A: RangeSource> Read for Assembly<'_, O, A> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.search(None)?;
-        while self.used == self.made.len() {
+        while self.used == self.output.len() {
             if self.left == 0 || buffer.is_empty() {
-                // The digest was wrong, or the file is empty and should not be.
-                let none = self.made.is_empty() && (self.plan.size > 0 || self.is_wrong());
-                return if none && !buffer.is_empty() {
+                // At the end, `output` is empty only after a failure or for an empty file, whose digest must still be checked.
+                let has_failed = self.output.is_empty() && (self.plan.size > 0 || self.has_wrong_digest());
+                return if has_failed && !buffer.is_empty() {
                     Err(RefetchWhole::error())
                 } else {
                     Ok(0)
@@ -232,7 +234,7 @@ impl<O: Old, A: RangeSource> Read for Assembly<'_, O, A> {
             self.advance()?;
         }
 
-        let rest = self.made.get(self.used..).unwrap_or_default();
+        let rest = self.output.get(self.used..).unwrap_or_default();
         let count = rest.len().min(buffer.len());
         let (Some(to), Some(from)) = (buffer.get_mut(..count), rest.get(..count)) else {
             return Ok(0);
@@ -243,8 +245,8 @@ impl<O: Old, A: RangeSource> Read for Assembly<'_, O, A> {
             hasher.update(to);
         }
         self.used += count;
-        if self.left == 0 && self.used == self.made.len() && self.is_wrong() {
-            self.made.clear();
+        if self.left == 0 && self.used == self.output.len() && self.has_wrong_digest() {
+            self.output.clear();
             self.used = 0;
             return Err(RefetchWhole::error());
         }

@@ -10,7 +10,7 @@ const LONGEST: Duration = Duration::from_secs(16);
 const MAX_REQUESTED: Duration = Duration::from_secs(60);
 
 /// The delay after this many attempts: exponential, with jitter, so that clients that came together do not return together.
-/// `again` is the least delay, as the server asked. `jitter` is from 0 to 1.
+/// `again` is the minimum delay that the server has asked for. `jitter` is from 0 to 1.
 pub fn backoff(attempts: u32, again: Option<Duration>, jitter: f64) -> Duration {
     let step = FIRST.saturating_mul(1 << attempts.min(8)).min(LONGEST);
     let jitter = jitter.clamp(0.0, 1.0);

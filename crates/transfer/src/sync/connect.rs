@@ -15,23 +15,20 @@ use dsau_base::sys::Paths;
 
 /// The addresses of a server, as the C library resolves them (nsswitch.conf, /etc/hosts).
 pub fn resolve(server: &str, port: u16) -> Result<Vec<SocketAddr>, SourceError> {
-    let unknown = |why: &str| SourceError::Unreachable(format!("Unknown host {server}: {why}"));
+    let unknown = || {
+        SourceError::Unreachable(format!(
+            "Unknown host {server}: the name does not resolve; try its fully qualified name"
+        ))
+    };
     let mut found: Vec<SocketAddr> = Vec::new();
-    for address in (server, port)
-        .to_socket_addrs()
-        .map_err(|_| unknown("the name does not resolve; try its fully qualified name"))?
-    {
+    for address in (server, port).to_socket_addrs().map_err(|_| unknown())? {
         let address = SocketAddr::new(address.ip().to_canonical(), address.port());
         if !found.contains(&address) {
             found.push(address);
         }
     }
 
-    if found.is_empty() {
-        Err(unknown("the name does not resolve; try its fully qualified name"))
-    } else {
-        Ok(found)
-    }
+    if found.is_empty() { Err(unknown()) } else { Ok(found) }
 }
 
 /// As [`resolve`], followed by the recorded address of the master, unless its name now leads to a server with another key.
@@ -83,17 +80,19 @@ pub fn ping(server: &str, options: &Options) -> Result<(), SourceError> {
     }
 }
 
-/// The addresses of a host whose key is stored by name, followed by the one from which it has last connected.
+/// The addresses of a host whose key is stored by name, followed by the one from which it has last connected. If its name does
+/// not resolve, the addresses that are stored with its key come last.
 fn locate(named: &NamedKey, options: &Options) -> Result<Vec<SocketAddr>, SourceError> {
     let resolved = resolve(&named.name, options.port);
     let mut found = resolved.as_ref().cloned().unwrap_or_default();
     let last = Location::read(&options.paths, &named.name).map(|location| location.address);
-    let stored = named.addresses.iter().copied().filter(|_| resolved.is_err());
-    for address in last
-        .into_iter()
-        .chain(stored)
-        .map(|ip| SocketAddr::new(ip, options.port))
-    {
+    let stored = if resolved.is_err() {
+        named.addresses.as_slice()
+    } else {
+        &[]
+    };
+    for ip in last.iter().chain(stored) {
+        let address = SocketAddr::new(*ip, options.port);
         if !found.contains(&address) {
             found.push(address);
         }
@@ -101,28 +100,33 @@ fn locate(named: &NamedKey, options: &Options) -> Result<Vec<SocketAddr>, Source
     if found.is_empty() { resolved } else { Ok(found) }
 }
 
+/// Tries each address of the server once.
 fn connect_once(server: &str, options: &Options) -> Result<Remote, SourceError> {
     let store = KeyStore::at(options.paths.ppkeys());
     let named = store.named(server);
-    let known: Vec<_> = options
-        .known_addresses
-        .iter()
-        .filter(|_| named.is_some())
-        .map(|address| SocketAddr::new(*address, options.port))
-        .collect();
+    let known_ips = if named.is_some() {
+        options.known_addresses.as_slice()
+    } else {
+        &[]
+    };
+    let known: Vec<_> = known_ips.iter().map(|ip| SocketAddr::new(*ip, options.port)).collect();
 
-    let mut unresolved = None;
+    // The name is resolved only after all known addresses have failed.
+    let mut resolve_error = None;
     let resolved = std::iter::once_with(|| {
         let found = match &named {
             Some(named) => locate(named, options),
             None => addresses_of_server(server, options.port, &options.paths),
         };
-        found.map_err(|error| unresolved = Some(error)).unwrap_or_default()
+        found.unwrap_or_else(|error| {
+            resolve_error = Some(error);
+            Vec::new()
+        })
     });
     let others = resolved.flatten().filter(|address| !known.contains(address));
-    let mut last = None;
-    let mut stranger = None;
 
+    let mut connect_error = None;
+    let mut authentication_error = None;
     for address in known.iter().copied().chain(others) {
         if options.ipv4_only && !address.is_ipv4() {
             continue;
@@ -144,14 +148,17 @@ fn connect_once(server: &str, options: &Options) -> Result<Remote, SourceError> 
                 match Remote::open(params, tcp) {
                     // Another host may have taken over the address.
                     Err(error @ SourceError::Authentication(_)) if named.is_some() => {
-                        stranger = stranger.or(Some(error))
+                        authentication_error = authentication_error.or(Some(error))
                     }
                     done => return done,
                 }
             }
-            Err(error) => last = Some(unreachable(server, address, &error)),
+            Err(error) => connect_error = Some(unreachable(server, address, &error)),
         }
     }
     let no_ipv4 = || SourceError::Unreachable(format!("Unknown host {server}: the name has no IPv4 address"));
-    Err(stranger.or(last).or(unresolved).unwrap_or_else(no_ipv4))
+    Err(authentication_error
+        .or(connect_error)
+        .or(resolve_error)
+        .unwrap_or_else(no_ipv4))
 }

@@ -1,5 +1,7 @@
-//! The content of one file as it arrives. The last bytes are given only after the server has sent the digest of the whole
-//! file, and it is right, unless the caller verifies it. A reader that gets an error must drop what it has.
+//! Reads the content of one file as it arrives from a server.
+//!
+//! The last bytes are held back until the server has sent the digest of the whole file and that digest is right. The exception is a
+//! caller that takes the hasher, and verifies the digest itself. After an error the caller must drop what it has read.
 
 use std::io::{self, ErrorKind, Read};
 
@@ -17,12 +19,14 @@ const WRONG_DIGEST: &str = "content that does not match its digest";
 pub(super) struct Content<'a> {
     stream: &'a mut FrameStream,
     deadline: &'a dyn Fn() -> Deadline,
+    /// The ID of the request.
     id: u32,
+    /// Bytes of the file that are not read yet.
     left: u64,
     /// Bytes of the current frame that are not read yet.
-    here: usize,
+    left_in_frame: usize,
     /// The digest in the manifest.
-    wanted: Option<[u8; 32]>,
+    expected_digest: Option<[u8; 32]>,
     /// `None`: the caller digests the content.
     hasher: Option<Blake3>,
     end: Option<End>,
@@ -48,8 +52,8 @@ impl<'a> Content<'a> {
             deadline,
             id,
             left: entry.size,
-            here: 0,
-            wanted: entry.digest,
+            left_in_frame: 0,
+            expected_digest: entry.digest,
             hasher: Some(Blake3::new()),
             end: None,
             lost: None,
@@ -66,19 +70,20 @@ impl<'a> Content<'a> {
             if let Some(kind) = self.lost {
                 return Err(kind.into());
             }
-            if self.here > 0 {
+            if self.left_in_frame > 0 {
                 sink.resize(wire::MAX_DATA, 0);
-                self.content(&mut sink)?;
+                self.read_data(&mut sink)?;
             } else {
-                self.frame()?;
+                self.read_frame()?;
             }
         }
     }
 
-    /// An empty file has no last bytes to hold back: its digest is checked first.
-    pub fn vouch_if_empty(&mut self) -> io::Result<()> {
+    /// If no content is left, reads the frame that ends the file and checks the digest. For an empty file, which has no last bytes to
+    /// hold back, this must be called before the first read.
+    pub fn read_end_if_complete(&mut self) -> io::Result<()> {
         while self.left == 0 && self.end.is_none() {
-            self.frame()?;
+            self.read_frame()?;
         }
         Ok(())
     }
@@ -91,26 +96,27 @@ impl<'a> Content<'a> {
         }
     }
 
-    /// Bytes of the current frame; at least one.
-    fn content(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.here.min(buffer.len());
+    /// Reads bytes of the current data frame, at least one.
+    fn read_data(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.left_in_frame.min(buffer.len());
         let buffer = buffer.get_mut(..count).unwrap_or_default();
-        let read = self.stream.read_exact(buffer);
-        read.inspect_err(|error| self.lost = Some(error.kind()))?;
+        self.stream
+            .read_exact(buffer)
+            .inspect_err(|error| self.lost = Some(error.kind()))?;
         if let Some(hasher) = &mut self.hasher {
             hasher.update(buffer);
         }
-        self.here -= count;
+        self.left_in_frame -= count;
         self.left -= count as u64;
         Ok(count)
     }
 
-    /// Reads the next frame; of a data frame only the header.
-    fn frame(&mut self) -> io::Result<()> {
-        self.next().inspect_err(|error| self.lost = Some(error.kind()))
+    /// Reads the next frame, or only the header of a data frame. After an error the connection counts as lost.
+    fn read_frame(&mut self) -> io::Result<()> {
+        self.decode_frame().inspect_err(|error| self.lost = Some(error.kind()))
     }
 
-    fn next(&mut self) -> io::Result<()> {
+    fn decode_frame(&mut self) -> io::Result<()> {
         let broken = |why: &str| Err(io::Error::new(ErrorKind::InvalidData, why.to_string()));
         self.stream.arm((self.deadline)());
         let header = self.stream.header()?;
@@ -121,13 +127,13 @@ impl<'a> Content<'a> {
             if header.len == 0 || header.len > wire::MAX_DATA || header.len as u64 > self.left {
                 return broken("content that was not announced");
             }
-            self.here = header.len;
+            self.left_in_frame = header.len;
             return Ok(());
         }
 
         match self.stream.reply(header)? {
             Reply::FileEnd { .. } if self.left > 0 => return broken("less content than was announced"),
-            Reply::FileEnd { digest } if self.wanted.is_some_and(|wanted| wanted != digest) => {
+            Reply::FileEnd { digest } if self.expected_digest.is_some_and(|expected| expected != digest) => {
                 return broken("content that does not match its manifest");
             }
             Reply::FileEnd { digest } => match &self.hasher {
@@ -144,7 +150,7 @@ impl<'a> Content<'a> {
 
 impl ContentReader for Content<'_> {
     fn take_hasher(&mut self) -> Option<Blake3> {
-        self.hasher.take_if(|_| self.end.is_none())
+        if self.end.is_none() { self.hasher.take() } else { None }
     }
 
     fn verify(&mut self, digest: &Digest) -> io::Result<()> {
@@ -175,14 +181,14 @@ impl Read for Content<'_> {
             if let Some(kind) = self.lost {
                 return Err(kind.into());
             }
-            if self.here == 0 {
-                self.frame()?;
+            if self.left_in_frame == 0 {
+                self.read_frame()?;
                 continue;
             }
 
-            let count = self.content(buffer)?;
+            let count = self.read_data(buffer)?;
             // The last bytes are in the buffer, but are not given before the digest is checked.
-            self.vouch_if_empty()?;
+            self.read_end_if_complete()?;
             if self.refused().is_none() {
                 return Ok(count);
             }

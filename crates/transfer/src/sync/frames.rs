@@ -2,8 +2,9 @@
 
 use std::io::{self, ErrorKind, Read, Write};
 
+use crate::fsx::SourceError;
 use crate::tls::{ClientStream, Deadline};
-use crate::wire::{self, Header, Reply};
+use crate::wire::{self, Header, Reply, Request};
 
 /// A connection to a server, read frame by frame.
 pub(super) struct FrameStream {
@@ -25,8 +26,8 @@ impl FrameStream {
         }
     }
 
-    /// Both sides agreed on compression.
-    pub fn may_pack(&mut self) {
+    /// Accepts compressed frames, after both sides have agreed on them.
+    pub fn allow_packed(&mut self) {
         self.packed = true;
     }
 
@@ -35,7 +36,7 @@ impl FrameStream {
         &mut self.stream
     }
 
-    /// Sets the deadline for the next sign of life.
+    /// Sets the time by which the server must send something.
     pub fn arm(&mut self, deadline: Deadline) {
         self.stream.arm(deadline);
     }
@@ -43,6 +44,13 @@ impl FrameStream {
     /// The output buffer; it is flushed before anything is read.
     pub fn buffer(&mut self) -> &mut Vec<u8> {
         self.stream.buffer()
+    }
+
+    /// Appends a request to the output buffer.
+    pub fn queue(&mut self, id: u32, request: &Request) -> Result<(), SourceError> {
+        request
+            .encode(id, self.buffer())
+            .map_err(|error| SourceError::Protocol(error.to_string()))
     }
 
     pub fn close(self) {
@@ -61,7 +69,7 @@ impl FrameStream {
 
     /// The header of the next frame; its payload must be read next.
     pub fn header(&mut self) -> io::Result<Header> {
-        // Also when the next frame is here already: the server may be waiting for our requests.
+        // This flushes even if the next frame is here already: the server may be waiting for our requests.
         self.stream.flush()?;
         let end = || io::Error::from(ErrorKind::UnexpectedEof);
         if self.unread().is_empty() {

@@ -1,4 +1,4 @@
-//! Receives a manifest and checks each reply. No network here.
+//! Assembles a manifest, the list of the entries of a tree, from the replies of a server, and checks each reply. It does no I/O.
 
 use bstr::BString;
 
@@ -64,7 +64,7 @@ impl ManifestReceiver {
         if delta.apply(&mut entries).is_err() || entries.len() > MAX_ENTRIES || entries.as_bytes().len() > MAX_BYTES {
             return Err(ManifestError::TooLong);
         }
-        if !entries.iter().all(|entry| receiver.order.takes(&entry)) {
+        if !entries.iter().all(|entry| receiver.order.accepts(&entry)) {
             return Err(ManifestError::Order);
         }
         receiver.entries = entries;
@@ -92,7 +92,7 @@ impl ManifestReceiver {
                     return Err(ManifestError::TooLong);
                 }
                 for entry in more.iter().map(|entry| entry.as_ref()) {
-                    if !self.order.takes(&entry) {
+                    if !self.order.accepts(&entry) {
                         return Err(ManifestError::Order);
                     }
                     if wire::check_entry(&entry).is_err() || self.entries.push(entry).is_err() {
@@ -121,7 +121,7 @@ impl ManifestReceiver {
                 self.unread.push((path, why));
             }
             Reply::ManifestEnd { count, digest } => {
-                // As a whole, which is much faster than entry by entry.
+                // The entries are digested as a whole, which is much faster than entry by entry.
                 let mut hasher = Blake3::new();
                 hasher.update(self.entries.as_bytes());
                 hasher.update(&self.unread_bytes);

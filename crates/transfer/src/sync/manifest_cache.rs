@@ -7,8 +7,8 @@ use crate::fsx::Select;
 use crate::wire;
 use dsau_base::digest;
 
-/// Entries of the shortest manifest that is cached.
-pub(super) const LEAST: usize = 16;
+/// A manifest with fewer entries is not cached.
+pub(super) const MIN_ENTRIES: usize = 16;
 
 /// Stores manifests. It must give back exactly what was stored, or nothing.
 pub trait ManifestCache: Send {

@@ -24,14 +24,14 @@ impl MasterAddress {
         })
     }
 
-    /// That of a server, if it is the master.
+    /// The recorded address, if `server` is the name of the master.
     pub fn of(paths: &Paths, server: &str) -> Option<IpAddr> {
         MasterAddress::read(paths)
             .filter(|master| same_host(&master.name, server))
             .map(|master| master.address)
     }
 
-    /// After the policy was fetched from a server.
+    /// Records the server from which the policy was fetched, unless it was named by its address or others cannot reach that address.
     pub fn record(paths: &Paths, name: &str, address: IpAddr) -> io::Result<()> {
         let is_useful = sys::names::is_reachable_by_others(address) && name.parse::<IpAddr>().is_err();
         if !is_useful || MasterAddress::of(paths, name) == Some(address) {

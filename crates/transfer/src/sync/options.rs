@@ -13,17 +13,17 @@ const FAR: Duration = Duration::from_millis(2);
 /// `Compress`: whether servers compress what they send.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Compress {
-    /// Those that are far away.
+    /// Only servers with a long round trip compress.
     #[default]
     Auto,
-    /// All.
+    /// All servers compress.
     On,
-    /// None.
+    /// No server compresses.
     Off,
 }
 
 impl Compress {
-    /// `Compress` of a policy.
+    /// Parses the value of `Compress` in a policy.
     pub fn named(word: &[u8]) -> Option<Self> {
         let words: [(&[u8], Self); 3] = [(b"auto", Self::Auto), (b"on", Self::On), (b"off", Self::Off)];
         let word = word.trim_ascii();
@@ -33,10 +33,10 @@ impl Compress {
             .map(|(_, value)| *value)
     }
 
-    /// For a server with that round trip.
-    pub(super) fn wants(self, away: Option<Duration>) -> bool {
+    /// Whether a server with this round-trip time is asked to compress.
+    pub(super) fn wants(self, round_trip: Option<Duration>) -> bool {
         match self {
-            Compress::Auto => away.is_some_and(|away| away > FAR),
+            Compress::Auto => round_trip.is_some_and(|round_trip| round_trip > FAR),
             Compress::On => true,
             Compress::Off => false,
         }
@@ -70,8 +70,8 @@ pub struct Options {
     pub ipv4_only: bool,
     /// The name of the program, for the log of the server.
     pub program: String,
-    /// For a server whose key is stored by name: the addresses to which that has just resolved. It is resolved again only if the
-    /// server is at none of them.
+    /// For a server whose key is stored by name: the addresses to which that name has just resolved. The name is resolved again only
+    /// if the server is at none of them.
     pub known_addresses: Vec<IpAddr>,
     pub credentials: CredentialsCache,
 }

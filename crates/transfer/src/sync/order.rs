@@ -14,8 +14,8 @@ pub(super) struct EntryOrder {
 }
 
 impl EntryOrder {
-    /// Takes the next entry; false where it must not come here.
-    pub fn takes(&mut self, entry: &EntryRef<'_>) -> bool {
+    /// Takes the next entry, and returns whether it may follow the previous ones.
+    pub fn accepts(&mut self, entry: &EntryRef<'_>) -> bool {
         let path = entry.path.as_bytes();
         let fits = match &self.last {
             None => path.is_empty(),
@@ -49,7 +49,7 @@ mod tests {
             } else {
                 Kind::Link
             };
-            order.takes(&Entry::bare(path.trim_end_matches('/'), kind).as_ref())
+            order.accepts(&Entry::bare(path.trim_end_matches('/'), kind).as_ref())
         })
     }
 

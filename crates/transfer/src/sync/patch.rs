@@ -1,4 +1,7 @@
 //! The client side of a delta transfer: requests the chunks of a large file, then the ranges that no basis file has.
+//!
+//! Basis files (rsync's term) are older files of this machine that may have much of the content. A *chunk* is a part of a file,
+//! identified by its length and digest.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -10,7 +13,7 @@ use bstr::BString;
 use super::Remote;
 use super::assembly::{Assembly, RangeSource};
 use super::plan::Plan;
-use super::remote::want_of;
+use super::remote::file_request;
 use crate::fsx::{BasisFiles, ContentReader, Deliver, Entry, FileList, LARGE, RefetchWhole, SourceError, WriteAt};
 use crate::wire::{ByteRange, FileRequest, Reply, Request};
 use dsau_base::digest::{Blake3, Chunk, Digest, MAX_CHUNKED_SIZE, MAX_FILE_CHUNKS};
@@ -21,23 +24,29 @@ impl Remote {
         &mut self,
         root: &Path,
         wanted: FileList<'_>,
-        olds: &mut BasisFiles<'_>,
+        basis_files: &mut BasisFiles<'_>,
         deliver: &mut Deliver<'_>,
     ) -> Result<(), SourceError> {
         let mut begin = 0;
         while begin < wanted.len() {
             // All files before the next one with a basis file come in one stream.
-            let (end, files) = (begin..)
-                .zip(wanted.skip(begin).iter())
-                .filter(|(_, entry)| self.supports_chunks() && (LARGE..=MAX_CHUNKED_SIZE).contains(&entry.size))
-                .map(|(at, _)| (at, olds(at)))
-                .find(|(_, files)| !files.is_empty())
-                .unwrap_or((wanted.len(), Vec::new()));
+            let mut end = wanted.len();
+            let mut files = Vec::new();
+            for (index, entry) in (begin..).zip(wanted.skip(begin).iter()) {
+                if self.supports_chunks() && (LARGE..=MAX_CHUNKED_SIZE).contains(&entry.size) {
+                    files = basis_files(index);
+                    if !files.is_empty() {
+                        end = index;
+                        break;
+                    }
+                }
+            }
             self.fetch_whole(root, wanted.slice(begin..end), deliver)?;
             begin = end;
 
             if let Some(entry) = wanted.get(end) {
-                if !self.patch(root, &entry.to_entry(), &files, deliver)? {
+                let is_delivered = self.patch(root, &entry.to_entry(), &files, deliver)?;
+                if !is_delivered {
                     self.fetch_whole(root, wanted.slice(end..end + 1), deliver)?;
                 }
                 begin += 1;
@@ -46,13 +55,13 @@ impl Remote {
         Ok(())
     }
 
-    /// Delivers a file that is made of basis files and ranges. False: it must be fetched whole, because it was not delivered
-    /// or its reader ended in [`RefetchWhole`].
+    /// Delivers a file that is made of basis files and ranges. Returns false if it must be fetched whole, because it was
+    /// not delivered or its reader ended in [`RefetchWhole`].
     fn patch(
         &mut self,
         root: &Path,
         entry: &Entry,
-        olds: &[File],
+        basis_files: &[File],
         deliver: &mut Deliver<'_>,
     ) -> Result<bool, SourceError> {
         // Reconnects where that is necessary; the server may be another version then.
@@ -63,7 +72,7 @@ impl Remote {
 
         let root = BString::from(root.as_os_str().as_bytes());
         // Without a basis file it is an ordinary fetch.
-        if olds.is_empty() {
+        if basis_files.is_empty() {
             return Ok(false);
         }
 
@@ -74,40 +83,41 @@ impl Remote {
             return Err(self.broken("chunks that do not add up to the file"));
         };
 
-        let want = want_of(entry.as_ref());
-        let parts = Parts {
+        let file = file_request(entry.as_ref());
+        let ranges = RemoteRanges {
             remote: self,
             root: &root,
-            want,
+            file,
             id: 0,
             left: 0,
             hasher: Blake3::new(),
             fault: None,
         };
-        let mut assembly = Watched {
-            inner: Assembly::new(plan, olds, digest, parts),
-            again: false,
+        let mut assembly = RefetchWatcher {
+            inner: Assembly::new(plan, basis_files, digest, ranges),
+            must_refetch: false,
         };
-        let given = deliver(entry, Ok(&mut assembly));
-        let Watched { inner, again } = assembly;
-        let due = inner.afar.left > 0;
+        let delivered = deliver(entry, Ok(&mut assembly));
+
+        let RefetchWatcher { inner, must_refetch } = assembly;
+        let has_unread_reply = inner.afar.left > 0;
         let fault = inner.afar.fault;
-        if due && let Some(stream) = self.stream.take() {
+        if has_unread_reply && let Some(stream) = self.stream.take() {
             // The rest of the reply is not needed: a new connection is cheaper than reading it.
             stream.close();
         }
         if let Some(fault) = fault {
             return Err(fault);
         }
-        self.given(given)?;
-        Ok(!again)
+        self.close_on_error(delivered)?;
+        Ok(!must_refetch)
     }
 
     /// The chunks of a file and its digest. `None` where the server cannot give them.
     fn chunks(&mut self, root: &BString, entry: &Entry) -> Result<Option<(Vec<Chunk>, [u8; 32])>, SourceError> {
         let id = self.send(Request::Cut {
             root: root.clone(),
-            file: want_of(entry.as_ref()),
+            file: file_request(entry.as_ref()),
         })?;
         let mut chunks = Vec::new();
         let mut sum = 0;
@@ -133,39 +143,41 @@ impl Remote {
 }
 
 /// Ranges of one file, from the server.
-struct Parts<'a> {
+struct RemoteRanges<'a> {
     remote: &'a mut Remote,
     root: &'a BString,
-    want: FileRequest,
+    file: FileRequest,
     /// The request that is being answered.
     id: u32,
+    /// The bytes of its reply that have not come yet.
     left: u64,
     hasher: Blake3,
     /// Why the connection can no longer be used.
     fault: Option<SourceError>,
 }
 
-impl Parts<'_> {
-    fn result<T>(&mut self, result: Result<T, SourceError>) -> io::Result<T> {
+impl RemoteRanges<'_> {
+    /// Keeps an error of the connection in `fault`, and returns its text as an I/O error for the reader.
+    fn keep_fault<T>(&mut self, result: Result<T, SourceError>) -> io::Result<T> {
         result.map_err(|error| {
-            let said = io::Error::other(error.to_string());
+            let for_reader = io::Error::other(error.to_string());
             self.left = 0;
             self.fault = Some(error);
-            said
+            for_reader
         })
     }
 
     fn broken(&mut self, what: &str) -> io::Error {
         let error = self.remote.broken(what);
-        let said = io::Error::new(ErrorKind::InvalidData, error.to_string());
+        let for_reader = io::Error::new(ErrorKind::InvalidData, error.to_string());
         self.left = 0;
         self.fault = Some(error);
-        said
+        for_reader
     }
 
     fn reply(&mut self) -> io::Result<Reply> {
         let reply = self.remote.reply(self.id);
-        self.result(reply)
+        self.keep_fault(reply)
     }
 
     /// The server cannot send the ranges; the connection stays usable.
@@ -175,17 +187,17 @@ impl Parts<'_> {
     }
 }
 
-impl RangeSource for Parts<'_> {
+impl RangeSource for RemoteRanges<'_> {
     fn ask(&mut self, ranges: &[ByteRange]) -> io::Result<()> {
         let size = ranges.iter().map(|range| range.len).sum::<u64>();
         let sent = self.remote.send(Request::Ranges {
             root: self.root.clone(),
-            file: self.want.clone(),
+            file: self.file.clone(),
             ranges: ranges.to_vec(),
         });
-        self.id = self.result(sent)?;
+        self.id = self.keep_fault(sent)?;
         match self.reply()? {
-            Reply::File { size: said } if said == size => {
+            Reply::File { size: announced } if announced == size => {
                 self.left = size;
                 self.hasher = Blake3::new();
                 Ok(())
@@ -215,15 +227,15 @@ impl RangeSource for Parts<'_> {
 }
 
 /// Notices when a reader ends in [`RefetchWhole`].
-struct Watched<R> {
+struct RefetchWatcher<R> {
     inner: R,
-    again: bool,
+    must_refetch: bool,
 }
 
-impl<R: ContentReader> ContentReader for Watched<R> {
+impl<R: ContentReader> ContentReader for RefetchWatcher<R> {
     fn write_pieces(&mut self, write_at: &WriteAt<'_>) -> Option<io::Result<u64>> {
         let written = self.inner.write_pieces(write_at)?;
-        Some(written.inspect_err(|error| self.again |= RefetchWhole::is(error)))
+        Some(written.inspect_err(|error| self.must_refetch |= RefetchWhole::is(error)))
     }
 
     fn take_hasher(&mut self) -> Option<Blake3> {
@@ -233,14 +245,14 @@ impl<R: ContentReader> ContentReader for Watched<R> {
     fn verify(&mut self, digest: &Digest) -> io::Result<()> {
         self.inner
             .verify(digest)
-            .inspect_err(|error| self.again |= RefetchWhole::is(error))
+            .inspect_err(|error| self.must_refetch |= RefetchWhole::is(error))
     }
 }
 
-impl<R: io::Read> io::Read for Watched<R> {
+impl<R: io::Read> io::Read for RefetchWatcher<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.inner
             .read(buffer)
-            .inspect_err(|error| self.again |= RefetchWhole::is(error))
+            .inspect_err(|error| self.must_refetch |= RefetchWhole::is(error))
     }
 }

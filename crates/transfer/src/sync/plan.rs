@@ -1,4 +1,7 @@
 //! The plan of a delta transfer: which chunks of the new file are in basis files (rsync's term for older files of this machine), and where.
+//!
+//! A *chunk* is a part of a file, identified by its length and digest. Files are *cut* into chunks at places that depend on their
+//! content, so equal content gives equal chunks even if it has moved.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -11,20 +14,20 @@ use dsau_base::digest::{Chunk, Chunker, MAX_CHUNK, MAX_FILE_CHUNKS, parallel};
 use dsau_base::sys::threads::{Tick, for_each};
 
 /// Bytes that are read from a basis file at once.
-const PIECE: usize = 128 * 1024;
+const READ_SIZE: usize = 128 * 1024;
 /// Chunks that one thread looks for at a time.
 const GROUP: usize = 32;
 
 /// An older file that may have much of the new content.
-pub trait Old: Sync {
-    /// Bytes; 0 where nobody knows.
+pub trait BasisFile: Sync {
+    /// The size in bytes; 0 if it is unknown.
     fn size(&self) -> u64;
 
     /// Reads bytes from an offset; 0 at the end.
     fn read_at(&self, buffer: &mut [u8], at: u64) -> io::Result<usize>;
 }
 
-impl Old for File {
+impl BasisFile for File {
     fn size(&self) -> u64 {
         self.metadata().map_or(0, |meta| meta.len())
     }
@@ -34,7 +37,7 @@ impl Old for File {
     }
 }
 
-impl Old for Vec<u8> {
+impl BasisFile for Vec<u8> {
     fn size(&self) -> u64 {
         self.len() as u64
     }
@@ -54,7 +57,7 @@ pub struct Plan {
     pub(super) pieces: Vec<Piece>,
     pub(super) size: u64,
     /// Bytes that come from basis files.
-    pub(super) here: u64,
+    pub(super) local_bytes: u64,
     /// The basis files have been searched.
     pub(super) searched: bool,
 }
@@ -62,8 +65,8 @@ pub struct Plan {
 #[derive(Debug)]
 pub(super) struct Piece {
     pub chunk: Chunk,
-    /// The index of the basis file, and the offset in it; none: from the server.
-    pub old: Option<(usize, u64)>,
+    /// The index of the basis file that has the chunk, and its offset there. `None` if it comes from the server.
+    pub basis: Option<(usize, u64)>,
     /// Written while the basis files were searched.
     pub written: bool,
 }
@@ -71,16 +74,19 @@ pub(super) struct Piece {
 /// The chunks of a basis file, and their offsets.
 type Chunks = HashMap<Chunk, u64>;
 
-/// Searches a basis file for the chunks of a new file of `size` bytes. Most changes leave all other bytes where they were, so
-/// each chunk is looked for in its own place first: that takes a digest only, and what is found goes to `write_at`. The second result
-/// tells of each chunk whether it is there. What is left of the basis file is cut. Unreadable parts count as missing.
+/// Searches a basis file for the chunks of a new file of `size` bytes. Unreadable parts count as missing.
+///
+/// Most changes leave all other bytes where they were, so each chunk is first looked for at its offset in the new file. That takes only
+/// a digest, and chunks that are found there go to `write_at`. The rest of the basis file is then cut into chunks.
+///
+/// Returns the chunks of the basis file, and for each wanted chunk whether it is at its own offset.
 fn find_in(
-    old: &impl Old,
+    basis: &impl BasisFile,
     size: u64,
     wanted: &[Chunk],
     write_at: Option<&WriteAt<'_>>,
 ) -> io::Result<(Chunks, Vec<bool>)> {
-    let end = old.size().min(size.saturating_mul(2));
+    let end = basis.size().min(size.saturating_mul(2));
     let mut places = Vec::with_capacity(wanted.len());
     let mut at = 0u64;
     for chunk in wanted {
@@ -88,18 +94,20 @@ fn find_in(
         at = at.saturating_add(u64::from(chunk.len));
     }
 
+    // Look for each chunk at its own offset, on several threads.
     let groups: Vec<&[(Chunk, u64)]> = places.chunks(GROUP).collect();
     let in_place = |number: usize, _: &mut Tick<'_>| {
         let mut buffer = Vec::new();
-        let group = groups.get(number).copied().unwrap_or_default().iter();
+        let group = groups.get(number).copied().unwrap_or_default();
         group
+            .iter()
             .map(|(chunk, at)| {
                 let len = chunk.len as usize;
                 if len > MAX_CHUNK || at.saturating_add(u64::from(chunk.len)) > end {
                     return Ok(false);
                 }
                 buffer.resize(len, 0);
-                let hit = read_whole(old, &mut buffer, *at).is_ok() && Chunk::of(&buffer) == *chunk;
+                let hit = read_whole(basis, &mut buffer, *at).is_ok() && Chunk::of(&buffer) == *chunk;
                 if hit && let Some(write_at) = write_at {
                     write_at(&buffer, *at)?;
                 }
@@ -108,9 +116,9 @@ fn find_in(
             .collect::<io::Result<Vec<bool>>>()
     };
     let hits = for_each(groups.len(), &in_place, &mut || Ok(()))?.concat();
-    let mut found = Chunks::new();
 
-    // The parts of the basis file that are in no chunk so far.
+    // The gaps are the parts of the basis file that are in no chunk so far.
+    let mut found = Chunks::new();
     let mut gaps: Vec<Range<u64>> = Vec::new();
     let mut last = 0;
     for ((chunk, at), _) in places.iter().zip(&hits).filter(|(_, hit)| **hit) {
@@ -121,7 +129,8 @@ fn find_in(
     gaps.push(last..end);
     gaps.retain(|gap| gap.start < gap.end);
 
-    let read_at = |buffer: &mut [u8], at| old.read_at(buffer, at);
+    // Cut the gaps. If they are large, cut the whole file on several threads instead.
+    let read_at = |buffer: &mut [u8], at| basis.read_at(buffer, at);
     let chunker = Chunker::new(size);
     if gaps.iter().map(|gap| gap.end - gap.start).sum::<u64>() >= parallel::MIN_PARALLEL * 4 {
         let mut at = 0;
@@ -144,33 +153,33 @@ fn find_in(
 }
 
 impl Plan {
-    /// All chunks come from the server so far. `None`: they do not make a file of that size.
+    /// A plan in which all chunks come from the server. Returns `None` if they do not make a file of that size.
     pub fn new(size: u64, chunks: Vec<Chunk>) -> Option<Plan> {
         let sum = chunks.iter().map(|chunk| u64::from(chunk.len)).sum::<u64>();
         if sum != size || chunks.len() > MAX_FILE_CHUNKS || chunks.iter().any(|chunk| chunk.len == 0) {
             return None;
         }
 
-        let far = |chunk| Piece {
+        let from_server = |chunk| Piece {
             chunk,
-            old: None,
+            basis: None,
             written: false,
         };
         Some(Plan {
-            pieces: chunks.into_iter().map(far).collect(),
+            pieces: chunks.into_iter().map(from_server).collect(),
             size,
-            here: 0,
+            local_bytes: 0,
             searched: false,
         })
     }
 
     /// Searches basis files for the chunks. `write_at` gets those that are in their own place in the first one.
-    pub(super) fn search(&mut self, olds: &[impl Old], write_at: Option<&WriteAt<'_>>) -> io::Result<()> {
+    pub(super) fn search(&mut self, basis_files: &[impl BasisFile], write_at: Option<&WriteAt<'_>>) -> io::Result<()> {
         self.searched = true;
         let size = self.size;
         let chunks: Vec<Chunk> = self.pieces.iter().map(|piece| piece.chunk).collect();
-        let (first, hits) = match olds.first() {
-            Some(old) => find_in(old, size, &chunks, write_at)?,
+        let (first, hits) = match basis_files.first() {
+            Some(basis) => find_in(basis, size, &chunks, write_at)?,
             None => Default::default(),
         };
         let in_first = |chunk: &Chunk| first.get(chunk).map(|at| (0, *at));
@@ -178,14 +187,14 @@ impl Plan {
             chunks.iter().map(|chunk| (*chunk, in_first(chunk))).collect();
         let mut missing = wanted.values().filter(|place| place.is_none()).count();
 
-        for (which, file) in olds.iter().enumerate().skip(1) {
+        for (file_index, file) in basis_files.iter().enumerate().skip(1) {
             if missing == 0 {
                 break;
             }
             // An unreadable rest counts as missing.
             let _ = look_through(file, size, &mut |chunk, at| {
                 if let Some(place @ None) = wanted.get_mut(&chunk) {
-                    *place = Some((which, at));
+                    *place = Some((file_index, at));
                     missing -= 1;
                 }
                 missing > 0
@@ -193,9 +202,11 @@ impl Plan {
         }
 
         for (number, piece) in self.pieces.iter_mut().enumerate() {
-            piece.old = wanted.get(&piece.chunk).copied().flatten();
+            piece.basis = wanted.get(&piece.chunk).copied().flatten();
             piece.written = write_at.is_some() && hits.get(number) == Some(&true);
-            self.here += piece.old.map_or(0, |_| u64::from(piece.chunk.len));
+            if piece.basis.is_some() {
+                self.local_bytes += u64::from(piece.chunk.len);
+            }
         }
         Ok(())
     }
@@ -203,9 +214,9 @@ impl Plan {
 
 /// Cuts a basis file until `found` returns false. Reads no more than twice the size of the new file, however large the basis
 /// is.
-fn look_through(file: &impl Old, size: u64, found: &mut dyn FnMut(Chunk, u64) -> bool) -> io::Result<()> {
+fn look_through(file: &impl BasisFile, size: u64, found: &mut dyn FnMut(Chunk, u64) -> bool) -> io::Result<()> {
     let mut chunker = Chunker::new(size);
-    let mut buffer = vec![0; PIECE];
+    let mut buffer = vec![0; READ_SIZE];
     let mut read = 0;
     let mut at = 0;
     let mut more = true;
@@ -229,7 +240,7 @@ fn look_through(file: &impl Old, size: u64, found: &mut dyn FnMut(Chunk, u64) ->
     Ok(())
 }
 
-pub(super) fn read_whole(file: &impl Old, mut buffer: &mut [u8], mut at: u64) -> io::Result<()> {
+pub(super) fn read_whole(file: &impl BasisFile, mut buffer: &mut [u8], mut at: u64) -> io::Result<()> {
     while !buffer.is_empty() {
         match file.read_at(buffer, at) {
             Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),

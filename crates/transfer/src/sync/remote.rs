@@ -1,5 +1,9 @@
 //! A server as a [`Source`], and `exec`, which starts its agent.
+//!
+//! A client first requests the *manifest* of a tree, which lists its entries, and then the content of all files that it needs, in one
+//! stream. A master with staging serves a *revision*, a frozen copy of its site; all connections of a run use the same one.
 
+use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::ffi::OsStrExt;
@@ -22,11 +26,15 @@ use crate::wire::{self, Delta, FileRequest, Reply, Request, RunCounts, RunningPo
 /// A server we are connected to.
 pub struct Remote {
     pub(super) params: ConnectParams,
+    /// `None` after an error; the next request then connects again.
     pub(super) stream: Option<FrameStream>,
+    /// The features of the protocol that both sides have, as bits.
     features: u32,
     /// The revision of the first connection. Later connections ask for it again.
     revision: Option<Revision>,
+    /// The ID of the last request.
     id: u32,
+    /// See [`Source::unread`].
     unread: Vec<(BString, String)>,
     notes: Vec<String>,
     manifest_cache: Option<Box<dyn ManifestCache>>,
@@ -40,13 +48,13 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 impl Remote {
     pub(super) fn open(params: ConnectParams, tcp: TcpStream) -> Result<Self, SourceError> {
         let mut session = params.greet(tcp)?;
-        let candidate = params.options.candidate.clone().filter(|_| session.revision.is_some());
-        let revision = match candidate {
-            Some(id) => Some(Revision {
-                id,
+        // A preview reads its candidate instead of the revision that the server offers.
+        let revision = match &params.options.candidate {
+            Some(id) if session.revision.is_some() => Some(Revision {
+                id: id.clone(),
                 ..Revision::default()
             }),
-            None => session.revision.clone(),
+            _ => session.revision.clone(),
         };
         pin(&params, &mut session, revision.as_ref())?;
 
@@ -95,7 +103,7 @@ impl Remote {
         received.ok_or_else(|| self.broken("an unrequested delta"))
     }
 
-    /// Requests a manifest; gives the number of the request.
+    /// Requests a manifest, and returns the ID of the request.
     fn request_manifest(&mut self, root: &Path, select: &Select, known: Option<[u8; 32]>) -> Result<u32, SourceError> {
         self.unread.clear();
         let id = self.send(Request::Manifest {
@@ -103,29 +111,39 @@ impl Remote {
             known,
             select: select.clone(),
         })?;
+        self.flush()?;
+        Ok(id)
+    }
+
+    /// Sends the requests that are in the output buffer. After an error the connection is closed.
+    fn flush(&mut self) -> Result<(), SourceError> {
         let flushed = self.stream()?.out().flush();
         flushed.map_err(|error| {
             self.stream = None;
             self.params.lost(error)
-        })?;
-        Ok(id)
+        })
     }
 
-    /// Receives the manifest. `cached`: the entries of an earlier run, which are dropped as soon as new ones arrive.
-    /// `None`: a delta came that they do not complete.
+    /// Receives the manifest. `has_sent_digest`: the request had the digest of a manifest that the client has. `cached` holds the
+    /// entries of that manifest, which are dropped as soon as new ones arrive.
+    ///
+    /// Returns `None` if the server has sent a delta that does not turn the cached entries into a valid manifest.
     fn receive_manifest(
         &mut self,
         id: u32,
-        known: bool,
+        has_sent_digest: bool,
         cached: &mut Option<Manifest>,
     ) -> Result<Option<Listing>, SourceError> {
-        let mut manifest = ManifestReceiver::new(known);
+        let mut manifest = ManifestReceiver::new(has_sent_digest);
         loop {
             let reply = self.reply(id)?;
             if let Reply::Error { code, text } = reply {
                 return Err(self.params.server_error(code, &text));
             }
-            if let (Reply::Delta(removed), true) = (&reply, known && manifest.is_empty()) {
+            if let Reply::Delta(removed) = &reply
+                && has_sent_digest
+                && manifest.is_empty()
+            {
                 return self.receive_delta(id, removed.clone(), cached.take());
             }
             if matches!(reply, Reply::Entries(_)) {
@@ -143,6 +161,7 @@ impl Remote {
         }
     }
 
+    /// Receives the rest of a delta whose first frame had the paths `removed`, and applies it to `base`.
     fn receive_delta(
         &mut self,
         id: u32,
@@ -156,9 +175,11 @@ impl Remote {
         let end = loop {
             match self.reply(id)? {
                 Reply::Delta(removed) => delta.removed.extend(removed),
-                Reply::Entries(entries) => entries
-                    .iter()
-                    .try_for_each(|entry| delta.changed.push(entry.as_ref()))?,
+                Reply::Entries(entries) => {
+                    for entry in &entries {
+                        delta.changed.push(entry.as_ref())?;
+                    }
+                }
                 end @ Reply::ManifestEnd { .. } => break end,
                 _ => return Err(self.broken("an unexpected reply during a delta transfer")),
             }
@@ -166,7 +187,9 @@ impl Remote {
                 return Err(self.broken("a delta that is too long"));
             }
         };
-        Ok(base.and_then(|base| ManifestReceiver::patched(base, &delta).ok()?.take(end).ok()?))
+
+        let patched = base.and_then(|base| ManifestReceiver::patched(base, &delta).ok());
+        Ok(patched.and_then(|mut receiver| receiver.take(end).ok()?))
     }
 
     /// Starts the agent of the server if one of these classes is defined there, or if there are none. Calls `line` for each
@@ -248,10 +271,11 @@ impl Remote {
         sent
     }
 
-    /// Tells the server which policy runs here. After an error it learns that with the next connection.
+    /// Tells the server which policy runs here. If that fails, the greeting of the next connection tells it.
     pub fn tell_policy(&mut self, policy: RunningPolicy) {
         self.params.options.policy = Some(policy.clone());
-        if let (Some(stream), true) = (&mut self.stream, self.features & wire::FLEET != 0)
+        if let Some(stream) = &mut self.stream
+            && self.features & wire::FLEET != 0
             && Request::Policy(policy).encode(0, stream.buffer()).is_ok()
         {
             stream.arm(self.params.deadline());
@@ -284,12 +308,11 @@ impl Remote {
         self.features & wire::CHUNKS != 0
     }
 
+    /// Appends a request to the output buffer, and returns its ID. The ID 0 is left to messages that belong to no request.
     pub(super) fn send(&mut self, request: Request) -> Result<u32, SourceError> {
         self.id = self.id.wrapping_add(1).max(1);
         let id = self.id;
-        request
-            .encode(id, self.stream()?.buffer())
-            .map_err(|e| SourceError::Protocol(e.to_string()))?;
+        self.stream()?.queue(id, &request)?;
         Ok(id)
     }
 
@@ -302,7 +325,7 @@ impl Remote {
 
         stream.arm(deadline);
         match stream.next() {
-            Ok((got, reply)) if got == id => Ok(reply),
+            Ok((reply_id, reply)) if reply_id == id => Ok(reply),
             // The server ends the connection, and this is why.
             Ok((0, Reply::Error { code, text })) => {
                 self.stream = None;
@@ -316,6 +339,7 @@ impl Remote {
         }
     }
 
+    /// Closes the connection because the server has violated the protocol by sending `what`.
     pub(super) fn broken(&mut self, what: &str) -> SourceError {
         self.stream = None;
         SourceError::Protocol(format!("{} sent {what}", self.params.server))
@@ -335,17 +359,18 @@ impl Remote {
         let id = self.send(Request::Fetch {
             root: root.as_os_str().as_bytes().into(),
         })?;
-        // A few lists are sent ahead of the files: the server never waits for one, and the lists never fill the sockets.
-        let mut asked = 0;
-        let mut lists = std::collections::VecDeque::new();
-        for (i, entry) in wanted.iter().enumerate() {
-            while asked < wanted.len() && lists.len() < WANT_WINDOW {
-                asked += self.send_want(id, wanted.skip(asked))?;
-                lists.push_back(asked);
+        // The wanted files are requested in lists. A few lists are sent ahead of the content, so that the server never waits for one,
+        // but not so many that they fill the sockets.
+        let mut requested = 0;
+        let mut list_ends = VecDeque::new();
+        for (index, entry) in wanted.iter().enumerate() {
+            while requested < wanted.len() && list_ends.len() < WANT_WINDOW {
+                requested += self.send_want(id, wanted.skip(requested))?;
+                list_ends.push_back(requested);
             }
             self.receive_file(id, &entry.to_entry(), deliver)?;
-            if lists.front() == Some(&(i + 1)) {
-                lists.pop_front();
+            if list_ends.front() == Some(&(index + 1)) {
+                list_ends.pop_front();
             }
         }
 
@@ -356,12 +381,12 @@ impl Remote {
         }
     }
 
-    /// Sends the next list of wanted files, up to [`WANT_SIZE`] bytes; gives how many files.
+    /// Sends the next list of wanted files, up to [`WANT_SIZE`] bytes. Returns the number of files in it.
     fn send_want(&mut self, id: u32, wanted: FileList<'_>) -> Result<usize, SourceError> {
         let mut files = Vec::new();
         let mut size = 0;
         for entry in wanted.iter() {
-            let want = want_of(entry);
+            let want = file_request(entry);
             size += want.encoded_len();
             if size > WANT_SIZE && !files.is_empty() {
                 break;
@@ -377,10 +402,7 @@ impl Remote {
         let Some(stream) = &mut self.stream else {
             return Err(self.params.lost(ErrorKind::UnexpectedEof.into()));
         };
-
-        request
-            .encode(id, stream.buffer())
-            .map_err(|e| SourceError::Protocol(e.to_string()))?;
+        stream.queue(id, &request)?;
         Ok(count)
     }
 
@@ -390,7 +412,7 @@ impl Remote {
             Reply::File { size } => size,
             Reply::FileError { code, text } => {
                 let error = self.params.server_error(code, &text);
-                return self.given(deliver(entry, Err(error)));
+                return self.close_on_error(deliver(entry, Err(error)));
             }
             Reply::Error { code, text } => {
                 self.stream = None;
@@ -408,16 +430,16 @@ impl Remote {
 
         let deadline = || -> Deadline { self.params.deadline() };
         let mut content = Content::new(&mut stream, &deadline, id, entry);
-        if let Err(error) = content.vouch_if_empty() {
+        if let Err(error) = content.read_end_if_complete() {
             return Err(self.params.lost(error));
         }
 
-        let given = match content.refused() {
+        let delivered = match content.refused() {
             Some((code, text)) => deliver(entry, Err(self.params.server_error(code, text))),
             None => deliver(entry, Ok(&mut content)),
         };
-        // The rest of the stream is not needed: the connection is dropped.
-        given?;
+        // If the caller has failed, the rest of the stream is not needed, and returning drops the connection.
+        delivered?;
         match content.finish() {
             Ok(_) => {
                 self.stream = Some(stream);
@@ -427,7 +449,8 @@ impl Remote {
         }
     }
 
-    pub(super) fn given(&mut self, result: io::Result<()>) -> Result<(), SourceError> {
+    /// Passes on the result of [`Deliver`]. After an error the connection is closed, because its replies will not be read.
+    pub(super) fn close_on_error(&mut self, result: io::Result<()>) -> Result<(), SourceError> {
         result.map_err(|error| {
             self.stream = None;
             SourceError::Io(error)
@@ -438,9 +461,9 @@ impl Remote {
 /// Makes a new connection serve the revision of the run. The request goes out with the next one.
 fn pin(params: &ConnectParams, session: &mut Session, wanted: Option<&Revision>) -> Result<(), SourceError> {
     match (wanted, &session.revision) {
-        (Some(wanted), Some(offered)) if wanted.id != offered.id => Request::Pin(wanted.id.as_str().into())
-            .encode(0, session.stream.buffer())
-            .map_err(|e| SourceError::Protocol(e.to_string())),
+        (Some(wanted), Some(offered)) if wanted.id != offered.id => {
+            session.stream.queue(0, &Request::Pin(wanted.id.as_str().into()))
+        }
         (Some(_), None) | (None, Some(_)) => {
             let text = format!("{}: staging was switched on or off during this run", params.server);
             Err(SourceError::Refused(text))
@@ -449,8 +472,8 @@ fn pin(params: &ConnectParams, session: &mut Session, wanted: Option<&Revision>)
     }
 }
 
-/// A file as its manifest says it is.
-pub(super) fn want_of(entry: EntryRef<'_>) -> FileRequest {
+/// The request for a file, which describes it as the manifest did.
+pub(super) fn file_request(entry: EntryRef<'_>) -> FileRequest {
     FileRequest {
         path: entry.path.into(),
         size: entry.size,
@@ -484,22 +507,22 @@ impl Source for Remote {
         meanwhile: &mut dyn FnMut(&Manifest),
     ) -> Result<Manifest, SourceError> {
         let name = manifest_cache::name(&self.params.server, self.params.address.port(), root, select);
-        let kept = self
+        let stored = self
             .manifest_cache
             .as_ref()
             .and_then(|manifest_cache| manifest_cache.find(&name));
-        let id = self.request_manifest(root, select, kept.as_ref().map(|(_, digest)| *digest))?;
-        let known = kept.is_some();
+        let id = self.request_manifest(root, select, stored.as_ref().map(|(_, digest)| *digest))?;
+        let known = stored.is_some();
 
-        // Checked while the server compares: most trees are unchanged.
-        let mut cached = kept.and_then(|(body, _)| wire::take_manifest(body).ok());
+        // Most trees are unchanged, so the caller works on the cached entries while the server compares the digest.
+        let mut cached = stored.and_then(|(body, _)| wire::take_manifest(body).ok());
         if let Some(entries) = &cached {
             meanwhile(entries);
         }
 
         let received = match (self.receive_manifest(id, known, &mut cached)?, cached) {
             (Some(Listing::Unchanged), Some(entries)) => return Ok(entries),
-            // The cached manifest is damaged.
+            // The cached manifest is damaged, or the delta does not fit it.
             (Some(Listing::Unchanged) | None, _) => self.whole_manifest(root, select)?,
             (Some(received), _) => received,
         };
@@ -509,7 +532,7 @@ impl Source for Remote {
                 // Caches only complete manifests that are long enough to save time.
                 if let Some(manifest_cache) = &self.manifest_cache
                     && self.unread.is_empty()
-                    && entries.len() >= manifest_cache::LEAST
+                    && entries.len() >= manifest_cache::MIN_ENTRIES
                 {
                     manifest_cache.keep(&name, entries.as_bytes(), &digest);
                 }
@@ -544,18 +567,14 @@ impl Source for Remote {
             return Ok(OwnerNames::default());
         }
 
-        let some = |ids: &[u32]| ids.iter().copied().take(wire::MAX_OWNERS).collect::<Vec<u32>>();
-        let users = some(users);
-        let groups = some(groups);
+        let limited = |ids: &[u32]| ids.iter().copied().take(wire::MAX_OWNERS).collect::<Vec<u32>>();
+        let users = limited(users);
+        let groups = limited(groups);
         let id = self.send(Request::Owners {
             users: users.clone(),
             groups: groups.clone(),
         })?;
-        let flushed = self.stream()?.out().flush();
-        flushed.map_err(|error| {
-            self.stream = None;
-            self.params.lost(error)
-        })?;
+        self.flush()?;
 
         let with_names = |ids: Vec<u32>, names: Vec<BString>| {
             ids.into_iter()
@@ -592,9 +611,9 @@ impl Source for Remote {
         &mut self,
         root: &Path,
         wanted: FileList<'_>,
-        olds: &mut BasisFiles<'_>,
+        basis_files: &mut BasisFiles<'_>,
         deliver: &mut Deliver<'_>,
     ) -> Result<(), SourceError> {
-        self.fetch_with(root, wanted, olds, deliver)
+        self.fetch_with(root, wanted, basis_files, deliver)
     }
 }

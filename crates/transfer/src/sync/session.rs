@@ -42,11 +42,12 @@ pub(super) struct ConnectParams {
     pub is_near: Cell<bool>,
     pub credentials: Credentials,
     pub store: KeyStore,
+    /// The key of the server, if it is stored by its name and thus valid at any address.
     pub named: Option<NamedKey>,
 }
 
 impl ConnectParams {
-    /// Connects once more.
+    /// Opens a new TCP connection to the same address.
     pub fn tcp(&self) -> Result<TcpStream, SourceError> {
         self.disconnected.set(false);
         tcp::open(self.address, &self.options, self.is_near.get())
@@ -55,12 +56,15 @@ impl ConnectParams {
 
     /// Authenticates both sides and greets the server.
     pub fn greet(&self, tcp: TcpStream) -> Result<Session, SourceError> {
-        let known = match &self.named {
-            Some(named) => Ok(Some(named.key)),
-            None => self.store.trusted("root", self.address.ip()),
+        let trusted_key = match &self.named {
+            Some(named) => Some(named.key),
+            None => self
+                .store
+                .trusted("root", self.address.ip())
+                .map_err(|fault| SourceError::Authentication(fault.to_string()))?,
         };
-        let known = known.map_err(|fault| SourceError::Authentication(fault.to_string()))?;
-        if known.is_none() && !self.options.trustkey {
+
+        if trusted_key.is_none() && !self.options.trustkey {
             return Err(SourceError::Authentication(format!(
                 "Not authorized to trust the server={}'s public key (trustkey=false)",
                 self.server
@@ -70,11 +74,11 @@ impl ConnectParams {
         let (stream, key) = self
             .credentials
             .identity
-            .connect(tcp, known, self.deadline())
-            .map_err(|error| self.tls(error))?;
+            .connect(tcp, trusted_key, self.deadline())
+            .map_err(|error| self.tls_error(error))?;
         let mut stream = FrameStream::new(stream);
         let mut notes = Vec::new();
-        if known.is_none() {
+        if trusted_key.is_none() {
             notes.push(format!(
                 "Trusting server identity and willing to accept key from {}={}",
                 self.server,
@@ -86,7 +90,7 @@ impl ConnectParams {
         let revision = self.offered_revision(&mut stream, features)?;
         self.is_near
             .set(stream.out().round_trip().is_some_and(|time| time < QUICK));
-        if known.is_none() {
+        if trusted_key.is_none() {
             self.trust(&key)?;
         }
 
@@ -122,7 +126,7 @@ impl ConnectParams {
             .map_err(|fault| SourceError::Authentication(fault.to_string()))
     }
 
-    /// Gives the features that both sides have.
+    /// Sends the greeting and reads the answer. Returns the features that both sides have.
     fn hello(&self, stream: &mut FrameStream) -> Result<u32, SourceError> {
         let time = clock::seconds();
         let offered = if self.options.compress.wants(stream.out().round_trip()) {
@@ -140,9 +144,7 @@ impl ConnectParams {
             user: self.credentials.user.clone(),
             program: program.into(),
         });
-        hello
-            .encode(0, stream.buffer())
-            .map_err(|e| SourceError::Protocol(e.to_string()))?;
+        stream.queue(0, &hello)?;
 
         match stream.next().map_err(|e| self.lost(e))? {
             (_, Reply::Welcome { version, features, .. })
@@ -150,19 +152,19 @@ impl ConnectParams {
             {
                 let features = features & offered;
                 if features & wire::PACKED != 0 {
-                    stream.may_pack();
-                }
-                if let (Some(policy), true) = (&self.options.policy, features & wire::FLEET != 0) {
-                    // Sent together with the first request.
-                    let told = Request::Policy(policy.clone()).encode(0, stream.buffer());
-                    told.map_err(|e| SourceError::Protocol(e.to_string()))?;
+                    stream.allow_packed();
                 }
 
+                // These have no reply, and are sent together with the first request.
+                if let Some(policy) = &self.options.policy
+                    && features & wire::FLEET != 0
+                {
+                    stream.queue(0, &Request::Policy(policy.clone()))?;
+                }
                 if let Some(machine) = self.credentials.machine
                     && features & wire::MACHINES != 0
                 {
-                    let told = Request::Machine(machine.0).encode(0, stream.buffer());
-                    told.map_err(|e| SourceError::Protocol(e.to_string()))?;
+                    stream.queue(0, &Request::Machine(machine.0))?;
                 }
                 Ok(features)
             }
@@ -178,7 +180,8 @@ impl ConnectParams {
         }
     }
 
-    fn tls(&self, error: TlsError) -> SourceError {
+    /// Translates an error of TLS.
+    fn tls_error(&self, error: TlsError) -> SourceError {
         let server = &self.server;
         let address = self.address.ip();
         let file = match &self.named {
@@ -220,7 +223,7 @@ impl ConnectParams {
                 ErrorKind::InvalidData => SourceError::Protocol(format!("{server}: {error}")),
                 _ => SourceError::Unreachable(format!("{server}: {error}")),
             },
-            other => self.tls(other),
+            other => self.tls_error(other),
         }
     }
 

@@ -13,8 +13,8 @@ use nix::sys::time::TimeVal;
 
 use super::Options;
 
-/// Less than the kernel takes to give up on an address in the local network: three probes, one per second.
-const NEIGHBOUR: Duration = Duration::from_secs(1);
+/// The kernel needs longer than this to give up on an address in the local network: it sends three probes, one per second.
+const NEIGHBOUR_SEARCH: Duration = Duration::from_secs(1);
 
 /// How long one attempt to reach a near server lasts. The kernel repeats its first packet after a second, and then at growing
 /// intervals; with new attempts, the server is called every second. An attempt ends before the kernel's next packet, so that it
@@ -26,10 +26,12 @@ pub fn open(address: SocketAddr, options: &Options, is_near: bool) -> io::Result
     let began = Instant::now();
     let mut previous = None;
     loop {
-        let tried = Instant::now();
+        let attempt_began = Instant::now();
         let timeout = attempt_timeout(options.connect, began.elapsed(), is_near);
         match attempt(address, options.bind, timeout) {
-            Err(error) if is_absent(error.kind(), tried.elapsed(), previous) && began.elapsed() < options.connect => {
+            Err(error)
+                if is_absent(error.kind(), attempt_began.elapsed(), previous) && began.elapsed() < options.connect =>
+            {
                 previous = Some(error.kind());
             }
             result => return result,
@@ -48,11 +50,11 @@ fn attempt_timeout(limit: Duration, elapsed: Duration, is_near: bool) -> Duratio
     }
 }
 
-/// Whether an attempt failed because no host has the address. The kernel takes longer than [`NEIGHBOUR`] to report that, unless
+/// Whether an attempt failed because no host has the address. The kernel takes longer than [`NEIGHBOUR_SEARCH`] to report that, unless
 /// it was still searching for the `previous` attempt. A router or a firewall reports the same error at once.
 fn is_absent(error: ErrorKind, after: Duration, previous: Option<ErrorKind>) -> bool {
     match error {
-        ErrorKind::HostUnreachable => after > NEIGHBOUR || previous == Some(ErrorKind::TimedOut),
+        ErrorKind::HostUnreachable => after > NEIGHBOUR_SEARCH || previous == Some(ErrorKind::TimedOut),
         other => other == ErrorKind::TimedOut,
     }
 }
@@ -160,6 +162,6 @@ mod tests {
         assert!(!is_absent(HostUnreachable, Duration::ZERO, None));
         assert!(!is_absent(HostUnreachable, Duration::ZERO, Some(HostUnreachable)));
         assert!(is_absent(HostUnreachable, Duration::ZERO, Some(TimedOut)));
-        assert!(is_absent(HostUnreachable, 3 * NEIGHBOUR, Some(HostUnreachable)));
+        assert!(is_absent(HostUnreachable, 3 * NEIGHBOUR_SEARCH, Some(HostUnreachable)));
     }
 }

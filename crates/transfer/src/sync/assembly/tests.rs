@@ -73,7 +73,7 @@ fn make(new: &[u8], olds: &[Vec<u8>], piece: usize) -> (io::Result<Vec<u8>>, u64
     let mut made = Vec::new();
     let result = assembly.read_to_end(&mut made);
     if result.is_ok() {
-        assert_eq!(assembly.plan.here + assembly.afar.sent, new.len() as u64);
+        assert_eq!(assembly.plan.local_bytes + assembly.afar.sent, new.len() as u64);
         assert_eq!(assembly.due, 0);
     }
     assert_eq!(result.is_ok(), written(new, olds, piece, assembly.afar.sent));
@@ -206,7 +206,7 @@ fn repeated_chunks() {
 /// A file that others write to.
 struct SharedFile(Mutex<Vec<u8>>);
 
-impl Old for SharedFile {
+impl BasisFile for SharedFile {
     fn size(&self) -> u64 {
         self.0.lock().unwrap().size()
     }
@@ -225,7 +225,7 @@ fn changed_basis_file_ends_in_refetch() {
         let olds = [SharedFile(Mutex::new(old.clone()))];
         let mut plan = Plan::new(old.len() as u64, cut(&old)).unwrap();
         plan.search(&olds, None).unwrap();
-        assert_eq!(plan.here, old.len() as u64);
+        assert_eq!(plan.local_bytes, old.len() as u64);
         if shrink {
             olds[0].0.lock().unwrap().truncate(2_000_000)
         } else {
@@ -250,7 +250,7 @@ fn changed_basis_file_ends_in_refetch() {
 /// A file that becomes another one after so many reads.
 struct ChangingFile(Vec<u8>, AtomicUsize);
 
-impl Old for ChangingFile {
+impl BasisFile for ChangingFile {
     fn size(&self) -> u64 {
         self.0.size()
     }
