@@ -38,7 +38,9 @@ pub fn local_names_of(address: IpAddr) -> Names {
 }
 
 fn normalized(found: Names) -> Names {
-    let mut confirmed: Vec<String> = (found.confirmed.iter())
+    let mut confirmed: Vec<String> = found
+        .confirmed
+        .iter()
         .map(|name| name.trim_end_matches('.').to_ascii_lowercase())
         .filter(|name| !name.is_empty() && name.len() <= 255 && name.parse::<IpAddr>().is_err())
         .collect();
@@ -47,11 +49,16 @@ fn normalized(found: Names) -> Names {
     Names { confirmed, ..found }
 }
 
+/// The words of a line of hosts(5) or services(5), without its comment.
+fn words_of(line: &str) -> impl Iterator<Item = &str> {
+    line.split('#').next().unwrap_or_default().split_whitespace()
+}
+
 /// All names that a hosts(5) file has for an address.
 fn names_in(hosts: &str, address: IpAddr) -> Vec<String> {
     let mut names = Vec::new();
     for line in hosts.lines() {
-        let mut words = line.split('#').next().unwrap_or_default().split_whitespace();
+        let mut words = words_of(line);
         let found = words.next().and_then(|word| word.parse::<IpAddr>().ok());
         if found.is_some_and(|found| found.to_canonical() == address) {
             names.extend(words.map(String::from));
@@ -63,6 +70,7 @@ fn names_in(hosts: &str, address: IpAddr) -> Vec<String> {
 fn lookup(address: IpAddr, timeout: Duration) -> Names {
     let start = std::time::Instant::now();
     let call = system::ask(address);
+    // Whether the name servers have said that there is no confirmed name; `None` if they could not be asked.
     let is_denied = match servers::confirmed(address, timeout) {
         Some(names) if !names.confirmed.is_empty() => return names,
         names => names.map(|names| names.is_complete),
@@ -83,10 +91,11 @@ pub fn service_port(name: &str) -> Option<u16> {
 
 fn port_in(services: &str, name: &str) -> Option<u16> {
     services.lines().filter(|line| line.contains(name)).find_map(|line| {
-        let mut words = line.split('#').next()?.split_whitespace();
+        let mut words = words_of(line);
         let first = words.next()?;
         let port = words.next()?.strip_suffix("/tcp")?;
-        (first == name || words.any(|alias| alias == name)).then(|| port.parse().ok())?
+        let is_named = first == name || words.any(|alias| alias == name);
+        if is_named { port.parse().ok() } else { None }
     })
 }
 
@@ -106,7 +115,7 @@ mod servers {
     use hickory_resolver::TokioResolver;
     use hickory_resolver::proto::rr::{Name, RData};
 
-    /// Names of one address that are checked.
+    /// At most this many names of one address are checked.
     const MAX_NAMES: usize = 16;
 
     /// `None` if no name server can be asked.
@@ -158,10 +167,11 @@ mod system {
 
     use dsau_base::sys::time_limit::DetachedCall;
 
-    /// Look-ups at the same time. Those of a silent server end when the C library gives up, after its own timeouts.
+    /// The limit of concurrent look-ups. Those of a silent server end when the C library gives up, after its own timeouts.
     const MAX_PENDING: usize = 64;
     static PENDING: AtomicUsize = AtomicUsize::new(0);
 
+    /// Counts a look-up in [`PENDING`] until it is dropped.
     struct Pending;
 
     impl Drop for Pending {

@@ -13,6 +13,9 @@ use bstr::{BStr, BString, ByteSlice};
 use super::{FileAttributes, Place, StagedFile, temp_files};
 use dsau_base::sys::at::Dir;
 
+/// Set-user-ID and set-group-ID.
+const SET_ID_BITS: u32 = 0o6000;
+
 /// The backups one run has made. When two rules change the same file, the backup stays what was there before the run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BackupsMade(Rc<RefCell<HashSet<PathBuf>>>);
@@ -20,7 +23,7 @@ pub struct BackupsMade(Rc<RefCell<HashSet<PathBuf>>>);
 /// How a file is backed up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backup {
-    /// What this run has kept already.
+    /// The backups that this run has made already.
     pub made: BackupsMade,
     /// The path of the file; its name in the repository is made of it.
     pub path: PathBuf,
@@ -69,7 +72,7 @@ impl Backup {
             );
         }
         saved.extend_from_slice(&self.suffix);
-        fitted(saved)
+        fit_name_max(saved)
     }
 }
 
@@ -103,7 +106,7 @@ impl Saved {
 
 /// A path as one name: every `/` becomes the given character.
 pub fn canonical(path: &Path, rep_char: u8) -> BString {
-    fitted(
+    fit_name_max(
         path.as_os_str()
             .as_bytes()
             .iter()
@@ -113,7 +116,7 @@ pub fn canonical(path: &Path, rep_char: u8) -> BString {
 }
 
 /// A name that is too long for a directory becomes its digest and its end, which has the suffix.
-fn fitted(name: BString) -> BString {
+fn fit_name_max(name: BString) -> BString {
     const NAME_MAX: usize = 255;
     const KEPT: usize = 200;
     if name.len() <= NAME_MAX {
@@ -134,8 +137,8 @@ fn fitted(name: BString) -> BString {
 }
 
 /// Gives an object a second name; where there are no hard links, a copy. The caller then renames the new object over it.
-pub fn save(dir: &Dir, name: &BStr, keep: &Backup) -> io::Result<Saved> {
-    let saved = save_unsynced(dir, name, keep)?;
+pub fn save(dir: &Dir, name: &BStr, backup: &Backup) -> io::Result<Saved> {
+    let saved = save_unsynced(dir, name, backup)?;
     match saved.repository() {
         Some(repository) => Dir::open(repository)?.sync()?,
         None => dir.sync()?,
@@ -144,55 +147,57 @@ pub fn save(dir: &Dir, name: &BStr, keep: &Backup) -> io::Result<Saved> {
 }
 
 /// As [`save`], without syncing the directory or the repository: the caller does that once for many files.
-pub fn save_unsynced(dir: &Dir, name: &BStr, keep: &Backup) -> io::Result<Saved> {
-    let saved = keep.name_of(name);
-    let beside = keep.path.with_file_name(std::ffi::OsStr::from_bytes(&saved));
-    let moved = keep.repository.as_ref().map(|(repository, rep_char)| {
+pub fn save_unsynced(dir: &Dir, name: &BStr, backup: &Backup) -> io::Result<Saved> {
+    let backup_name = backup.name_of(name);
+    let beside = backup.path.with_file_name(std::ffi::OsStr::from_bytes(&backup_name));
+    let moved = backup.repository.as_ref().map(|(repository, rep_char)| {
         let place = canonical(&beside, *rep_char);
         repository.join(std::ffi::OsStr::from_bytes(&place))
     });
     if moved.is_none() {
-        return save_at(dir, name, keep, beside, None);
+        return save_at(dir, name, backup, beside, None);
     }
 
     // A full repository must neither stop the change nor lose the old content, which stays as private as it would be there.
-    let hidden = keep.hidden_path();
-    let is_new = !keep.made.0.borrow().contains(&hidden);
+    let hidden = backup.hidden_path();
+    let is_new = !backup.made.0.borrow().contains(&hidden);
     if is_new {
-        match save_at(dir, name, keep, beside.clone(), moved) {
+        match save_at(dir, name, backup, beside.clone(), moved) {
             Err(error) if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {}
             result => return result,
         }
         copy_privately(dir, name, hidden.file_name().unwrap_or_default().as_bytes().as_bstr())?;
-        keep.made.0.borrow_mut().insert(hidden.clone());
+        backup.made.0.borrow_mut().insert(hidden.clone());
     }
 
     Ok(Saved {
         beside,
         moved: Some(hidden),
-        is_extra: is_new && keep.stamp.is_some(),
+        is_extra: is_new && backup.stamp.is_some(),
     })
 }
 
+/// Copies a file to the name `second` in the same directory, readable by the effective user alone.
 fn copy_privately(dir: &Dir, name: &BStr, second: &BStr) -> io::Result<()> {
     if !dir.meta(name)?.is_file() {
         return link_or_copy(dir, name, dir, second);
     }
-    let mut fresh = StagedFile::new(dir)?;
-    fresh.fill(&mut dir.read(name)?)?;
-    fresh.flush()?;
-    let wanted = FileAttributes {
+    let mut staged = StagedFile::new(dir)?;
+    staged.fill(&mut dir.read(name)?)?;
+    staged.flush()?;
+    let attributes = FileAttributes {
         mode: 0o600,
         uid: Some(nix::unistd::geteuid().as_raw()),
         carry: false,
         ..FileAttributes::default()
     };
-    fresh.commit(second, &wanted, None).map(drop)
+    staged.commit(second, &attributes, None).map(drop)
 }
 
-fn save_at(dir: &Dir, name: &BStr, keep: &Backup, beside: PathBuf, moved: Option<PathBuf>) -> io::Result<Saved> {
+/// Makes the backup at `moved`, or else at `beside`, unless this run has made it already.
+fn save_at(dir: &Dir, name: &BStr, backup: &Backup, beside: PathBuf, moved: Option<PathBuf>) -> io::Result<Saved> {
     let place = moved.as_ref().unwrap_or(&beside);
-    if keep.made.0.borrow().contains(place) {
+    if backup.made.0.borrow().contains(place) {
         return Ok(Saved {
             beside,
             moved,
@@ -213,18 +218,18 @@ fn save_at(dir: &Dir, name: &BStr, keep: &Backup, beside: PathBuf, moved: Option
         }
     }
 
-    keep.made.0.borrow_mut().insert(place.clone());
+    backup.made.0.borrow_mut().insert(place.clone());
     Ok(Saved {
         beside,
         moved,
-        is_extra: keep.stamp.is_some(),
+        is_extra: backup.stamp.is_some(),
     })
 }
 
 /// Gives an object a second name, replacing what has that name, in one step.
 fn link_or_copy(from: &Dir, name: &BStr, to: &Dir, second: &BStr) -> io::Result<()> {
     let meta = from.meta(name)?;
-    if meta.is_file() && meta.mode() & 0o6000 != 0 {
+    if meta.is_file() && meta.mode() & SET_ID_BITS != 0 {
         // A faulty program that was replaced must not stay runnable with the rights of its owner.
         return copy(from, name, to, second);
     }
@@ -245,6 +250,7 @@ fn link_or_copy(from: &Dir, name: &BStr, to: &Dir, second: &BStr) -> io::Result<
     }
 }
 
+/// Copies a file or a symbolic link. The copy has no set-user-ID or set-group-ID bit.
 fn copy(from: &Dir, name: &BStr, to: &Dir, second: &BStr) -> io::Result<()> {
     let meta = from.meta(name)?;
     if meta.is_link() {
@@ -253,29 +259,34 @@ fn copy(from: &Dir, name: &BStr, to: &Dir, second: &BStr) -> io::Result<()> {
         return to.rename(temp.as_ref(), to, second);
     }
 
-    let mut fresh = StagedFile::new(to)?;
-    fresh.fill(&mut from.read(name)?)?;
-    fresh.flush()?;
-    let root = nix::unistd::geteuid().is_root();
-    let wanted = FileAttributes {
-        mode: meta.mode() & !0o6000,
-        uid: root.then(|| meta.uid()),
-        gid: root.then(|| meta.gid()),
+    let mut staged = StagedFile::new(to)?;
+    staged.fill(&mut from.read(name)?)?;
+    staged.flush()?;
+    let is_root = nix::unistd::geteuid().is_root();
+    let attributes = FileAttributes {
+        mode: meta.mode() & !SET_ID_BITS,
+        uid: is_root.then(|| meta.uid()),
+        gid: is_root.then(|| meta.gid()),
         times: Some((meta.atime(), meta.mtime())),
         carry: false,
         ..FileAttributes::default()
     };
-    fresh.commit(second, &wanted, None).map(|_| ())
+    staged.commit(second, &attributes, None).map(|_| ())
 }
 
 impl StagedFile<'_> {
     /// Checks the content, makes a backup if one is wanted, and renames the new file over the old one, durably. After an
     /// error the old file is unchanged.
-    pub fn commit(mut self, name: &BStr, wanted: &FileAttributes, keep: Option<&Backup>) -> io::Result<Option<Saved>> {
-        let old = self.finish(name, wanted)?;
+    pub fn commit(
+        mut self,
+        name: &BStr,
+        attributes: &FileAttributes,
+        backup: Option<&Backup>,
+    ) -> io::Result<Option<Saved>> {
+        let old = self.finish(name, attributes)?;
         self.file().sync_all()?;
-        let saved = match (old, keep) {
-            (Some(_), Some(keep)) => Some(save(self.dir, name, keep)?),
+        let saved = match (old, backup) {
+            (Some(_), Some(backup)) => Some(save(self.dir, name, backup)?),
             _ => None,
         };
         if let Err(error) = self.take_name(name) {
@@ -297,12 +308,12 @@ pub fn write_whole(
     dir: &Dir,
     name: &BStr,
     content: &[u8],
-    wanted: &FileAttributes,
-    keep: Option<&Backup>,
+    attributes: &FileAttributes,
+    backup: Option<&Backup>,
 ) -> io::Result<Option<Saved>> {
-    let mut fresh = StagedFile::new(dir)?;
-    fresh.write_all(content)?;
-    fresh.commit(name, wanted, keep)
+    let mut staged = StagedFile::new(dir)?;
+    staged.write_all(content)?;
+    staged.commit(name, attributes, backup)
 }
 
 #[cfg(test)]

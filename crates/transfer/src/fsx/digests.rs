@@ -25,24 +25,26 @@ use super::{Dir, Entry, Meta};
 use dsau_base::digest::parallel;
 use dsau_base::sys::clock::{self, Moment};
 
-/// Cached digests; 18 MB on disk.
+/// The limit of the cache. This many digests take 18 MB on disk.
 const MAX_DIGESTS: usize = 200_000;
 /// Digests of installed files go to a temporary file when this many are in memory.
 const MAX_UNSPILLED: usize = 8192;
 /// How old a ctime must be, in nanoseconds, where the file system stores fractions of a millisecond. The kernel's clock for
 /// files ticks at least every 10 ms.
-const FINE: i128 = 100_000_000;
+const FINE_TICK: i128 = 100_000_000;
 /// The same elsewhere: more than the coarsest clock of a file system (FAT has 2 s).
-const COARSE: i128 = 2_500_000_000;
+const COARSE_TICK: i128 = 2_500_000_000;
 /// If this many bytes were digested, it is worth waiting for the next tick of the clock, at most 10 ms, so that the digests can
-/// be cached. Each file counts as some more bytes.
+/// be cached.
 const WORTH_A_TICK: u64 = 4 << 20;
+/// For [`WORTH_A_TICK`], each file counts as this many bytes more than its size.
 const PER_FILE: u64 = 32 * 1024;
-/// New digests go to a second file while they are no more than this, or than this part of the first file.
+/// The cache on disk has a main file, and a small one for recent digests. Both are merged when the recent digests exceed both this
+/// number and the main file divided by [`PART_RECENT`].
 const MAX_RECENT: usize = 1024;
 const PART_RECENT: usize = 8;
 
-/// Changes whenever the content does.
+/// The size, mtime and ctime of a file. They change whenever its content does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stamp {
     size: u64,
@@ -51,7 +53,7 @@ pub struct Stamp {
 }
 
 impl Stamp {
-    /// That of an object.
+    /// The stamp of an object on disk.
     pub fn of(meta: &Meta) -> Self {
         Stamp {
             size: meta.size(),
@@ -60,7 +62,7 @@ impl Stamp {
         }
     }
 
-    /// That of an entry.
+    /// The stamp of an entry of a manifest.
     pub fn of_entry<Text>(entry: &Entry<Text>) -> Self {
         Stamp {
             size: entry.size,
@@ -72,8 +74,8 @@ impl Stamp {
     /// Whether any change after `now`, nanoseconds since the epoch, must give another stamp.
     pub fn settled(&self, now: i128) -> bool {
         let tick = match self.ctime % 1_000_000 {
-            0 => COARSE,
-            _ => FINE,
+            0 => COARSE_TICK,
+            _ => FINE_TICK,
         };
         self.ctime < now - tick
     }
@@ -158,12 +160,12 @@ impl Cache {
 
 /// What is to be written for later runs. The cache is locked meanwhile.
 pub struct UnsavedDigests<'a> {
-    /// It replaces both files; otherwise the second one only.
+    /// The output replaces both files of the cache; otherwise only the one with the recent digests.
     pub is_whole: bool,
     cache: MutexGuard<'a, Cache>,
     /// New digests whose ctime is not before this are left out.
     tick: i128,
-    /// Not all digests fit: of earlier runs only those stay that this one has looked up.
+    /// Not all digests fit, so those of earlier runs stay only if this run has looked them up.
     only_used: bool,
     clock: Moment,
 }
@@ -182,7 +184,9 @@ impl UnsavedDigests<'_> {
         let is_settled = |record: &Record| read_record(record).is_some_and(|(stamp, _)| stamp.ctime < self.tick);
         records = Box::new(records.filter(is_settled).take(MAX_DIGESTS));
         let mut room = MAX_DIGESTS.saturating_sub(known.all().len() + self.cache.count_spilled());
-        for kept in &kept[..kept.len() - usize::from(!self.is_whole)] {
+        // The main file is the last one.
+        let replaced = if self.is_whole { kept.len() } else { kept.len() - 1 };
+        for kept in &kept[..replaced] {
             records = Box::new(file::merge(records, kept.all(self.only_used).take(room)));
             room = room.saturating_sub(if self.only_used {
                 kept.count_used()
@@ -211,9 +215,9 @@ impl Default for Digests {
 
 impl std::fmt::Debug for Digests {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let memory = self.lock();
-        let kept: usize = memory.kept.iter().map(DigestFile::count).sum();
-        write!(f, "Digests({kept} + {})", memory.known.all().len())
+        let cache = self.lock();
+        let kept: usize = cache.kept.iter().map(DigestFile::count).sum();
+        write!(f, "Digests({kept} + {})", cache.known.all().len())
     }
 }
 
@@ -222,12 +226,12 @@ impl Digests {
     /// back.
     pub fn from_files(all: Option<File>, recent: Option<File>) -> Digests {
         let digests = Digests::default();
-        let mut memory = digests.lock();
+        let mut cache = digests.lock();
         for file in [recent, all].into_iter().flatten() {
-            let kept = DigestFile::open(file, MAX_DIGESTS).filter(|kept| memory.clock.follows(&kept.clock));
-            memory.kept.extend(kept);
+            let kept = DigestFile::open(file, MAX_DIGESTS).filter(|kept| cache.clock.follows(&kept.clock));
+            cache.kept.extend(kept);
         }
-        drop(memory);
+        drop(cache);
         digests
     }
 
@@ -238,44 +242,45 @@ impl Digests {
 
     /// What is to be written for later runs; `None` where nothing is new.
     pub fn unsaved(&self) -> Option<UnsavedDigests<'_>> {
-        let memory = self.lock();
+        let cache = self.lock();
         let now = Moment::now();
+        let has_nothing_new = cache.known.all().is_empty() && cache.spilled.is_empty();
         // After the clock was set back these digests are worth nothing.
-        if memory.known.all().is_empty() && memory.spilled.is_empty() || !now.follows(&memory.clock) {
+        if has_nothing_new || !now.follows(&cache.clock) {
             return None;
         }
 
-        let known = memory.known.all();
-        // A change after this process has ended must give another stamp, also where somebody sets mtime back.
+        let known = cache.known.all();
+        // A change after this process has ended must give another stamp, also where somebody sets mtime back. So digests of
+        // files that changed within the current tick are not saved, unless they are worth waiting for the next one.
         let tick = clock::last_tick();
-        let (size, newest) = known
-            .iter()
-            .map(Known::stamp)
-            .filter(|stamp| stamp.ctime >= tick)
-            .fold((0, 0), |(size, newest), stamp| {
-                (size + PER_FILE + stamp.size, stamp.ctime.max(newest))
-            });
+        let mut size = 0;
+        let mut newest = 0;
+        for stamp in known.iter().map(Known::stamp).filter(|stamp| stamp.ctime >= tick) {
+            size += PER_FILE + stamp.size;
+            newest = newest.max(stamp.ctime);
+        }
         if size >= WORTH_A_TICK {
             clock::wait_for_tick_after(newest);
         }
 
         let tick = clock::last_tick();
-        let fresh = known.iter().filter(|known| known.stamp().ctime < tick).count() + memory.count_spilled();
+        let fresh = known.iter().filter(|known| known.stamp().ctime < tick).count() + cache.count_spilled();
         if fresh == 0 {
             return None;
         }
 
-        let (recent, all) = match &memory.kept[..] {
+        let (recent, all) = match &cache.kept[..] {
             [recent, old] => (recent.count(), old.count()),
             [old] => (0, old.count()),
             _ => (0, 0),
         };
-        let few = fresh + recent;
-        let is_whole = all == 0 || few > MAX_RECENT.max(all / PART_RECENT);
+        let recent_with_fresh = fresh + recent;
+        let is_whole = all == 0 || recent_with_fresh > MAX_RECENT.max(all / PART_RECENT);
         Some(UnsavedDigests {
             is_whole,
-            only_used: is_whole && few + all > MAX_DIGESTS,
-            cache: memory,
+            only_used: is_whole && recent_with_fresh + all > MAX_DIGESTS,
+            cache,
             tick,
             clock: now,
         })
@@ -284,11 +289,11 @@ impl Digests {
     /// Empties the cache if the clock was set back. To be called before each walk.
     pub fn invalidate_if_clock_stepped_back(&self) {
         let now = Moment::now();
-        let mut memory = self.lock();
-        if !now.follows(&memory.clock) {
-            memory.forget();
+        let mut cache = self.lock();
+        if !now.follows(&cache.clock) {
+            cache.forget();
         }
-        memory.clock = now;
+        cache.clock = now;
     }
 
     /// The digest of a plain file, from the cache or by reading it. `tick` is called for each piece that is read; its error
@@ -310,11 +315,15 @@ impl Digests {
         // Checking whether a file has changed must not change its access time.
         dsau_base::sys::at::keep_access_time(&file);
         let read_at = |buffer: &mut [u8], at| file.read_at(buffer, at);
-        let large = (meta.size() >= parallel::MIN_PARALLEL).then(|| parallel::blake3_of(meta.size(), &read_at, tick));
-        let digest = match large {
+        let parallel_digest = if meta.size() >= parallel::MIN_PARALLEL {
+            Some(parallel::blake3_of(meta.size(), &read_at, tick))
+        } else {
+            None
+        };
+        let digest = match parallel_digest {
             Some(Ok(digest)) => digest,
             Some(Err(error)) if error.kind() != io::ErrorKind::UnexpectedEof => return Err(error),
-            // Small, or shorter than its size says.
+            // The file is small, or shorter than its size says.
             _ => super::scan::digest_sized(Ticking { file: &file, tick }, meta.size())?,
         };
 
@@ -353,13 +362,13 @@ impl Digests {
         }
     }
 
-    /// After an error all further digests stay in memory.
+    /// Moves the digests in memory to a file if there are too many. After an error all further digests stay in memory.
     fn spill_if_large(&self) {
-        let mut memory = self.lock();
-        if memory.known.all().len() >= MAX_UNSPILLED
-            && let Some(dir) = memory.spill_dir.take()
+        let mut cache = self.lock();
+        if cache.known.all().len() >= MAX_UNSPILLED
+            && let Some(dir) = cache.spill_dir.take()
         {
-            memory.spill_dir = memory.spill(&dir).ok().map(|()| dir);
+            cache.spill_dir = cache.spill(&dir).ok().map(|()| dir);
         }
     }
 
@@ -404,6 +413,7 @@ fn read_record(record: &Record) -> Option<(Stamp, [u8; 32])> {
     Some((stamp, digest.try_into().ok()?))
 }
 
+/// Reads a file, and calls `tick` before each read.
 struct Ticking<'a> {
     file: &'a File,
     tick: &'a mut dyn FnMut() -> io::Result<()>,

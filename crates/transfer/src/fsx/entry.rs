@@ -74,7 +74,8 @@ pub type EntryRef<'a> = Entry<&'a BStr>;
 /// The device of an entry whose content is decrypted, or made from a secret. No file system has this number.
 const SECRET_DEVICE: u64 = u64::MAX;
 
-/// Likewise for an entry of a download. Its inode is its depth below the top of the download.
+/// The device of an entry of a download, a tree that the master has fetched from a URL or from git. The inode of such an entry is its
+/// depth below the top of the download.
 const DOWNLOAD_DEVICE: u64 = u64::MAX - 1;
 
 /// In a strict revision, the owner and group of an object that belongs to a person on the master. No account has this ID.
@@ -86,15 +87,17 @@ impl<Text> Entry<Text> {
         self.inode.0 == SECRET_DEVICE
     }
 
-    /// Also makes it private, unless its mode already says who may read it. The owner of a file that all could read is only the user who
-    /// checked it out.
+    /// Marks the entry as secret. If everybody may read it, it also becomes private to the effective user, or stays with [`PERSON`]: the
+    /// owner of such a file is only the user who checked it out. Any other mode already says who may read it, and is kept.
     pub fn mark_secret(&mut self) {
-        (self.inode.0, self.nlink) = (SECRET_DEVICE, 1);
+        self.inode.0 = SECRET_DEVICE;
+        self.nlink = 1;
         if self.mode & 0o004 == 0 {
             return;
         }
         if self.uid == PERSON {
-            (self.mode, self.gid) = (self.mode & 0o700, PERSON);
+            self.mode &= 0o700;
+            self.gid = PERSON;
         } else {
             self.keep_to_self();
         }
@@ -106,16 +109,18 @@ impl<Text> Entry<Text> {
     }
 
     pub fn mark_download(&mut self, depth: u64) {
-        (self.inode, self.nlink) = ((DOWNLOAD_DEVICE, depth), 1);
+        self.inode = (DOWNLOAD_DEVICE, depth);
+        self.nlink = 1;
     }
 
-    /// Gives it to the effective user alone.
+    /// Makes the effective user the owner, and removes all permissions of others.
     pub fn keep_to_self(&mut self) {
         self.mode &= 0o700;
-        (self.uid, self.gid) = (nix::unistd::geteuid().as_raw(), nix::unistd::getegid().as_raw());
+        self.uid = nix::unistd::geteuid().as_raw();
+        self.gid = nix::unistd::getegid().as_raw();
     }
 
-    /// That of an object, without the target of a link and without a digest.
+    /// The entry of an object, without the target of a link and without a digest.
     pub fn of(path: Text, meta: &Meta) -> Self
     where
         Text: Default,

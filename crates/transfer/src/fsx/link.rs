@@ -23,7 +23,7 @@ pub fn place_hard_link(from: &Place, to: &Place) -> io::Result<()> {
 /// An object that is about to be replaced, held by a second name so that it can be restored.
 #[derive(Debug)]
 pub struct SavedLink {
-    /// None where nothing had the name.
+    /// The second name; `None` if no object had the first one.
     second: Option<BString>,
 }
 
@@ -56,7 +56,7 @@ impl SavedLink {
 
 fn rename_over(dir: &Dir, temp: &BStr, name: &BStr) -> io::Result<()> {
     let result = dir.rename(temp, dir, name);
-    // Still there where the rename failed, or where both names are links to one file.
+    // The temporary name is still there if the rename failed, or if both names are links to one file.
     let _ = dir.unlink(temp);
     result?;
     dir.sync()

@@ -127,7 +127,8 @@ impl Manifest {
                 self.bytes.copy_within(span.clone(), end);
                 self.starts[count] = end as u32;
             }
-            (count, end) = (count + 1, end + span.len());
+            count += 1;
+            end += span.len();
         }
         self.starts.truncate(count);
         self.bytes.truncate(end);
@@ -141,7 +142,8 @@ impl Manifest {
         self.bytes.resize(end, 0);
         self.starts.resize(old + added.len(), 0);
 
-        // From the end, so that each entry moves once, and overwrites none that has yet to move.
+        // Merge from the end, so that each entry moves once, and overwrites none that has yet to move. The first `old` entries, which
+        // end at `old_end`, have not moved; the bytes from `end` on are final.
         for number in (0..added.len()).rev() {
             let new = added.encoded(number);
             let path = added.at(number).path;
@@ -150,7 +152,8 @@ impl Manifest {
                 end -= old_end - start;
                 self.bytes.copy_within(start..old_end, end);
                 self.starts[old + number] = end as u32;
-                (old, old_end) = (old - 1, start);
+                old -= 1;
+                old_end = start;
             }
             end -= new.len();
             self.bytes[end..end + new.len()].copy_from_slice(new);
@@ -166,6 +169,7 @@ impl Manifest {
             Kind::Char(_) | Kind::Block(_) => 8,
             _ => 0,
         };
+        // The three numbers follow the length of the path, the path, the kind and the device.
         let at = self.span(number).start + 2 + entry.path.len() + 1 + device;
         self.bytes[at..at + 12].copy_from_slice([mode, uid, gid].map(u32::to_be_bytes).as_flattened());
     }
@@ -268,7 +272,8 @@ fn decode(bytes: &[u8]) -> EntryRef<'_> {
     }
 }
 
-/// Its methods are also inlined into crates that are optimized for size: a call would cost more than the work.
+/// Reads the fields of an encoded entry. The methods are inlined even into crates that are optimized for size: a call would cost more
+/// than the work.
 struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {

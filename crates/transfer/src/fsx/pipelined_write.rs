@@ -28,6 +28,7 @@ pub(super) fn write_all_from(
         let _ = empty.send((vec![0; PIECE], 0));
     }
 
+    // Each buffer goes round: this thread fills it, another digests it if there is a hasher, and the writer empties it.
     thread::scope(|scope| {
         let writer = scope.spawn(move || write(file, &to_write, &empty));
         let full = match hasher {
@@ -41,11 +42,11 @@ pub(super) fn write_all_from(
         let read = read(&full, &to_fill, next);
         drop(full);
 
-        let (written, wrote) = writer
+        let (written, write_result) = writer
             .join()
             .unwrap_or_else(|_| (0, Err(io::Error::other("the writer thread exited"))));
         // A write error is the cause of the read error that follows it.
-        (written, wrote.and(read))
+        (written, write_result.and(read))
     })
 }
 
@@ -59,20 +60,20 @@ fn read(
 ) -> io::Result<()> {
     for (mut buffer, _) in to_fill {
         let mut count = 0;
-        let mut over = false;
-        while count < buffer.len() && !over {
+        let mut is_at_end = false;
+        while count < buffer.len() && !is_at_end {
             match next(&mut buffer[count..]) {
-                Ok(0) => over = true,
+                Ok(0) => is_at_end = true,
                 Ok(read) => count += read,
                 Err(error) => {
-                    // Written as well: an interrupted transfer is resumed from there.
+                    // What was read so far is written, because an interrupted transfer is resumed from there.
                     let _ = full.send((buffer, count));
                     return Err(error);
                 }
             }
         }
 
-        if full.send((buffer, count)).is_err() || over {
+        if full.send((buffer, count)).is_err() || is_at_end {
             break;
         }
     }

@@ -10,11 +10,11 @@ use bstr::{BStr, BString, ByteSlice};
 use super::{Dir, FileAttributes, StagedFile, rename_or_overwrite, sweep, sync_staged};
 use dsau_base::sys::threads::map_parts;
 
-/// A batch ends when it has this many files,
+/// A batch ends when it has this many files.
 const MAX_FILES: usize = 4096;
-/// or this many bytes,
+/// A batch ends when it has this many bytes.
 const MAX_BYTES: u64 = 64 << 20;
-/// or files in this many directories, each of which is held open.
+/// A batch ends when it has files in this many directories, each of which is held open.
 const MAX_DIRS: usize = 128;
 
 /// A complete file under a temporary name. It is removed unless it is installed.
@@ -28,7 +28,7 @@ pub struct ReadyFile {
 }
 
 impl ReadyFile {
-    /// Gives it its name, without a sync. Fails unless `dir` is the directory in which it was written.
+    /// Renames the file to its final name, without a sync. Fails unless `dir` is the directory in which it was written.
     pub fn install(&self, dir: &Dir) -> io::Result<()> {
         rename_or_overwrite(dir, self.temp.as_bstr(), self.name.as_bstr())?;
         self.is_installed.store(true, Ordering::Relaxed);
@@ -67,8 +67,12 @@ pub fn batch_len<'p>(files: impl Iterator<Item = (&'p BStr, u64)>) -> usize {
     let mut last = None;
     for (path, size) in files.take(MAX_FILES) {
         let parent = split_name(path).0;
-        dirs += usize::from(last.replace(parent) != Some(parent));
-        (count, bytes) = (count + 1, bytes + size);
+        if last != Some(parent) {
+            dirs += 1;
+            last = Some(parent);
+        }
+        count += 1;
+        bytes += size;
         if bytes >= MAX_BYTES || dirs >= MAX_DIRS {
             break;
         }
@@ -82,25 +86,25 @@ pub fn make_ready<T: Sync>(
     open: impl Fn(&BStr) -> io::Result<Dir> + Sync,
     write: impl for<'d> Fn(&T, &'d Dir) -> io::Result<(StagedFile<'d>, FileAttributes)> + Sync,
 ) -> io::Result<Vec<ReadyFile>> {
-    // By directory: two threads in the same one would wait for its lock.
+    // Each thread gets the files of one directory: two threads in the same one would wait for its lock.
     let groups = files.chunk_by(|one, next| split_name(one.0).0 == split_name(next.0).0);
     let mut seen = HashSet::new();
     let groups = groups.map(|group| (group, seen.insert(split_name(group[0].0).0)));
     let written = map_parts(groups, |(group, is_first_visit)| {
         let dir = Arc::new(open(split_name(group[0].0).0)?);
         if *is_first_visit {
-            // What a killed process has left is only litter.
+            // Temporary files of a killed process do no harm, so a failure to remove them is ignored.
             let _ = sweep(&dir);
         }
 
         let mut ready = Vec::new();
         for (path, file) in *group {
-            let (staged, wanted) = write(file, &dir)?;
+            let (staged, attributes) = write(file, &dir)?;
             let name = split_name(path).1;
             ready.push(ReadyFile {
                 dir: Arc::clone(&dir),
                 digest: staged.digest(),
-                temp: staged.stage(name, &wanted)?,
+                temp: staged.stage(name, &attributes)?,
                 name: name.into(),
                 is_installed: AtomicBool::new(false),
             });

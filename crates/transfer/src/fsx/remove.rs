@@ -9,19 +9,25 @@ use dsau_base::sys::at::Dir;
 const MAX_DEPTH: usize = 250;
 
 /// Called before each removal: the directory that holds the object, its name there, and its path from the top.
-type Hears<'h> = &'h mut dyn FnMut(&Dir, &BStr, &BStr);
+type BeforeRemoval<'h> = &'h mut dyn FnMut(&Dir, &BStr, &BStr);
 
-/// Removes an object and everything in it. No link is followed, and what is gone already is no error. `removed` is called for
+/// Removes an object and everything in it. No link is followed, and what is gone already is no error. `before_removal` is called for
 /// children first.
-pub fn remove_tree(dir: &Dir, name: &BStr, removed: Hears<'_>) -> io::Result<()> {
-    inner(dir, name, &BString::from(name.as_bytes()), removed, 0)
+pub fn remove_tree(dir: &Dir, name: &BStr, before_removal: BeforeRemoval<'_>) -> io::Result<()> {
+    remove_below(dir, name, &BString::from(name.as_bytes()), before_removal, 0)
 }
 
-fn inner(dir: &Dir, name: &BStr, path: &BString, removed: Hears<'_>, depth: usize) -> io::Result<()> {
+fn remove_below(
+    dir: &Dir,
+    name: &BStr,
+    path: &BString,
+    before_removal: BeforeRemoval<'_>,
+    depth: usize,
+) -> io::Result<()> {
     let Some(meta) = dir.look(name)? else { return Ok(()) };
     if !meta.is_dir() {
-        removed(dir, name, path.as_ref());
-        return gone(dir.unlink(name));
+        before_removal(dir, name, path.as_ref());
+        return ignore_missing(dir.unlink(name));
     }
     if depth >= MAX_DEPTH {
         return Err(io::Error::other(format!("more than {MAX_DEPTH} levels of directories")));
@@ -39,13 +45,13 @@ fn inner(dir: &Dir, name: &BStr, path: &BString, removed: Hears<'_>, depth: usiz
         let mut child_path = path.clone();
         child_path.push(b'/');
         child_path.extend_from_slice(&child);
-        inner(&below, child.as_ref(), &child_path, removed, depth + 1)?;
+        remove_below(&below, child.as_ref(), &child_path, before_removal, depth + 1)?;
     }
-    removed(dir, name, path.as_ref());
-    gone(dir.rmdir(name))
+    before_removal(dir, name, path.as_ref());
+    ignore_missing(dir.rmdir(name))
 }
 
-fn gone(result: io::Result<()>) -> io::Result<()> {
+fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         other => other,

@@ -66,10 +66,12 @@ pub struct StagedFile<'a> {
     /// None where the source has verified the content.
     hasher: Option<Blake3>,
     written: u64,
-    live: bool,
-    /// A large file from a server: when the transfer breaks off, the part stays for the next run.
-    part: bool,
-    broke: bool,
+    /// The file still has its temporary name, and `Drop` is responsible for it.
+    is_temporary: bool,
+    /// It is a large file from a server. If the transfer breaks off, what has arrived stays for the next run.
+    is_resumable: bool,
+    /// Reading from the source has failed, for another reason than [`RefetchWhole`].
+    source_failed: bool,
 }
 
 impl<'a> StagedFile<'a> {
@@ -81,9 +83,9 @@ impl<'a> StagedFile<'a> {
     /// As [`StagedFile::new`], for a large file from a server that will be called `name`. After a broken transfer or a crash
     /// the next run continues with the part ([`super::parts`]).
     pub fn in_parts(dir: &'a Dir, name: &BStr) -> io::Result<StagedFile<'a>> {
-        let mut fresh = StagedFile::with_file(dir, temp_files::create_part(dir, name)?);
-        fresh.part = true;
-        Ok(fresh)
+        let mut staged = StagedFile::with_file(dir, temp_files::create_part(dir, name)?);
+        staged.is_resumable = true;
+        Ok(staged)
     }
 
     fn with_file(dir: &'a Dir, (temp, file): (BString, File)) -> StagedFile<'a> {
@@ -94,9 +96,9 @@ impl<'a> StagedFile<'a> {
             file,
             hasher: Some(Blake3::new()),
             written: 0,
-            live: true,
-            part: false,
-            broke: false,
+            is_temporary: true,
+            is_resumable: false,
+            source_failed: false,
         }
     }
 
@@ -118,15 +120,16 @@ impl<'a> StagedFile<'a> {
 
     /// Writes everything a reader gives.
     pub fn fill(&mut self, reader: &mut dyn Read) -> io::Result<u64> {
-        match self.fill_first(reader)? {
-            (total, false) => Ok(total),
-            (total, true) => self.fill_pipelined(reader).map(|more| total + more),
+        let (total, has_more) = self.fill_first(reader)?;
+        if !has_more {
+            return Ok(total);
         }
+        Ok(total + self.fill_pipelined(reader)?)
     }
 
     /// As [`StagedFile::fill`]. The content of a large file is verified here, while it is written.
     pub fn fill_verified(&mut self, content: &mut dyn ContentReader) -> io::Result<u64> {
-        // A digest of the whole content takes its bytes in order.
+        // Pieces come in any order, so they cannot be used if this file digests its content.
         if self.hasher.is_none()
             && self.written == 0
             && let Some(result) = self.fill_in_pieces(content)
@@ -134,26 +137,31 @@ impl<'a> StagedFile<'a> {
             return result;
         }
 
-        let (total, more) = self.fill_first(content)?;
-        if !more {
+        let (total, has_more) = self.fill_first(content)?;
+        if !has_more {
             return Ok(total);
         }
 
-        let handed = content.take_hasher();
-        let verifies = handed.is_some();
-        let digests = self.hasher.is_some();
-        // Both have the same bytes.
-        self.hasher = self.hasher.take().or(handed);
+        // Take over the digest from the source, so that it is computed on another thread. If both have a hasher, either will do: they
+        // have digested the same bytes.
+        let source_hasher = content.take_hasher();
+        let must_verify = source_hasher.is_some();
+        let has_own_hasher = self.hasher.is_some();
+        if !has_own_hasher {
+            self.hasher = source_hasher;
+        }
 
         let more = self.fill_pipelined(content)?;
-        if let (true, Some(digest)) = (verifies, self.digest()) {
+        if must_verify && let Some(digest) = self.digest() {
             content.verify(&digest)?;
         }
-        self.hasher = self.hasher.take().filter(|_| digests);
+        if !has_own_hasher {
+            self.hasher = None;
+        }
         Ok(total + more)
     }
 
-    /// Has the content written in pieces; `None` where it must be read.
+    /// Lets the source write the content in pieces, and returns its size. Returns `None` if the source can only be read in order.
     fn fill_in_pieces(&mut self, content: &mut dyn ContentReader) -> Option<io::Result<u64>> {
         let written = AtomicU64::new(0);
         let disk_failed = AtomicBool::new(false);
@@ -166,16 +174,16 @@ impl<'a> StagedFile<'a> {
         self.written = written.into_inner();
         // The file may end in a hole.
         let result = result.and_then(|size| self.file.set_len(size).map(|()| size));
-        Some(result.inspect_err(|error| self.broke = !RefetchWhole::is(error) && !disk_failed.into_inner()))
+        Some(result.inspect_err(|error| self.source_failed = !RefetchWhole::is(error) && !disk_failed.into_inner()))
     }
 
-    /// The first [`LARGE`](super::LARGE) bytes. Gives their number, and whether there may be more.
+    /// Writes about the first [`LARGE`](super::LARGE) bytes. Returns their number, and whether there may be more.
     fn fill_first(&mut self, reader: &mut dyn Read) -> io::Result<(u64, bool)> {
         // Most files are small, and need neither a large buffer nor a thread.
         let mut little = [0; 8 * 1024];
         let mut total = 0;
         while total < 4 * little.len() as u64 {
-            match self.next(reader, &mut little)? {
+            match self.read_source(reader, &mut little)? {
                 0 => return Ok((total, false)),
                 read => total += self.write_piece(&little[..read])?,
             }
@@ -183,7 +191,7 @@ impl<'a> StagedFile<'a> {
 
         let mut large = vec![0; 128 * 1024];
         while total < super::LARGE {
-            match self.next(reader, &mut large)? {
+            match self.read_source(reader, &mut large)? {
                 0 => return Ok((total, false)),
                 read => {
                     self.write_holes(&large[..read])?;
@@ -197,17 +205,17 @@ impl<'a> StagedFile<'a> {
     /// The rest of a large file, read and written in parallel.
     fn fill_pipelined(&mut self, reader: &mut dyn Read) -> io::Result<u64> {
         let file = self.file.try_clone()?;
-        let mut broke = false;
+        let mut source_failed = false;
         let (written, result) = pipelined_write::write_all_from(&file, self.hasher.as_mut(), &mut |buffer| {
-            read_piece(reader, buffer).inspect_err(|error| broke = !RefetchWhole::is(error))
+            read_piece(reader, buffer).inspect_err(|error| source_failed = !RefetchWhole::is(error))
         });
         self.written += written;
-        self.broke |= broke;
+        self.source_failed |= source_failed;
         result.map(|()| written)
     }
 
-    fn next(&mut self, reader: &mut dyn Read, buffer: &mut [u8]) -> io::Result<usize> {
-        read_piece(reader, buffer).inspect_err(|error| self.broke = !RefetchWhole::is(error))
+    fn read_source(&mut self, reader: &mut dyn Read, buffer: &mut [u8]) -> io::Result<usize> {
+        read_piece(reader, buffer).inspect_err(|error| self.source_failed = !RefetchWhole::is(error))
     }
 
     /// As `write_all`, with holes for zeros.
@@ -226,68 +234,69 @@ impl<'a> StagedFile<'a> {
     }
 
     /// As [`StagedFile::commit`], without a backup, and only as durable as `sync` says.
-    pub fn install(mut self, name: &BStr, wanted: &FileAttributes, sync: Sync) -> io::Result<()> {
-        self.finish(name, wanted)?;
+    pub fn install(mut self, name: &BStr, attributes: &FileAttributes, sync: Sync) -> io::Result<()> {
+        self.finish(name, attributes)?;
         if sync != Sync::Off {
             self.file.sync_all()?;
         }
         self.dir.rename(self.temp.as_ref(), self.dir, name)?;
-        self.live = false;
+        self.is_temporary = false;
         if sync == Sync::Full { self.dir.sync() } else { Ok(()) }
     }
 
     /// Checks the content and sets the metadata, but keeps the temporary name, which is returned. The caller syncs several
     /// files together ([`sync_staged`]) and renames or removes them.
-    pub fn stage(mut self, name: &BStr, wanted: &FileAttributes) -> io::Result<BString> {
-        self.finish(name, wanted)?;
-        self.live = false;
+    pub fn stage(mut self, name: &BStr, attributes: &FileAttributes) -> io::Result<BString> {
+        self.finish(name, attributes)?;
+        self.is_temporary = false;
         Ok(std::mem::take(&mut self.temp))
     }
 
     /// Puts the finished file in the place of `name`, as [`rename_or_overwrite`] does.
     pub(super) fn take_name(&mut self, name: &BStr) -> io::Result<()> {
         rename_or_overwrite(self.dir, self.temp.as_ref(), name)?;
-        self.live = false;
+        self.is_temporary = false;
         Ok(())
     }
 
-    /// All steps but sync and rename. Gives the metadata of what has the name now.
-    pub(super) fn finish(&mut self, name: &BStr, wanted: &FileAttributes) -> io::Result<Option<Meta>> {
-        self.check(wanted)?;
-        let old = if wanted.fresh { None } else { self.dir.look(name)? };
+    /// Checks the content and sets the metadata. Returns the metadata of the object that is about to be replaced, if there is one.
+    pub(super) fn finish(&mut self, name: &BStr, attributes: &FileAttributes) -> io::Result<Option<Meta>> {
+        self.check(attributes)?;
+        let old = if attributes.fresh { None } else { self.dir.look(name)? };
         if old.is_some_and(|old| old.is_dir()) {
             return Err(io::Error::new(io::ErrorKind::IsADirectory, "a directory is in the way"));
         }
-        if wanted.uid.is_some() || wanted.gid.is_some() {
-            at::file_chown(&self.file, wanted.uid, wanted.gid)?;
+        if attributes.uid.is_some() || attributes.gid.is_some() {
+            at::file_chown(&self.file, attributes.uid, attributes.gid)?;
         }
 
-        let has_old_label = wanted.carry && old.is_some_and(|old| old.is_file()) && self.carry_over(name, wanted);
+        let has_old_label =
+            attributes.carry && old.is_some_and(|old| old.is_file()) && self.carry_over(name, attributes);
         // A label that the caller has set stays.
         if !has_old_label && !name.is_empty() && Label::of_file(&self.file) == self.inherited_label {
             selinux::label_file(&self.file, self.dir, name)?;
         }
 
-        // After the owner, which clears set-id bits, and after an ACL, whose mask is the group part of the mode.
-        at::file_chmod(&self.file, wanted.mode)?;
-        if let Some((name, value)) = &wanted.attribute {
+        // The mode is set after the owner, which clears set-id bits, and after an ACL, whose mask is the group part of the mode.
+        at::file_chmod(&self.file, attributes.mode)?;
+        if let Some((name, value)) = &attributes.attribute {
             let named = |error: io::Error| io::Error::new(error.kind(), format!("{name}: {error}"));
             self.file.set_xattr(name, value).map_err(named)?;
         }
-        if let Some((atime, mtime)) = wanted.times {
+        if let Some((atime, mtime)) = attributes.times {
             at::file_times(&self.file, atime, mtime)?;
         }
         Ok(old)
     }
 
-    fn check(&self, wanted: &FileAttributes) -> io::Result<()> {
+    fn check(&self, attributes: &FileAttributes) -> io::Result<()> {
         let wrong = |what: String| Err(io::Error::new(io::ErrorKind::InvalidData, what));
-        if let Some(size) = wanted.size
+        if let Some(size) = attributes.size
             && size != self.written
         {
             return wrong(format!("received {} bytes, expected {size}", self.written));
         }
-        match wanted.digest {
+        match attributes.digest {
             Some(digest) if Some(digest) != self.digest() => wrong("the content does not match its digest".into()),
             _ => Ok(()),
         }
@@ -296,14 +305,14 @@ impl<'a> StagedFile<'a> {
     /// Copies extended attributes. What cannot be read or set is left out: the content matters more. Capabilities and
     /// integrity signatures belong to the old content. Nothing is copied from a file of another user: an access list could
     /// let them read the new one. Returns whether the SELinux label was copied.
-    fn carry_over(&self, name: &BStr, wanted: &FileAttributes) -> bool {
+    fn carry_over(&self, name: &BStr, attributes: &FileAttributes) -> bool {
         let Ok(old) = self.dir.read(name) else { return false };
         let Ok(owner) = at::file_meta(&old).map(|meta| meta.uid()) else {
             return false;
         };
 
         let ours = nix::unistd::geteuid().as_raw();
-        if owner != 0 && owner != ours && wanted.uid != Some(owner) {
+        if owner != 0 && owner != ours && attributes.uid != Some(owner) {
             return false;
         }
 
@@ -339,7 +348,7 @@ fn overwrite(dir: &Dir, temp: &BStr, name: &BStr) -> io::Result<()> {
     let mut new = dir.read(temp)?;
     let meta = at::file_meta(&new)?;
     let mut file = dir.open_or_create(name, meta.mode())?;
-    // Before the content, which the old permissions might expose.
+    // Owner and mode are set before the content, which the old permissions might expose.
     let old = at::file_meta(&file)?;
     if (old.uid(), old.gid()) != (meta.uid(), meta.gid()) {
         at::file_chown(&file, Some(meta.uid()), Some(meta.gid()))?;
@@ -379,10 +388,12 @@ impl Write for StagedFile<'_> {
 
 impl Drop for StagedFile<'_> {
     fn drop(&mut self) {
-        let kept = self.part && self.broke && self.written >= super::LARGE;
-        if self.live && kept {
+        if !self.is_temporary {
+            return;
+        }
+        if self.is_resumable && self.source_failed && self.written >= super::LARGE {
             temp_files::keep_best_part(self.dir, self.temp.as_bstr());
-        } else if self.live {
+        } else {
             let _ = self.dir.unlink(self.temp.as_bstr());
         }
     }
@@ -424,9 +435,10 @@ pub fn sync_staged<'f>(files: impl IntoIterator<Item = (&'f Dir, &'f BStr)>) -> 
     let mut devices = Vec::new();
     let mut last: Option<&Dir> = None;
     for (dir, _) in files {
-        if last.replace(dir).is_some_and(|last| std::ptr::eq(last, dir)) {
+        if last.is_some_and(|last| std::ptr::eq(last, dir)) {
             continue;
         }
+        last = Some(dir);
         let device = dir.self_meta()?.inode().0;
         if !devices.contains(&device) {
             dir.sync_file_system()?;
@@ -438,11 +450,17 @@ pub fn sync_staged<'f>(files: impl IntoIterator<Item = (&'f Dir, &'f BStr)>) -> 
 
 /// Writes a small file under a name that [`super::temp_name`] gave, to be renamed to `name` by the caller.
 /// The content is not digested.
-pub fn write_staged(dir: &Dir, temp: &BStr, name: &BStr, content: &[u8], wanted: &FileAttributes) -> io::Result<()> {
+pub fn write_staged(
+    dir: &Dir,
+    temp: &BStr,
+    name: &BStr,
+    content: &[u8],
+    attributes: &FileAttributes,
+) -> io::Result<()> {
     let file = temp_files::create_named(dir, temp)?;
-    let mut fresh = StagedFile::with_file(dir, (temp.to_owned(), file)).vouched();
-    fresh.write_all(content)?;
-    fresh.stage(name, wanted).map(|_| ())
+    let mut staged = StagedFile::with_file(dir, (temp.to_owned(), file)).vouched();
+    staged.write_all(content)?;
+    staged.stage(name, attributes).map(|_| ())
 }
 
 #[cfg(test)]

@@ -58,7 +58,7 @@ pub(super) fn scan_with(
 
 /// Limits of a walk.
 pub struct Bounds<'a> {
-    /// Objects; more are an error.
+    /// A tree with more objects than this is an error.
     pub limit: usize,
     /// Called for every name; its error ends the walk.
     pub tick: &'a mut dyn FnMut() -> io::Result<()>,
@@ -78,7 +78,7 @@ pub fn scan_in(
         device: 0,
         entries: Manifest::default(),
         bounds,
-        over: None,
+        fatal_error: None,
         digest,
         trouble,
     };
@@ -97,7 +97,7 @@ pub fn scan_in(
         }
     }
 
-    match walk.over {
+    match walk.fatal_error {
         Some(error) => Err(error),
         None => Ok(walk.entries),
     }
@@ -141,11 +141,12 @@ pub(super) fn digest_sized(mut reader: impl Read, size: u64) -> io::Result<[u8; 
 
 struct Walk<'a, 'd, 't> {
     select: &'a Select,
+    /// The file system of the root.
     device: u64,
     entries: Manifest,
     bounds: Bounds<'t>,
     /// Why the walk ended early.
-    over: Option<io::Error>,
+    fatal_error: Option<io::Error>,
     digest: &'a mut DigestOf<'d>,
     trouble: &'a mut dyn FnMut(&BStr, io::Error),
 }
@@ -155,7 +156,7 @@ impl Walk<'_, '_, '_> {
     fn add(&mut self, dir: &Dir, name: &BStr, path: &BStr, meta: &Meta, depth: usize) -> io::Result<()> {
         if self.entries.len() >= self.bounds.limit {
             let text = format!("more than {} files and directories", self.bounds.limit);
-            self.over = Some(io::Error::other(text));
+            self.fatal_error = Some(io::Error::other(text));
             return Ok(());
         }
 
@@ -178,9 +179,10 @@ impl Walk<'_, '_, '_> {
             _ => {}
         }
 
-        let enter = found.kind == Kind::Dir && !(self.select.xdev && meta.inode().0 != self.device);
+        let is_foreign = self.select.xdev && meta.inode().0 != self.device;
+        let may_enter = found.kind == Kind::Dir && !is_foreign;
         self.entries.push(found)?;
-        if enter && u32::try_from(depth).is_ok_and(|depth| depth < self.select.recurse) {
+        if may_enter && u32::try_from(depth).is_ok_and(|depth| depth < self.select.recurse) {
             match dir.dir(name) {
                 Ok(inner) => self.enter(&inner, path, depth),
                 // Reported, because the directory is in the list and would look empty.
@@ -210,11 +212,11 @@ impl Walk<'_, '_, '_> {
 
         let prefix = below.len();
         for name in names {
-            if self.over.is_some() {
+            if self.fatal_error.is_some() {
                 return;
             }
             if let Err(error) = (self.bounds.tick)() {
-                self.over = Some(error);
+                self.fatal_error = Some(error);
                 return;
             }
             below.truncate(prefix);
@@ -226,17 +228,17 @@ impl Walk<'_, '_, '_> {
             }
 
             let result = dir.look(name.as_ref()).and_then(|meta| match meta {
-                Some(meta) if self.wanted(below, &meta) => self.add(dir, name.as_ref(), below, &meta, depth + 1),
+                Some(meta) if self.is_selected(below, &meta) => self.add(dir, name.as_ref(), below, &meta, depth + 1),
                 _ => Ok(()),
             });
             if let Err(error) = result {
-                self.unread(below, error);
+                self.report_unreadable(below, error);
             }
         }
     }
 
     /// Directories are always listed and entered; the patterns choose among everything else.
-    fn wanted(&self, path: &BStr, meta: &Meta) -> bool {
+    fn is_selected(&self, path: &BStr, meta: &Meta) -> bool {
         if meta.is_dir() {
             return true;
         }
@@ -244,7 +246,8 @@ impl Walk<'_, '_, '_> {
         included && !any_matches(&self.select.exclude, path)
     }
 
-    fn unread(&mut self, path: &BStr, error: io::Error) {
+    /// Reports an object that cannot be read, unless it has vanished.
+    fn report_unreadable(&mut self, path: &BStr, error: io::Error) {
         if error.kind() != io::ErrorKind::NotFound {
             (self.trouble)(path, error);
         }

@@ -54,7 +54,7 @@ pub enum SourceError {
     Io(#[from] io::Error),
 }
 
-/// Bytes from which a file is updated from chunks that are already here (delta transfer).
+/// A file of at least this many bytes is updated from chunks that are already here (delta transfer).
 pub const LARGE: u64 = 1 << 20;
 
 /// The error of a reader when a basis file changed while it was used. The source then delivers the whole file.
@@ -132,8 +132,8 @@ pub type WriteAt<'a> = dyn Fn(&[u8], u64) -> io::Result<()> + Sync + 'a;
 
 /// Reads the content of one file, and verifies its digest before it gives the last byte.
 pub trait ContentReader: Read {
-    /// Has the whole content written, in pieces of any order and from several threads, and gives its size. Each piece is verified.
-    /// After an error what was written must be dropped. `None`: the content must be read.
+    /// Passes the whole content to `write_at`, in pieces of any order and from several threads, and returns its size. Each piece is
+    /// verified. After an error what was written must be dropped. Returns `None` if the content can only be read in order.
     fn write_pieces(&mut self, _write_at: &WriteAt<'_>) -> Option<io::Result<u64>> {
         None
     }
@@ -164,7 +164,7 @@ pub struct OwnerNames {
     pub groups: Vec<(u32, BString)>,
 }
 
-/// A frozen tree of a master with staging.
+/// A frozen copy of the site, which a master with staging serves instead of its working tree.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Revision {
     /// Its number in the history; 0 for the candidate of a preview.
@@ -180,8 +180,8 @@ pub struct Revision {
 }
 
 impl Revision {
-    /// The generations that tell the order of pushes. They are microseconds since the epoch; those of version 0.4 are random, and
-    /// larger. All are exact as numbers of JSON.
+    /// Generations in this range are microseconds since the epoch, so they tell the order of pushes. Those of version 0.4 are random,
+    /// and lie above it. JSON numbers represent all of them exactly.
     pub const ORDERED: Range<u64> = 1 << 50..1 << 52;
 
     /// Whether this revision was pushed before the one of that generation. False if that is not known.

@@ -7,8 +7,8 @@ use std::os::unix::fs::FileExt;
 /// The blocks of most file systems.
 const BLOCK: usize = 4096;
 
-/// The bytes of the blocks at the beginning that are all zeros, or that are not.
-fn run(bytes: &[u8], zero: bool) -> usize {
+/// The length of the leading blocks that consist of zeros, or with `zero` false, of those that do not.
+fn run_length(bytes: &[u8], zero: bool) -> usize {
     let is_zero = |block: &[u8]| block.len() == BLOCK && block.iter().all(|byte| *byte == 0);
     bytes
         .chunks(BLOCK)
@@ -20,8 +20,8 @@ fn run(bytes: &[u8], zero: bool) -> usize {
 /// Writes a piece of a new file at an offset. The file is not made longer for zeros.
 pub(super) fn write_sparse_at(file: &File, mut bytes: &[u8], mut at: u64) -> io::Result<()> {
     while !bytes.is_empty() {
-        let (zeros, rest) = bytes.split_at(run(bytes, true));
-        let (data, rest) = rest.split_at(run(rest, false));
+        let (zeros, rest) = bytes.split_at(run_length(bytes, true));
+        let (data, rest) = rest.split_at(run_length(rest, false));
         at += zeros.len() as u64;
         file.write_all_at(data, at)?;
         at += data.len() as u64;
@@ -34,7 +34,7 @@ pub(super) fn write_sparse_at(file: &File, mut bytes: &[u8], mut at: u64) -> io:
 pub(super) fn write_sparse(mut file: &File, bytes: &[u8]) -> io::Result<()> {
     let mut rest = bytes;
     while !rest.is_empty() {
-        let zeros = run(rest, true);
+        let zeros = run_length(rest, true);
         if zeros > 0 {
             let end = file.seek(SeekFrom::Current(i64::try_from(zeros).unwrap_or(0)))?;
             rest = &rest[zeros..];
@@ -44,7 +44,7 @@ pub(super) fn write_sparse(mut file: &File, bytes: &[u8]) -> io::Result<()> {
             }
             continue;
         }
-        let (data, more) = rest.split_at(run(rest, false));
+        let (data, more) = rest.split_at(run_length(rest, false));
         file.write_all(data)?;
         rest = more;
     }

@@ -3,6 +3,7 @@
 //! A large file from a server is written to `.dsau-part.PID-NAMERANDOM`, where NAME is a digest of its final name. After a
 //! broken transfer the next run continues with it. The part with most of the file is kept, for a day at most.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::hash::{BuildHasher, Hasher};
 use std::io;
@@ -22,7 +23,7 @@ const PART: &str = ".dsau-part.";
 const OLD: Duration = Duration::from_secs(3600);
 /// How long a part of a large file is kept.
 const KEEP: Duration = Duration::from_secs(24 * 3600);
-/// Parts of one file that are used. More exist only where several runs write the same file.
+/// At most this many parts of one file are used. More exist only where several runs write the same file.
 const MAX_PARTS: usize = 2;
 
 /// The keys of the standard hasher are random for each call.
@@ -84,11 +85,11 @@ fn create_as(dir: &Dir, name: impl Fn() -> BString) -> io::Result<(BString, File
 
 /// Whether a name is that of a temporary file.
 pub fn is_temporary(name: &BStr) -> bool {
-    writer(name).is_some()
+    parse_name(name).is_some()
 }
 
 /// The process that writes a temporary file, and for a part the digest of its final name.
-fn writer(name: &BStr) -> Option<(i32, Option<&[u8]>)> {
+fn parse_name(name: &BStr) -> Option<(i32, Option<&[u8]>)> {
     let (rest, part) = match name.strip_prefix(PART.as_bytes()) {
         Some(rest) => (rest, true),
         None => (name.strip_prefix(PREFIX.as_bytes())?, false),
@@ -104,39 +105,48 @@ fn writer(name: &BStr) -> Option<(i32, Option<&[u8]>)> {
 /// Removes what killed runs left in a directory; gives how many files. To be called before a run first writes there.
 pub fn sweep(dir: &Dir) -> io::Result<usize> {
     let mut count = 0;
-    let mut gone = |name: &BString| count += usize::from(dir.unlink(name.as_ref()).is_ok());
-    let mut kept: Vec<(Vec<u8>, Progress, BString)> = Vec::new();
+    let mut remove = |name: &BString| {
+        if dir.unlink(name.as_ref()).is_ok() {
+            count += 1;
+        }
+    };
+    // For each mark: the progress and the name of its best part.
+    let mut best_parts: BTreeMap<Vec<u8>, (Progress, BString)> = BTreeMap::new();
     for name in dir.names()? {
-        let Some((pid, part)) = writer(name.as_ref()) else {
+        let Some((pid, part)) = parse_name(name.as_ref()) else {
             continue;
         };
         let Some(meta) = dir.look(name.as_ref())? else { continue };
-        // Not by mtime: a file that waits for its batch may already have that of its source.
-        if at::process_exists(pid) && !older(meta.ctime(), OLD) {
+        // The age is judged by ctime: a file that waits for its batch may already have the mtime of its source.
+        if at::process_exists(pid) && !is_older(meta.ctime(), OLD) {
             continue;
         }
         if !is_free(dir, &name, &meta) {
             continue;
         }
 
-        let Some(mark) = part.filter(|_| meta.is_file() && meta.size() >= LARGE && !older(meta.mtime(), KEEP)) else {
-            gone(&name);
-            continue;
-        };
-
-        match kept.iter_mut().find(|(of, ..)| of == mark) {
-            Some((_, most, _)) if *most >= progress(&meta) => gone(&name),
-            Some((_, most, other)) => {
-                *most = progress(&meta);
-                gone(&std::mem::replace(other, name));
+        let mark = match part {
+            Some(mark) if meta.is_file() && meta.size() >= LARGE && !is_older(meta.mtime(), KEEP) => mark,
+            _ => {
+                remove(&name);
+                continue;
             }
-            None => kept.push((mark.to_vec(), progress(&meta), name.clone())),
+        };
+        match best_parts.get_mut(mark) {
+            Some((best, _)) if *best >= progress(&meta) => remove(&name),
+            Some((best, best_name)) => {
+                *best = progress(&meta);
+                remove(&std::mem::replace(best_name, name));
+            }
+            None => {
+                best_parts.insert(mark.to_vec(), (progress(&meta), name.clone()));
+            }
         }
     }
     Ok(count)
 }
 
-fn older(time: i128, than: Duration) -> bool {
+fn is_older(time: i128, than: Duration) -> bool {
     let age = clock::now() - time;
     age > i128::try_from(than.as_nanos()).unwrap_or(i128::MAX)
 }
@@ -147,8 +157,8 @@ fn is_free(dir: &Dir, name: &BString, meta: &Meta) -> bool {
     !meta.is_file() || lock().unwrap_or(true)
 }
 
-/// Orders the parts of a file: bytes that are there, size, time. A part in which pieces were written at their offsets has its whole size
-/// long before it is complete, and holes for what is missing.
+/// Ranks the parts of a file by allocated bytes, then by size, then by mtime. The size alone would mislead: a part in which pieces were
+/// written at their offsets has its whole size long before it is complete, and holes for what is missing.
 type Progress = (u64, u64, i128);
 
 fn progress(meta: &Meta) -> Progress {
@@ -159,7 +169,7 @@ fn progress(meta: &Meta) -> Progress {
 fn parts_of(dir: &Dir, mark: &[u8]) -> Vec<(u64, BString)> {
     let mut parts = Vec::new();
     for name in dir.names().unwrap_or_default() {
-        if writer(name.as_ref()).is_some_and(|(_, part)| part == Some(mark))
+        if parse_name(name.as_ref()).is_some_and(|(_, part)| part == Some(mark))
             && let Ok(Some(meta)) = dir.look(name.as_ref())
             && meta.is_file()
         {
@@ -200,12 +210,14 @@ fn remove_if_free(dir: &Dir, part: &BString) {
 /// After a broken transfer into the part `temp`: of this part and those that earlier attempts left, only the one with most
 /// data is kept.
 pub(super) fn keep_best_part(dir: &Dir, temp: &BStr) {
-    let Some((_, Some(mark))) = writer(temp) else { return };
+    let Some((_, Some(mark))) = parse_name(temp) else {
+        return;
+    };
     for (_, part) in parts_of(dir, mark).into_iter().skip(1) {
         if part == temp {
-            drop(dir.unlink(temp))
+            let _ = dir.unlink(temp);
         } else {
-            remove_if_free(dir, &part)
+            remove_if_free(dir, &part);
         }
     }
 }

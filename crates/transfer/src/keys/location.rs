@@ -57,21 +57,22 @@ impl Location {
     /// Records a connection. Returns the new location if the address has changed.
     pub fn update(paths: &Paths, host: &NamedKey, address: IpAddr, now: i64) -> io::Result<Option<Location>> {
         let old = Location::read(paths, &host.name);
-        let (Some(new), Some(file)) = (
-            Location::after(old, &host.addresses, address, now),
-            path(paths, &host.name),
-        ) else {
+        let new = Location::after(old, &host.addresses, address, now);
+        let (Some(new), Some(file)) = (new, path(paths, &host.name)) else {
             return Ok(None);
         };
-        file.parent().map_or(Ok(()), fs::create_dir_all)?;
+        if let Some(dir) = file.parent() {
+            fs::create_dir_all(dir)?;
+        }
         let text = format!("{} {} {} {}\n", new.address, new.previous, new.since, new.returns);
         sys::replace(&file, text.as_bytes(), 0o600).map(|()| Some(new))
     }
 
+    /// The location after a connection from `address`; `None` if the host has not moved. `own` are the addresses stored with its key.
     fn after(old: Option<Location>, own: &[IpAddr], address: IpAddr, now: i64) -> Option<Location> {
         let previous = old.map(|old| old.address).or(own.first().copied());
         let is_own = |address: IpAddr| own.contains(&address);
-        if previous.is_some_and(|previous| previous == address || is_own(previous) && is_own(address)) {
+        if previous.is_some_and(|previous| previous == address || (is_own(previous) && is_own(address))) {
             return None;
         }
 
@@ -96,7 +97,7 @@ impl Location {
         }
     }
 
-    /// One clause, if there are [alternations](Location::alternations).
+    /// A warning that the key may have been copied, if there are [alternations](Location::alternations).
     pub fn suspicion(&self, now: i64) -> Option<String> {
         let one = self.address.min(self.previous);
         let other = self.address.max(self.previous);
@@ -106,7 +107,9 @@ impl Location {
 
     pub fn forget(paths: &Paths, host: &str) {
         // A record that stays is only a further address to try, with the pinned key.
-        let _ = path(paths, host).map(fs::remove_file);
+        if let Some(file) = path(paths, host) {
+            let _ = fs::remove_file(file);
+        }
     }
 }
 

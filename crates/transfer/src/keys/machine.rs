@@ -40,7 +40,10 @@ impl Machine {
         let key = key.fingerprint();
         let machine = blake3::Hash::from_bytes(self.0).to_hex();
         let stored = fs::read_to_string(&file).unwrap_or_default();
-        if let Some((_, first)) = stored.trim_end().split_once(' ').filter(|(old, _)| *old == key) {
+        // The record of an earlier key does not count.
+        if let Some((stored_key, first)) = stored.trim_end().split_once(' ')
+            && stored_key == key
+        {
             return Ok(first == machine.as_str());
         }
         fs::create_dir_all(Machine::directory(paths))?;

@@ -14,7 +14,7 @@ use super::{KeyError, KeyStore, PublicKey};
 use dsau_base::sys;
 use dsau_base::text::normalized_host_name;
 
-/// Members of a cluster copy the files that have a hyphen in their names.
+/// The prefix needs its hyphen: members of a cluster copy only the key files that have one in their names.
 const PREFIX: &str = "host-key@";
 const ADDRESSES: &str = "addresses:";
 
@@ -44,14 +44,17 @@ impl KeyStore {
     /// The valid key of a host.
     pub fn named(&self, host: &str) -> Option<NamedKey> {
         let named = self.read_named(host)?;
-        let holds_it = |address: &IpAddr| self.trusted("root", *address).is_ok_and(|key| key == Some(named.key));
-        named.addresses.iter().all(holds_it).then_some(named)
+        let holds_key = |address: &IpAddr| self.trusted("root", *address).is_ok_and(|key| key == Some(named.key));
+        named.addresses.iter().all(holds_key).then_some(named)
     }
 
     fn read_named(&self, host: &str) -> Option<NamedKey> {
         let (text, _) = read(&self.named_file(host)?).ok()?;
-        let addresses = text.lines().next()?.to_str().ok()?.strip_prefix(ADDRESSES)?;
-        let addresses = addresses.split_whitespace().map(|word| word.parse().ok());
+        let first_line = text.lines().next()?.to_str().ok()?;
+        let addresses = first_line
+            .strip_prefix(ADDRESSES)?
+            .split_whitespace()
+            .map(|word| word.parse().ok());
         Some(NamedKey {
             name: file_name(host)?,
             key: PublicKey::from_pem(&text)?,
@@ -81,10 +84,10 @@ impl KeyStore {
 
     /// The key of root on a host: by its name, or else by one of its addresses.
     pub fn key_of(&self, host: &str, addresses: &[IpAddr]) -> Option<PublicKey> {
-        let at = |address: &IpAddr| self.trusted("root", *address).ok().flatten();
+        let key_at = |address: &IpAddr| self.trusted("root", *address).ok().flatten();
         self.named(host)
             .map(|named| named.key)
-            .or_else(|| addresses.iter().find_map(at))
+            .or_else(|| addresses.iter().find_map(key_at))
     }
 }
 

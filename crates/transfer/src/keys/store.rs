@@ -51,18 +51,22 @@ impl KeyStore {
         Ok(self.dir.join(format!("{user}-{}.pub", address.to_canonical())))
     }
 
-    /// Creates the directory with mode 0700, and its parents with the usual mode.
-    pub fn prepare(&self) -> Result<(), KeyError> {
-        let at = |error| KeyError::Io {
+    fn dir_error(&self, error: io::Error) -> KeyError {
+        KeyError::Io {
             file: self.dir.clone(),
             error,
-        };
+        }
+    }
+
+    /// Creates the directory with mode 0700, and its parents with the usual mode.
+    pub fn prepare(&self) -> Result<(), KeyError> {
+        let key_error = |error| self.dir_error(error);
         if let Some(parent) = self.dir.parent() {
-            fs::create_dir_all(parent).map_err(at)?;
+            fs::create_dir_all(parent).map_err(key_error)?;
         }
         match fs::DirBuilder::new().mode(0o700).create(&self.dir) {
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-            other => other.map_err(at),
+            other => other.map_err(key_error),
         }
     }
 
@@ -99,16 +103,16 @@ impl KeyStore {
             check_owner_and_mode(&dir, &meta, 0o700, 0o022, &mut faults);
         }
 
-        let secret = match load_private(&private) {
+        let derived = match load_private(&private) {
             Ok(key) => Some(key.public()),
             Err(fault) => {
                 faults.push(fault);
                 None
             }
         };
-        match (load_public(&public), secret) {
+        match (load_public(&public), derived) {
             (Err(fault), _) => faults.push(fault),
-            (Ok(open), Some(secret)) if open != secret => faults.push(KeyError::Mismatch {
+            (Ok(stored), Some(derived)) if stored != derived => faults.push(KeyError::Mismatch {
                 public: public.clone(),
                 private,
             }),
@@ -118,7 +122,7 @@ impl KeyStore {
         if let Ok(meta) = fs::metadata(&public) {
             check_owner_and_mode(&public, &meta, 0o644, 0o022, &mut faults);
         }
-        match secret {
+        match derived {
             Some(key) if faults.is_empty() => Ok(key),
             _ => Err(faults),
         }
@@ -139,19 +143,16 @@ impl KeyStore {
     /// Finds a key file whose address is written differently, such as `2001:DB8::1` or an IPv4 address mapped into
     /// IPv6. It counts as well: otherwise another key could be stored beside it.
     fn find_other_spelling(&self, user: &str, address: IpAddr) -> Result<Option<PathBuf>, KeyError> {
-        let at = |error| KeyError::Io {
-            file: self.dir.clone(),
-            error,
-        };
+        let key_error = |error| self.dir_error(error);
         let entries = match fs::read_dir(&self.dir) {
             Ok(entries) => entries,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(at(error)),
+            Err(error) => return Err(key_error(error)),
         };
         for entry in entries {
-            let name = entry.map_err(at)?.file_name();
+            let name = entry.map_err(key_error)?.file_name();
             let found = name.to_str().and_then(parse_name);
-            if found.is_some_and(|(whose, create_whole)| whose == user && create_whole == address.to_canonical()) {
+            if found.is_some_and(|(its_user, its_address)| its_user == user && its_address == address.to_canonical()) {
                 return Ok(Some(self.dir.join(name)));
             }
         }
@@ -160,13 +161,10 @@ impl KeyStore {
 
     /// All trusted keys, sorted by user and address. Files without a valid key are left out.
     pub fn all_trusted(&self) -> Result<Vec<TrustedKey>, KeyError> {
-        let at = |error| KeyError::Io {
-            file: self.dir.clone(),
-            error,
-        };
+        let key_error = |error| self.dir_error(error);
         let mut found = Vec::new();
-        for entry in fs::read_dir(&self.dir).map_err(at)? {
-            let name = entry.map_err(at)?.file_name();
+        for entry in fs::read_dir(&self.dir).map_err(key_error)? {
+            let name = entry.map_err(key_error)?.file_name();
             let Some((user, address)) = name.to_str().and_then(parse_name) else {
                 continue;
             };
@@ -216,6 +214,7 @@ fn parse_name(name: &str) -> Option<(String, IpAddr)> {
     valid_user(user).then_some((user.to_string(), address.to_canonical()))
 }
 
+/// The paths of the private and the public key of a pair.
 fn files(base: &Path) -> (PathBuf, PathBuf) {
     let with = |end: &str| {
         let mut name = base.as_os_str().to_os_string();
@@ -226,7 +225,7 @@ fn files(base: &Path) -> (PathBuf, PathBuf) {
 }
 
 pub(super) fn read(file: &Path) -> Result<(Vec<u8>, fs::Metadata), KeyError> {
-    let at = |error: io::Error| match error.kind() {
+    let key_error = |error: io::Error| match error.kind() {
         io::ErrorKind::NotFound => KeyError::Missing(file.to_path_buf()),
         _ => KeyError::Io {
             file: file.to_path_buf(),
@@ -237,13 +236,13 @@ pub(super) fn read(file: &Path) -> Result<(Vec<u8>, fs::Metadata), KeyError> {
         .read(true)
         .custom_flags(nix::libc::O_NONBLOCK | nix::libc::O_CLOEXEC)
         .open(file)
-        .map_err(at)?;
-    let meta = handle.metadata().map_err(at)?;
+        .map_err(key_error)?;
+    let meta = handle.metadata().map_err(key_error)?;
 
-    // Without room for all of it, the reads would begin with 32 bytes.
+    // With an empty buffer, `read_to_end` would begin with a read of 32 bytes.
     let mut text = Vec::with_capacity(512);
     if meta.is_file() {
-        handle.take(MAX_KEY_FILE).read_to_end(&mut text).map_err(at)?;
+        handle.take(MAX_KEY_FILE).read_to_end(&mut text).map_err(key_error)?;
     }
     Ok((text, meta))
 }
@@ -288,9 +287,18 @@ fn check_owner_and_mode(file: &Path, meta: &fs::Metadata, wanted: u32, forbidden
     }
 }
 
+/// Writes and syncs the new file `temp`, and gives it the second name `file`.
+fn write_and_link(temp: &Path, file: &Path, content: &[u8], mode: u32) -> io::Result<()> {
+    let mut out = OpenOptions::new().write(true).create_new(true).mode(0o600).open(temp)?;
+    out.write_all(content)?;
+    out.set_permissions(fs::Permissions::from_mode(mode))?;
+    out.sync_all()?;
+    fs::hard_link(temp, file)
+}
+
 /// Creates a file atomically with its whole content, or fails if the name exists: writes a temporary file and links it.
 fn create_whole(file: &Path, content: &[u8], mode: u32) -> Result<(), KeyError> {
-    let at = |error: io::Error| match error.kind() {
+    let key_error = |error: io::Error| match error.kind() {
         io::ErrorKind::AlreadyExists => KeyError::Exists(file.to_path_buf()),
         _ => KeyError::Io {
             file: file.to_path_buf(),
@@ -305,20 +313,10 @@ fn create_whole(file: &Path, content: &[u8], mode: u32) -> Result<(), KeyError> 
     let mut salt = [0; 8];
     ring::rand::SecureRandom::fill(&ring::rand::SystemRandom::new(), &mut salt).map_err(|_| KeyError::Random)?;
     let temp = dir.join(format!(".key.{}", dsau_base::digest::hex(&salt)));
-    let written = (|| {
-        let mut out = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&temp)?;
-        out.write_all(content)?;
-        out.set_permissions(fs::Permissions::from_mode(mode))?;
-        out.sync_all()?;
-        fs::hard_link(&temp, file)
-    })();
+    let written = write_and_link(&temp, file, content, mode);
     let _ = fs::remove_file(&temp);
-    written.map_err(at)?;
-    File::open(dir).and_then(|dir| dir.sync_all()).map_err(at)
+    written.map_err(key_error)?;
+    File::open(dir).and_then(|dir| dir.sync_all()).map_err(key_error)
 }
 
 #[cfg(test)]

@@ -57,11 +57,12 @@ pub fn lock_holder(path: &Path) -> io::Result<Option<LockHolder>> {
     };
     let holder = read_holder(&mut file, 0)?;
     let meta = file.metadata()?;
-    // Otherwise this process could find itself.
+    // The file is closed first: if the recorded PID is that of this process, it would otherwise pass for the holder.
     drop(file);
     Ok((holder.pid > 0 && has_open(holder.pid, &meta)?).then_some(holder))
 }
 
+/// Whether a process has this file open.
 fn has_open(pid: i32, wanted: &fs::Metadata) -> io::Result<bool> {
     let open = match fs::read_dir(format!("/proc/{pid}/fd")) {
         Ok(open) => open,

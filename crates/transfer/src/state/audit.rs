@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-/// Entries in the file.
+/// The file keeps at most this many entries.
 const MAX_ENTRIES: usize = 5_000;
 
 /// The file `audit`: repairs and failures, the oldest first.

@@ -14,7 +14,7 @@ use super::store::with_checksum;
 use crate::fsx::{Dir, Sync};
 
 const MAGIC: &str = "dsau-cache 1 ";
-/// Files in one folder.
+/// A folder keeps at most this many files.
 const MAX_FILES: usize = 64;
 /// The largest file; a folder may hold twice as much.
 const MAX_BYTES: u64 = 64 << 20;
@@ -24,9 +24,9 @@ impl Store {
     pub fn cached(&self, name: &str) -> Option<(Vec<u8>, [u8; 32])> {
         let mut bytes = durability::read(&self.dir().join(name)).ok()??;
         let (head, body) = bytes.split_once_str("\n")?;
-        let said = head.strip_prefix(MAGIC.as_bytes())?;
+        let stored_sum = head.strip_prefix(MAGIC.as_bytes())?;
         let sum = blake3::hash(body);
-        if said != sum.to_hex().as_bytes() {
+        if stored_sum != sum.to_hex().as_bytes() {
             return None;
         }
         let start = head.len() + 1;

@@ -74,7 +74,7 @@ fn bytes_of(file: io::Result<File>) -> io::Result<Option<Vec<u8>>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         file => file?,
     };
-    // Without room for all of it, the reads would begin with 32 bytes.
+    // With an empty buffer, `read_to_end` would begin with a read of 32 bytes.
     let mut bytes = Vec::with_capacity(usize::try_from(file.metadata()?.len().min(MAX_BYTES)).unwrap_or(0) + 1);
     file.take(MAX_BYTES + 1).read_to_end(&mut bytes)?;
     Ok(Some(bytes))
@@ -89,7 +89,7 @@ pub(super) fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
-/// Replaces a file atomically. Only the content is synced, and that not with [`Sync::Off`].
+/// Replaces a file atomically with the concatenation of `parts`. The caller syncs the directory if that is needed.
 fn install(dir: &Dir, name: &BStr, parts: &[&[u8]], sync: Sync) -> io::Result<()> {
     let fill = |mut file: &File| parts.iter().try_for_each(|part| file.write_all(part));
     install_with(dir, name, sync, fill)
@@ -121,7 +121,7 @@ pub(super) fn write(dir: &Dir, dir_path: &Path, name: &str, content: &[u8], dura
     match durability {
         Durability::Synced => {
             install(dir, name.into(), &[content], Sync::Rename)?;
-            // It would stay valid if the content is the same as before.
+            // The unsynced version would stay valid if the synced content is the same as before.
             remove_if_present(&unsynced_path(&path))?;
             dir.sync()
         }
@@ -143,16 +143,20 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
     remove_if_present(path)
 }
 
-/// The names of the files that a checkpoint syncs.
+/// The names of the files that a checkpoint syncs: all that have only an unsynced version, or else the one whose synced version is the
+/// oldest, if that is older than `max_age`.
 pub(super) fn due(dir: &Path, max_age: Duration) -> io::Result<Vec<String>> {
     let dir = Dir::open(dir)?;
+    // For each file with an unsynced version: the mtime of its synced version, and its name.
     let mut due = Vec::new();
     for file_name in dir.names()? {
         if let Some(name) = file_name.to_str().ok().and_then(|name| name.strip_suffix(SUFFIX)) {
-            due.push((dir.look(name.into())?.map(|meta| meta.mtime()), name.to_string()));
+            let synced_at = dir.look(name.into())?.map(|meta| meta.mtime());
+            due.push((synced_at, name.to_string()));
         }
     }
-    // A time in the future says nothing.
+
+    // A time in the future gives no age, so that file is due.
     let age = |at: i128| u128::try_from(clock::now() - at).ok();
     due.retain(|(at, _)| at.and_then(age).is_none_or(|age| age > max_age.as_nanos()));
     due.sort_unstable();

@@ -9,9 +9,9 @@ use super::running_average::WINDOW;
 
 /// Entries that were not seen for 90 days are removed; in seconds.
 const MAX_AGE: i64 = 90 * 24 * 3600;
-/// Classes in the file.
+/// The file keeps at most this many classes.
 const MAX_CLASSES: usize = 5_000;
-/// Promises in the file.
+/// The file keeps at most this many promises, the rules of the policy.
 const MAX_PROMISES: usize = 20_000;
 
 /// The file `history`, written at the end of a run.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::history::keep_newest;
 use super::{CurrentPolicy, RunningAverage};
 
-/// Hosts in the file.
+/// The file keeps at most this many hosts.
 const MAX_ENTRIES: usize = 10_000;
 /// Seconds within which two contacts count as one.
 const SAME_CONTACT: i64 = 60;

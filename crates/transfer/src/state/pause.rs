@@ -1,7 +1,7 @@
-//! The pauses of a host: while one lasts, runs change nothing. Their record stays until the first whole run after the last.
+//! The pauses of a host: while one lasts, runs change nothing. Their record stays until the first whole run after the last pause.
 //!
-//! Each person has at most one. The record is the pause that lasts longest, with the others within it, so that version 0.5.0, which
-//! knows only one, sees the host paused for the right time.
+//! Each person has at most one pause. The record is the pause that lasts longest, with the others nested in it, so that version 0.5.0,
+//! which knows only one pause, sees the host paused for the right time.
 
 use std::fmt;
 use std::io;
@@ -22,13 +22,13 @@ const FILE: &str = "paused";
 #[serde(default)]
 pub struct Pause {
     pub reason: String,
-    /// Empty if it is not known, as is `since` with 0.
+    /// Empty if it is not known; `since` is then 0.
     pub user: String,
     pub since: i64,
     pub until: Option<i64>,
     /// The host was resumed, or the time is up.
     pub is_over: bool,
-    /// Those of other persons. One whose time is up stays, so that the `--resume` of its owner ends no other.
+    /// The pauses of other persons. An expired one stays, so that the `--resume` of its owner does not end the pause of somebody else.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<Pause>,
 }
@@ -56,7 +56,9 @@ impl Pause {
     /// Ends the pauses whose time is up.
     pub fn expire(&mut self, now: i64) {
         self.is_over |= self.until.is_some_and(|until| until <= now);
-        self.others.iter_mut().for_each(|other| other.expire(now));
+        for other in &mut self.others {
+            other.expire(now);
+        }
     }
 
     /// The record in a state directory. One that cannot be read is a pause without an end.
@@ -64,10 +66,11 @@ impl Pause {
         let mut pause = match Store::peek::<Pause>(&state.join(FILE)) {
             Ok(pause) => pause?,
             // The directory itself may be what cannot be read.
-            Err(_) => state.join(FILE).exists().then(|| Pause {
+            Err(_) if !state.join(FILE).exists() => return None,
+            Err(_) => Pause {
                 reason: "the reason was not recorded".into(),
                 ..Pause::default()
-            })?,
+            },
         };
         pause.expire(now);
         Some(pause)
@@ -91,7 +94,7 @@ impl Pause {
         Ok(record)
     }
 
-    /// Pauses without a reason or an end, by an empty file, which even a full disk takes.
+    /// Pauses the host without a reason or an end. The record is an empty file, which can be written even on a full disk.
     pub fn write_empty(state: &Path) -> io::Result<()> {
         let file = Dir::open(state)?.open_or_create(FILE.as_bytes().as_bstr(), 0o600)?;
         file.set_len(0)?;

@@ -1,4 +1,6 @@
 //! The content of the state files. Field names are part of the file format.
+//!
+//! A *promise* is one rule of the policy, which a run finds kept, repairs, or fails to repair.
 
 use std::collections::BTreeMap;
 

@@ -42,7 +42,7 @@ pub struct DamagedFile {
     pub file: PathBuf,
     /// Its new name; `None`: a read-only store left it in place.
     pub set_aside: Option<PathBuf>,
-    /// One clause.
+    /// What is wrong with it, such as "its checksum is wrong".
     pub why: String,
 }
 
@@ -150,7 +150,8 @@ impl Store {
         Version::of(File::open(self.dir.join(name)).ok()?)
     }
 
-    /// Replaces such a file without reading it, if it still has this version. Returns the new one, or `None` if it has another.
+    /// Replaces a file without decoding it, if [`Store::version`] still gives `version`. Returns the new version, or `None` if the file
+    /// has changed meanwhile.
     pub fn put_over<T: Serialize>(&self, name: &str, version: Version, value: &T) -> io::Result<Option<Version>> {
         let (dir, _lock) = self.lock(name)?;
         if self.version(name) != Some(version) {
@@ -219,7 +220,7 @@ pub(super) fn with_checksum(magic: &str, body: &[u8]) -> Vec<u8> {
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    // As a whole, which is much faster than for each string.
+    // UTF-8 is checked for the whole body, which is much faster than for each string.
     let body = str::from_utf8(checked_body(bytes)?).map_err(|error| error.to_string())?;
     serde_json::from_str(body).map_err(|error| error.to_string())
 }

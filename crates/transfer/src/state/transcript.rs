@@ -1,5 +1,6 @@
 //! The output and exit status of an agent that cfrun(8) has started. The agent may restart the cfservd that relays them; the new
-//! one then reads them here. A transcript is named after the mark of its run, and locked as long as the agent runs.
+//! one then reads them here. A transcript is locked as long as the agent runs, and named after the *mark* of its run, `push-ID`.
+//! The lines of the agent's report begin with that mark, and the last line is `MARK=STATUS`.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -42,7 +43,7 @@ impl Transcript {
         id.is_some_and(|id| Transcript::mark_of(id.as_bytes()).is_some())
     }
 
-    /// `None` if the mark is not that of a run with an ID.
+    /// Creates and locks a transcript, and removes abandoned ones. Returns `None` if the mark is not that of a run with an ID.
     pub fn create(state: &Path, mark: &str) -> io::Result<Option<Transcript>> {
         if !Transcript::is_mark(mark) {
             return Ok(None);
@@ -56,8 +57,7 @@ impl Transcript {
             }
         }
 
-        let mut options = OpenOptions::new();
-        let file = options
+        let file = OpenOptions::new()
             .append(true)
             .create_new(true)
             .mode(0o600)
@@ -110,7 +110,7 @@ impl Transcript {
         Ok(None)
     }
 
-    /// Does nothing if there is none.
+    /// Removes a transcript if it exists.
     pub fn remove(state: &Path, mark: &str) {
         let _ = fs::remove_file(path_of(state, mark));
     }

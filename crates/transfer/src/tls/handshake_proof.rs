@@ -1,5 +1,5 @@
-//! The key holder's part of a handshake that another process makes: signs for the server, then verifies what the client
-//! has signed.
+//! With privilege separation, one process makes the TLS handshake and another holds the private key. This is the part of the key holder:
+//! it signs for the server, then verifies what the client has signed.
 //!
 //! The other process is not trusted. A client signs all handshake messages before its own signature. They contain the
 //! random number that was made here for this handshake, our key and our signature. So a signature that a client gave to

@@ -95,12 +95,11 @@ struct FixedNonceRng;
 
 impl SecureRandom for FixedNonceRng {
     fn fill(&self, space: &mut [u8]) -> Result<(), GetRandomFailed> {
-        let nonce = HANDSHAKE.with_borrow_mut(|handshake| {
-            handshake
-                .as_mut()
-                .filter(|_| space.len() == 32)
-                .and_then(|handshake| handshake.nonce.take())
-        });
+        let nonce = if space.len() == 32 {
+            HANDSHAKE.with_borrow_mut(|handshake| handshake.as_mut()?.nonce.take())
+        } else {
+            None
+        };
         match nonce {
             Some(nonce) => {
                 space.copy_from_slice(&nonce);
@@ -127,9 +126,9 @@ impl SigningKey for RemoteSigningKey {
 
 impl Signer for RemoteSigningKey {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
-        let sign = HANDSHAKE.with_borrow_mut(|handshake| handshake.as_mut().and_then(|asked| asked.sign.take()));
-        let nobody = || Error::General("no signer for this handshake".to_string());
-        sign.ok_or_else(nobody)?(message).map_err(|error| Error::General(format!("signing failed: {error}")))
+        let sign = HANDSHAKE.with_borrow_mut(|handshake| handshake.as_mut()?.sign.take());
+        let mut sign = sign.ok_or_else(|| Error::General("no signer for this handshake".to_string()))?;
+        sign(message).map_err(|error| Error::General(format!("signing failed: {error}")))
     }
 
     fn scheme(&self) -> SignatureScheme {
@@ -186,7 +185,9 @@ impl TranscriptRecorder {
     /// The last hash before the client's signature is checked is the one that the client has signed.
     fn record(&self) {
         HANDSHAKE.with_borrow_mut(|handshake| {
-            if let Some(handshake) = handshake.as_mut().filter(|known| known.proof.signature.is_empty()) {
+            if let Some(handshake) = handshake
+                && handshake.proof.signature.is_empty()
+            {
                 handshake.proof.transcript.clone_from(&self.bytes);
             }
         });

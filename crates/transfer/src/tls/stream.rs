@@ -122,6 +122,7 @@ impl Read for TimedTcp {
                 return self.receive(buffer);
             }
             let mut read_buffer = std::mem::take(&mut self.read_buffer);
+            // The buffer grows once a read has filled it.
             if self.unread.end == read_buffer.len() {
                 read_buffer.resize(READ_AHEAD, 0);
             }
@@ -337,9 +338,14 @@ where
 /// Refuses a connection before the handshake with an unencrypted alert (RFC 8446, 6): internal_error when the server is
 /// full (`busy`), otherwise access_denied. Blocks for at most `wait`.
 pub fn refuse(mut tcp: TcpStream, busy: bool, wait: Duration) {
-    let description = if busy { 80 } else { 49 };
+    // The record type alert, the legacy version, a length of 2, and the level fatal.
+    const FATAL_ALERT: [u8; 6] = [0x15, 3, 3, 0, 2, 2];
+    const ACCESS_DENIED: u8 = 49;
+    const INTERNAL_ERROR: u8 = 80;
+
+    let description = if busy { INTERNAL_ERROR } else { ACCESS_DENIED };
     let _ = tcp.set_write_timeout(Some(wait));
-    let _ = tcp.write_all(&[0x15, 3, 3, 0, 2, 2, description]);
+    let _ = tcp.write_all(&[&FATAL_ALERT[..], &[description]].concat());
     let _ = tcp.shutdown(Shutdown::Write);
     linger(&tcp, wait);
 }

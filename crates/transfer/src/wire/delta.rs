@@ -7,7 +7,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use crate::fsx::{Manifest, manifest_order};
 
-/// What makes one manifest of another.
+/// The changes that turn one manifest into another.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Delta {
     pub removed: Vec<BString>,

@@ -71,6 +71,7 @@ impl Packer {
         if size.is_some() {
             self.failed = 0;
         } else {
+            // From `MAX_FAILED` on, each failure doubles the number of pieces that are skipped.
             self.failed = (self.failed + 1).min(MAX_FAILED + MAX_SKIPPED.ilog2());
             self.skip = self.failed.checked_sub(MAX_FAILED).map_or(0, |more| 1 << more);
         }
@@ -123,9 +124,9 @@ pub fn unpack(header: Header, payload: &[u8], frames: &mut Vec<u8>) -> Result<()
     let block = payload.get(SIZE_LEN..).unwrap_or_default();
     frames.resize(size, 0);
 
-    let whole = decompress_into(block, frames).is_ok_and(|count| count == size && size > 0)
+    let is_valid = decompress_into(block, frames).is_ok_and(|count| count == size && size > 0)
         && whole(frames, MAX_UNPACKED) == size;
-    if !whole {
+    if !is_valid {
         frames.clear();
         return Err(WireError::Value("a packed piece"));
     }

@@ -35,6 +35,9 @@ const REPORT: u8 = 0x93;
 const REVISION: u8 = 0x95;
 const DELTA: u8 = 0x96;
 
+/// The bytes of an encoded chunk: its length and its ID.
+const CHUNK_LEN: usize = 4 + 16;
+
 /// The reason of an ERROR or a FILE_ERROR. Sent as a number, starting with 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Code {
@@ -200,7 +203,9 @@ impl Reply {
                 if revision.generation != 0 {
                     put.u64(revision.generation);
                     put.count("a list of generations", revision.withdrawn.len(), MAX_WITHDRAWN)?;
-                    revision.withdrawn.iter().for_each(|generation| put.u64(*generation));
+                    for generation in &revision.withdrawn {
+                        put.u64(*generation);
+                    }
                 }
                 Ok(())
             }
@@ -312,7 +317,7 @@ impl Reply {
                 text: take.text("a text", MAX_TEXT)?,
             },
             CHUNKS => {
-                let count = take.count("a list of chunks", MAX_CHUNKS, 20)?;
+                let count = take.count("a list of chunks", MAX_CHUNKS, CHUNK_LEN)?;
                 let mut chunk = |_| match take.u32()? {
                     0 => Err(WireError::Value("a chunk")),
                     len => Ok(Chunk { len, id: take.id()? }),
@@ -352,9 +357,10 @@ impl Reply {
 fn take_revision(take: &mut PayloadReader<'_>) -> Result<Revision, WireError> {
     let mut revision = Revision {
         number: take.u64()?,
-        confirm_timeout: Some(take.u64()?)
-            .filter(|seconds| *seconds > 0)
-            .map(Duration::from_secs),
+        confirm_timeout: match take.u64()? {
+            0 => None,
+            seconds => Some(Duration::from_secs(seconds)),
+        },
         id: String::from_utf8(take.text("a revision", MAX_NAME)?.into())
             .ok()
             .filter(|id| id.bytes().all(|byte| byte.is_ascii_hexdigit()))
@@ -362,9 +368,10 @@ fn take_revision(take: &mut PayloadReader<'_>) -> Result<Revision, WireError> {
         ..Revision::default()
     };
     if !take.is_empty() {
-        revision.generation = Some(take.u64()?)
-            .filter(|generation| *generation != 0)
-            .ok_or(WireError::Value("a generation"))?;
+        revision.generation = take.u64()?;
+        if revision.generation == 0 {
+            return Err(WireError::Value("a generation"));
+        }
         let count = take.count("a list of generations", MAX_WITHDRAWN, size_of::<u64>())?;
         revision.withdrawn = (0..count).map(|_| take.u64()).collect::<Result<_, _>>()?;
     }

@@ -24,6 +24,8 @@ const MACHINE: u8 = 0x0c;
 const MAGIC: &[u8; 4] = b"dsau";
 /// Files in one WANT.
 const MAX_WANTS: usize = 4096;
+/// The bytes of a [`FileRequest`] without its path and digest: the length of the path, the size, the mtime and the digest flag.
+const MIN_FILE_REQUEST: usize = 2 + 8 + 12 + 1;
 
 /// The first message of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -159,7 +161,9 @@ impl Request {
             Request::Owners { users, groups } => {
                 for ids in [users, groups] {
                     put.count("a list of owners", ids.len(), MAX_OWNERS)?;
-                    ids.iter().for_each(|id| put.u32(*id));
+                    for id in ids {
+                        put.u32(*id);
+                    }
                 }
                 Ok(())
             }
@@ -217,7 +221,7 @@ impl Request {
             },
             WANT => {
                 let last = take.flag("a flag")?;
-                let count = take.count("a list of files", MAX_WANTS, 23)?;
+                let count = take.count("a list of files", MAX_WANTS, MIN_FILE_REQUEST)?;
                 let files = (0..count)
                     .map(|_| FileRequest::take(&mut take))
                     .collect::<Result<_, _>>()?;
@@ -229,7 +233,7 @@ impl Request {
             },
             OWNERS => {
                 let mut ids = || -> Result<Vec<u32>, WireError> {
-                    let count = take.count("a list of owners", MAX_OWNERS, 4)?;
+                    let count = take.count("a list of owners", MAX_OWNERS, size_of::<u32>())?;
                     (0..count).map(|_| take.u32()).collect()
                 };
                 Request::Owners {
@@ -264,8 +268,8 @@ impl Request {
 
 /// Reads the ranges of a file of `size` bytes.
 fn take_ranges(take: &mut PayloadReader<'_>, size: u64) -> Result<Vec<ByteRange>, WireError> {
-    let count = take.count("a list of ranges", MAX_RANGES, 16)?;
-    let mut done = 0;
+    let count = take.count("a list of ranges", MAX_RANGES, 2 * size_of::<u64>())?;
+    let mut previous_end = 0;
     let mut range = |_| {
         let range = ByteRange {
             at: take.u64()?,
@@ -273,7 +277,7 @@ fn take_ranges(take: &mut PayloadReader<'_>, size: u64) -> Result<Vec<ByteRange>
         };
         let end = range.at.checked_add(range.len).filter(|end| *end <= size);
         match end {
-            Some(end) if range.len > 0 && range.at >= done => done = end,
+            Some(end) if range.len > 0 && range.at >= previous_end => previous_end = end,
             _ => return Err(WireError::Value("a range")),
         }
         Ok(range)
@@ -301,6 +305,6 @@ impl FileRequest {
 
     /// The size in a WANT frame, in bytes.
     pub fn encoded_len(&self) -> usize {
-        self.path.len() + 23 + if self.digest.is_some() { 32 } else { 0 }
+        self.path.len() + MIN_FILE_REQUEST + if self.digest.is_some() { 32 } else { 0 }
     }
 }

@@ -14,12 +14,13 @@ pub(super) const KEY: usize = 8 + 8;
 pub(super) const RECORD: usize = KEY + 8 + 16 + 16 + 32;
 
 const MAGIC: &[u8; 12] = b"dsau-sums 2\n";
+/// The file consists of blocks of this size. The first has the header; each other one has a checksum, followed by records.
 const BLOCK: usize = 4096;
-const SUM: usize = 32;
-const EACH: usize = (BLOCK - SUM) / RECORD;
-const HEAD: usize = MAGIC.len() + Moment::SIZE + 8;
-/// Blocks that are written at a time.
-const TOGETHER: usize = 32;
+const CHECKSUM: usize = 32;
+const RECORDS_PER_BLOCK: usize = (BLOCK - CHECKSUM) / RECORD;
+/// The header: [`MAGIC`], the time of writing and the number of records. Its checksum follows it.
+const HEADER: usize = MAGIC.len() + Moment::SIZE + 8;
+const BLOCKS_PER_WRITE: usize = 32;
 
 pub(super) type Record = [u8; RECORD];
 
@@ -44,23 +45,25 @@ struct Block {
 }
 
 impl DigestFile {
-    /// None where it is no such file, or has more than `most` records.
-    pub fn open(file: File, most: usize) -> Option<DigestFile> {
-        let mut head = [0; HEAD + SUM];
+    /// Returns `None` if the header is invalid, or the file has more than `limit` records.
+    pub fn open(file: File, limit: usize) -> Option<DigestFile> {
+        let mut head = [0; HEADER + CHECKSUM];
         file.read_exact_at(&mut head, 0).ok()?;
-        let (head, sum) = head.split_first_chunk::<HEAD>()?;
+        let (head, sum) = head.split_first_chunk::<HEADER>()?;
         if blake3::hash(head).as_bytes() != sum {
             return None;
         }
 
         let (clock, count) = head.strip_prefix(MAGIC)?.split_at_checked(Moment::SIZE)?;
         let count = usize::try_from(u64::from_be_bytes(count.try_into().ok()?)).ok()?;
-        (count <= most).then_some(())?;
+        if count > limit {
+            return None;
+        }
         Some(DigestFile {
             file,
             count,
             clock: Moment::from_bytes(clock)?,
-            blocks: vec![Block::default(); count.div_ceil(EACH)],
+            blocks: vec![Block::default(); count.div_ceil(RECORDS_PER_BLOCK)],
         })
     }
 
@@ -80,8 +83,8 @@ impl DigestFile {
         let mut high = self.blocks.len();
         while high - low > 1 {
             let middle = low.midpoint(high);
-            let first = self.blocks[middle].first;
-            if first.or_else(|| self.load(middle)?.first)? > key {
+            let first = self.blocks[middle].first.or_else(|| self.load(middle)?.first)?;
+            if first > key {
                 high = middle;
             } else {
                 low = middle;
@@ -93,9 +96,9 @@ impl DigestFile {
         let records = &records_of(block.bytes.as_ref()?)[..count];
         let at = records.binary_search_by_key(&key, key_of).ok()?;
         let record = records[at];
-        let is_new = block.used & 1 << at == 0;
+        let is_new = block.used & (1 << at) == 0;
         block.used |= 1 << at;
-        if is_new && block.used.count_ones() as usize == EACH {
+        if is_new && block.used.count_ones() as usize == RECORDS_PER_BLOCK {
             block.bytes = None;
         }
         Some(record)
@@ -105,17 +108,21 @@ impl DigestFile {
     pub fn all(&self, only_used: bool) -> impl Iterator<Item = Record> {
         self.blocks.iter().enumerate().flat_map(move |(number, block)| {
             let wanted = if only_used { block.used } else { u64::MAX };
-            let bytes = (wanted != 0)
-                .then(|| block.bytes.clone().or_else(|| self.read(number)))
-                .flatten();
+            let bytes = if wanted == 0 {
+                None
+            } else {
+                block.bytes.clone().or_else(|| self.read(number))
+            };
             (0..self.count_in(number))
-                .filter(move |at| wanted & 1 << at != 0)
+                .filter(move |at| wanted & (1 << at) != 0)
                 .map_while(move |at| Some(records_of(bytes.as_ref()?)[at]))
         })
     }
 
     fn count_in(&self, block: usize) -> usize {
-        self.count.saturating_sub(block * EACH).min(EACH)
+        self.count
+            .saturating_sub(block * RECORDS_PER_BLOCK)
+            .min(RECORDS_PER_BLOCK)
     }
 
     /// The block with its bytes; `None` if it is damaged.
@@ -130,7 +137,7 @@ impl DigestFile {
                 used: block.used,
             };
         }
-        Some(&mut self.blocks[number]).filter(|block| !block.is_damaged)
+        self.blocks.get_mut(number).filter(|block| !block.is_damaged)
     }
 
     fn read(&self, block: usize) -> Option<Box<[u8; BLOCK]>> {
@@ -138,12 +145,12 @@ impl DigestFile {
         self.file
             .read_exact_at(&mut bytes[..], ((block + 1) * BLOCK) as u64)
             .ok()?;
-        (blake3::hash(&bytes[SUM..]).as_bytes() == &bytes[..SUM]).then_some(bytes)
+        (blake3::hash(&bytes[CHECKSUM..]).as_bytes() == &bytes[..CHECKSUM]).then_some(bytes)
     }
 }
 
 fn records_of(block: &[u8; BLOCK]) -> &[Record] {
-    block[SUM..].as_chunks().0
+    block[CHECKSUM..].as_chunks().0
 }
 
 fn key_of(record: &Record) -> u128 {
@@ -158,14 +165,16 @@ pub(super) fn merge(
     let mut newer = newer.peekable();
     let mut older = older.peekable();
     std::iter::from_fn(move || {
-        match newer
-            .peek()
-            .zip(older.peek())
-            .map(|(new, old)| key_of(new).cmp(&key_of(old)))
-        {
-            Some(Ordering::Greater) => older.next(),
-            Some(Ordering::Equal) => older.next().and(newer.next()),
-            Some(Ordering::Less) | None => newer.next().or_else(|| older.next()),
+        let (Some(new), Some(old)) = (newer.peek(), older.peek()) else {
+            return newer.next().or_else(|| older.next());
+        };
+        match key_of(new).cmp(&key_of(old)) {
+            Ordering::Less => newer.next(),
+            Ordering::Greater => older.next(),
+            Ordering::Equal => {
+                older.next();
+                newer.next()
+            }
         }
     })
 }
@@ -179,13 +188,13 @@ pub(super) fn write(records: impl Iterator<Item = Record>, clock: &Moment, out: 
     while records.peek().is_some() {
         let start = bytes.len();
         bytes.resize(start + BLOCK, 0);
-        let (sum, body) = bytes[start..].split_at_mut(SUM);
+        let (sum, body) = bytes[start..].split_at_mut(CHECKSUM);
         for (place, record) in body.as_chunks_mut().0.iter_mut().zip(&mut records) {
             *place = record;
             count += 1;
         }
         sum.copy_from_slice(blake3::hash(body).as_bytes());
-        if bytes.len() == TOGETHER * BLOCK || records.peek().is_none() {
+        if bytes.len() == BLOCKS_PER_WRITE * BLOCK || records.peek().is_none() {
             out.write_all_at(&bytes, at as u64)?;
             at += bytes.len();
             bytes.clear();
@@ -226,7 +235,17 @@ mod tests {
 
     #[test]
     fn every_record_is_found() {
-        for count in [0, 1, 45, 46, 47, 92, 1000, (TOGETHER * EACH) as u64, 4000] {
+        for count in [
+            0,
+            1,
+            45,
+            46,
+            47,
+            92,
+            1000,
+            (BLOCKS_PER_WRITE * RECORDS_PER_BLOCK) as u64,
+            4000,
+        ] {
             let mut kept = DigestFile::open(file(&written(count)), MAX_DIGESTS).unwrap();
             assert_eq!(kept.count() as u64, count);
             for key in 0..count * 3 + 2 {
@@ -252,7 +271,7 @@ mod tests {
 
     #[test]
     fn finished_blocks_are_freed_once() {
-        let count = 100 * EACH as u64;
+        let count = 100 * RECORDS_PER_BLOCK as u64;
         let mut kept = DigestFile::open(file(&written(count)), MAX_DIGESTS).unwrap();
         for loaded in [0, 100] {
             for key in (0..count).map(|number| number * 3) {
@@ -293,9 +312,9 @@ mod tests {
         for (at, left) in [
             (0, None),
             (50, None),
-            (HEAD + 3, None),
-            (2 * BLOCK + 99, Some(200 - EACH)),
-            (BLOCK + 3, Some(200 - EACH)),
+            (HEADER + 3, None),
+            (2 * BLOCK + 99, Some(200 - RECORDS_PER_BLOCK)),
+            (BLOCK + 3, Some(200 - RECORDS_PER_BLOCK)),
         ] {
             let mut bytes = whole.clone();
             bytes[at] ^= 1;
@@ -304,7 +323,7 @@ mod tests {
         }
 
         let cut = DigestFile::open(file(&whole[..2 * BLOCK + 5]), MAX_DIGESTS).unwrap();
-        assert_eq!(cut.all(false).count(), EACH);
+        assert_eq!(cut.all(false).count(), RECORDS_PER_BLOCK);
         assert!(DigestFile::open(file(&whole), 199).is_none());
         assert!(DigestFile::open(file(b"junk"), MAX_DIGESTS).is_none());
     }

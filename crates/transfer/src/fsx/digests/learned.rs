@@ -42,7 +42,7 @@ impl Known {
 /// A hash table whose slots hold only numbers. The free slots of a `HashMap` would be as large as its values.
 pub(super) struct Learned {
     all: Vec<Known>,
-    /// Indices of `all`, with linear probing. A power of two, and at least half of them are free.
+    /// Indices of `all`, with linear probing. The number of slots is a power of two, and at least half of them are [`FREE`].
     slots: Vec<u32>,
     hasher: RandomState,
     limit: usize,
