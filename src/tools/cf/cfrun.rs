@@ -1,4 +1,8 @@
-//! `cfrun`: asks many cfservds to run their agent now.
+//! `cfrun`: asks the cfservd of many hosts to run their agent now.
+//!
+//! On a master such a call is a *push*. With *staging*, a push first freezes the site as a numbered *revision*, and the hosts are
+//! served that revision instead of the working tree. A *rollout* is a push in batches. This file reads the command line; `call` has
+//! the steps of a push, and the crate `dsau_master` does their work.
 
 mod audit;
 mod call;
@@ -20,6 +24,7 @@ mod source;
 
 use std::ffi::OsString;
 use std::io::{self, BufRead, IsTerminal};
+use std::net::SocketAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
@@ -145,64 +150,66 @@ fn add_options(command: clap::Command) -> clap::Command {
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
     // Only the exact word `--` separates: `--inform` is an option.
     let mut parts = args.split(|arg| arg == "--");
-    let given: Options = crate::tools::options(&TOOL, &history::separate_hosts(parts.next().unwrap_or_default()))?;
+    let options: Options = crate::tools::options(&TOOL, &history::separate_hosts(parts.next().unwrap_or_default()))?;
     let words = |part: Option<&[OsString]>| -> Vec<BString> {
         let bytes = |word: &OsString| BString::from(word.clone().into_encoded_bytes());
         part.unwrap_or_default().iter().map(bytes).collect()
     };
-    let options = words(parts.next());
+    let agent_options = words(parts.next());
     let classes = words(parts.next());
     if parts.next().is_some() {
         return Err(Fail::usage("too many '--' separators"));
     }
 
-    if let Some(option) = options.iter().find(|option| changes_task(option)) {
+    if let Some(option) = agent_options.iter().find(|option| changes_task(option)) {
         return Err(Fail::usage(format!(
             "{option} cannot be passed to remote agents, so no host was called"
         ))
         .hint("'cexec --sudo -w @cfrun cfagent ...' runs cfagent with any options over ssh"));
     }
 
-    let level = match (given.debug, given.verbose) {
+    let level = match (options.debug, options.verbose) {
         (true, _) => log::LevelFilter::Debug,
         (_, true) => log::LevelFilter::Info,
         _ => log::LevelFilter::Warn,
     };
     dsau_base::log::init(c"cfrun", level);
     memory::map_large_buffers();
-    if let Some(dir) = &given.site.check {
-        return check::run(dir, &given);
+    if let Some(dir) = &options.site.check {
+        return check::run(dir, &options);
     }
-    if !given.pin.is_empty() {
-        return pin::run(&given.pin);
+    if !options.pin.is_empty() {
+        return pin::run(&options.pin);
     }
 
     let paths = Paths::from_env();
-    if let Some(answered) = history::answer(&given.pushes, given.json, given.show_private, &paths) {
+    if let Some(answered) = history::answer(&options.pushes, options.json, options.show_private, &paths) {
         return answered;
     }
 
-    let audit = Audit::request(mode::kind(&given), mode::pace(&given, &options));
-    let ended = call_hosts(given, paths, options, classes, &audit);
+    let audit = Audit::request(mode::kind(&options), mode::pace(&options, &agent_options));
+    let ended = call_hosts(options, paths, agent_options, classes, &audit);
     audit.close(&ended);
     ended
 }
 
+/// Waits for the push lock on a master, and calls the hosts.
 fn call_hosts(
-    given: Options,
+    options: Options,
     paths: Paths,
-    options: Vec<BString>,
+    agent_options: Vec<BString>,
     classes: Vec<BString>,
     audit: &Audit,
 ) -> Result<Exit, Fail> {
     let master = role::find_master(&paths)?;
-    let kind = mode::kind(&given);
-    let pace = mode::pace(&given, &options);
+    let kind = mode::kind(&options);
+    let pace = mode::pace(&options, &agent_options);
     let source::Turn {
         source,
         lock,
         is_unrecorded,
-    } = source::take_turn(master.as_ref(), &given, kind, pace)?;
+    } = source::take_turn(master.as_ref(), &options, kind, pace)?;
+
     let locked = master.as_ref().zip(lock.as_ref());
     let call = call::Call {
         records: master.as_ref().map_or(paths.state(), |master| master.records().into()),
@@ -210,20 +217,23 @@ fn call_hosts(
         action: mode::Action::of(kind, locked.map(|(master, _)| master)),
         audit,
         pace,
-        given,
+        options,
         paths,
         is_unrecorded: is_unrecorded.into(),
     };
 
-    // Any other error, such as an unknown group, may follow from what the checkout lacks.
+    // If the checkout is incomplete, that is reported instead of any other error: an unknown group, for example, may follow from it.
     let refusal = source.as_ref().and_then(Source::refusal).cloned();
-    let ended = call.run(source, options, classes);
+    let ended = call.run(source, agent_options, classes);
     if locked.is_some() && pace != dsau_master::push::Pace::Preview {
         // The refresh may log in to hosts, and must not hold up a rollback.
         drop(lock);
         crate::tools::logs::site::refresh(TOOL.name, &Paths::from_env());
     }
-    ended.map_err(|fail| refusal.map_or(fail, |refusal| source::failed(refusal.into())))
+    ended.map_err(|fail| match refusal {
+        Some(refusal) => source::failed(refusal.into()),
+        None => fail,
+    })
 }
 
 /// Fails on a client of another master, which has the file of hosts but knows none of their keys.
@@ -233,12 +243,15 @@ fn refuse_on_client(hosts: &[&CfrunHost], paths: &Paths) -> Result<(), Fail> {
     }
 
     let store = KeyStore::at(paths.ppkeys());
-    let own = store.load_local().map(|key| key.public()).ok();
+    let own_key = store.load_local().map(|key| key.public()).ok();
+    let lacks_key = |address: &SocketAddr| {
+        store
+            .trusted("root", address.ip())
+            .is_ok_and(|key| key.is_none() || key == own_key)
+    };
     let is_stranger = |host: &&CfrunHost| {
         let addresses = sync::resolve(&host.name, 0).unwrap_or_default();
-        let key = |address: &std::net::SocketAddr| store.trusted("root", address.ip());
-        let unknown = |address: &_| key(address).is_ok_and(|key| key.is_none() || key == own);
-        !addresses.is_empty() && addresses.iter().all(unknown)
+        !addresses.is_empty() && addresses.iter().all(lacks_key)
     };
     if !hosts.iter().all(is_stranger) {
         return Ok(());
@@ -254,10 +267,14 @@ fn refuse_on_client(hosts: &[&CfrunHost], paths: &Paths) -> Result<(), Fail> {
 }
 
 /// The file of `-f`, where a relative name is looked up in the inputs directory, or the usual one.
-fn hosts_file(given: Option<&PathBuf>, paths: &Paths) -> Result<PathBuf, Fail> {
-    if let Some(file) = given {
-        let here = file.starts_with(".") || file.starts_with("..");
-        return Ok(if here { file.clone() } else { paths.inputs().join(file) });
+fn hosts_file(option: Option<&PathBuf>, paths: &Paths) -> Result<PathBuf, Fail> {
+    if let Some(file) = option {
+        let is_in_current_dir = file.starts_with(".") || file.starts_with("..");
+        return Ok(if is_in_current_dir {
+            file.clone()
+        } else {
+            paths.inputs().join(file)
+        });
     }
 
     let file = paths.cfrun_hosts();
@@ -275,10 +292,10 @@ fn hosts_file(given: Option<&PathBuf>, paths: &Paths) -> Result<PathBuf, Fail> {
 }
 
 /// The output directory: `-o` creates it, `outputdir=` of the hosts file must exist.
-fn output_dir(given: Option<&PathBuf>, list: &CfrunHosts) -> Result<Option<PathBuf>, Fail> {
-    if let Some(dir) = given {
-        let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
-        return match made {
+fn output_dir(option: Option<&PathBuf>, list: &CfrunHosts) -> Result<Option<PathBuf>, Fail> {
+    if let Some(dir) = option {
+        let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
+        return match created {
             Ok(()) => Ok(Some(dir.clone())),
             Err(error) => Err(Fail::new(Exit::Failed, format!("cannot create {}", dir.display())).because(error)),
         };
@@ -294,7 +311,7 @@ fn output_dir(given: Option<&PathBuf>, list: &CfrunHosts) -> Result<Option<PathB
 }
 
 /// Checks `access=` of the hosts file.
-fn permitted(list: &CfrunHosts) -> Result<(), Fail> {
+fn check_permission(list: &CfrunHosts) -> Result<(), Fail> {
     let user = nix::unistd::User::from_uid(nix::unistd::getuid()).ok().flatten();
     let name = user.map(|user| user.name).unwrap_or_default();
     if list.access.is_empty() || list.access.contains(&name) {
@@ -307,21 +324,21 @@ fn permitted(list: &CfrunHosts) -> Result<(), Fail> {
 }
 
 /// Whether to accept an unknown key, for each host: always with `-T`, after a question on a terminal, otherwise never.
-fn trusted(hosts: &[&CfrunHost], all: bool, paths: &Paths) -> Vec<bool> {
-    let ask = !all && io::stdin().is_terminal();
+fn trusted(hosts: &[&CfrunHost], trust_all: bool, paths: &Paths) -> Vec<bool> {
+    let may_ask = !trust_all && io::stdin().is_terminal();
     let store = KeyStore::at(paths.ppkeys());
-    let one = |host: &&CfrunHost| {
-        if !ask || store.named(&host.name).is_some() {
-            return all;
+    let is_trusted = |host: &&CfrunHost| {
+        if !may_ask || store.named(&host.name).is_some() {
+            return trust_all;
         }
 
         let Ok(addresses) = sync::resolve(&host.name, 0) else {
             return false;
         };
 
-        let known = |address: &std::net::SocketAddr| !matches!(store.trusted("root", address.ip()), Ok(None));
+        let is_known = |address: &SocketAddr| !matches!(store.trusted("root", address.ip()), Ok(None));
         match addresses.first() {
-            Some(address) if !addresses.iter().any(known) => {
+            Some(address) if !addresses.iter().any(is_known) => {
                 stderr_line(&format!(
                     "WARNING - You do not have a public key from host {} = {}",
                     host.name,
@@ -332,7 +349,7 @@ fn trusted(hosts: &[&CfrunHost], all: bool, paths: &Paths) -> Vec<bool> {
             _ => false,
         }
     };
-    hosts.iter().map(one).collect()
+    hosts.iter().map(is_trusted).collect()
 }
 
 /// Repeats the question until the answer is yes or no. End of input means no.

@@ -8,9 +8,16 @@ use dsau_base::sys::Paths;
 use dsau_master::names::Namesakes;
 
 /// Folds names: `client[1-3,7]`, without the domain if all have the same one and none has a namesake on the site.
+/// A namesake is another host with the same short name.
 pub fn folded(names: &[&str]) -> String {
     static NAMESAKES: LazyLock<Namesakes> = LazyLock::new(|| Namesakes::of_site(&Paths::from_env()));
     folded_among(names, &NAMESAKES)
+}
+
+/// As [`folded`], for owned names.
+pub fn folded_strings(names: &[String]) -> String {
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    folded(&names)
 }
 
 fn folded_among(names: &[&str], namesakes: &Namesakes) -> String {
@@ -19,18 +26,23 @@ fn folded_among(names: &[&str], namesakes: &Namesakes) -> String {
     }
 
     // Names that are not valid host names, such as one that a host has given itself, come last.
-    let (hosts, others): (Vec<_>, Vec<_>) = names
-        .iter()
-        .map(|name| Host::named(name).map_err(|_| (*name).to_string()))
-        .partition(Result::is_ok);
-    let mut hosts: Vec<Host> = hosts.into_iter().flatten().collect();
+    let mut hosts = Vec::new();
+    let mut parts = Vec::new();
+    for name in names {
+        match Host::named(name) {
+            Ok(host) => hosts.push(host),
+            Err(_) => parts.push(name.to_string()),
+        }
+    }
     if !names.iter().any(|name| namesakes.contains(name)) {
         (hosts, _) = without_domain(&hosts);
     }
 
-    let folded = Some(hosts::fold(hosts.iter())).filter(|folded| !folded.is_empty());
-    let others = others.into_iter().filter_map(Result::err);
-    folded.into_iter().chain(others).collect::<Vec<_>>().join(",")
+    let folded = hosts::fold(hosts.iter());
+    if !folded.is_empty() {
+        parts.insert(0, folded);
+    }
+    parts.join(",")
 }
 
 #[cfg(test)]

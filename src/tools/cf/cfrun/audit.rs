@@ -18,6 +18,7 @@ pub struct Audit {
 }
 
 impl Audit {
+    /// Logs that a call was requested.
     pub fn request(kind: Kind, pace: Pace) -> Audit {
         let what = match (kind, pace) {
             (_, Pace::Preview) => None,
@@ -34,6 +35,7 @@ impl Audit {
         audit
     }
 
+    /// Logs which hosts are about to be called, and with which revision.
     pub fn start(&self, hosts: &[&str], push: Option<&Prepared<'_>>) {
         let mut revisions = BTreeMap::<Option<u64>, Vec<&str>>::new();
         for host in hosts {
@@ -49,9 +51,8 @@ impl Audit {
             (None, Some(number)) => format!("push {number} to {}", folded(&hosts)),
             (None, None) => folded(&hosts),
         };
-        let _ = self
-            .scope
-            .set(Vec::from_iter(revisions.into_iter().map(part)).join(", "));
+        let parts: Vec<String> = revisions.into_iter().map(part).collect();
+        let _ = self.scope.set(parts.join(", "));
         self.log("started");
     }
 

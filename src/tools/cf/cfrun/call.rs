@@ -1,4 +1,7 @@
 //! One call from its options to its exit status: which hosts, which revision, all at once or in batches.
+//!
+//! [`Call::run`] selects the hosts, has the master prepare the push, starts the agents and concludes. A master with *staging* serves
+//! each host a frozen *revision* of the site; without staging, hosts read the working tree.
 
 use std::cell::Cell;
 use std::io::{self, IsTerminal};
@@ -15,7 +18,7 @@ use super::output::{Form, Printer};
 use super::results::Results;
 use super::revisions::{self, Revisions};
 use super::select::{self, Selection};
-use super::{Options, hosts_file, interrupt, output_dir, own_host, permitted, refuse_on_client, role, trusted};
+use super::{Options, check_permission, hosts_file, interrupt, output_dir, own_host, refuse_on_client, role, trusted};
 use crate::tools::cf::policy_check;
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::hosts::{CfrunHost, CfrunHosts};
@@ -32,10 +35,11 @@ use dsau_site_check::Purpose;
 
 /// One call of hosts: a push or a preview.
 pub struct Call<'a> {
-    pub given: Options,
+    pub options: Options,
     pub paths: Paths,
     /// Where the attempts are recorded.
     pub records: PathBuf,
+    /// This machine and its push lock; `None` if it is not a master, or cannot write its records.
     pub master: Option<(&'a Master, &'a PushLock)>,
     pub action: Action,
     pub pace: Pace,
@@ -45,40 +49,35 @@ pub struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
+    /// `source` is the tree that a master pushes. `agent_options` and `classes` are the words after the first and the second `--`.
     pub fn run(
         &self,
         mut source: Option<Source>,
-        mut options: Vec<BString>,
+        mut agent_options: Vec<BString>,
         mut classes: Vec<BString>,
     ) -> Result<Exit, Fail> {
-        let given = &self.given;
+        let options = &self.options;
         let paths = &self.paths;
-        let file = hosts_file(given.file.as_ref(), paths)?;
-        let mut list = CfrunHosts::read(&file).map_err(|e| Fail::new(Exit::Policy, e))?;
-        permitted(&list)?;
-        if given.file.is_none() {
-            own_host::add(&mut list, paths);
-        }
-
-        let output_dir = output_dir(given.output_dir.as_ref(), &list)?;
-        let staging = self.master.map(|(master, lock)| Staging::open(master, lock));
-        let staging = staging
-            .transpose()
-            .map_err(|error| operator::failed(error.into()))?
-            .flatten();
+        let (file, list) = self.read_hosts()?;
+        let output_dir = output_dir(options.output_dir.as_ref(), &list)?;
+        let staging = match self.master {
+            Some((master, lock)) => Staging::open(master, lock).map_err(|error| operator::failed(error.into()))?,
+            None => None,
+        };
         let is_staged = self.action.is_staged();
         let is_dry = self.pace == Pace::Preview;
-        if given.batch.is_some() && (!is_staged || is_dry) {
+        if options.batch.is_some() && (!is_staged || is_dry) {
             let fail = Fail::usage("--batch needs a master with staging, and cannot be a dry run");
             return Err(fail.hint("'csync_wizard --enable staging' on the master enables it"));
         }
 
-        let is_for_all = given.hosts.is_empty() && classes.is_empty() && given.file.is_none() && !given.retry;
+        // Select the hosts. In a push, groups and classes are those of the tree that is pushed.
+        let is_for_all = options.hosts.is_empty() && classes.is_empty() && options.file.is_none() && !options.retry;
         let tree = source.as_ref().map(|source| source.dir().to_path_buf());
-        let inputs = tree
-            .as_ref()
-            .filter(|_| self.action.kind() == Kind::Push)
-            .map(|tree| tree.join("inputs"));
+        let inputs = match &tree {
+            Some(tree) if self.action.kind() == Kind::Push => Some(tree.join("inputs")),
+            _ => None,
+        };
         let Some(selection) = self.select(&list, &file, inputs.as_deref())? else {
             return Ok(Exit::Done);
         };
@@ -86,55 +85,47 @@ impl<'a> Call<'a> {
         let Selection {
             mut hosts,
             missing,
-            classes: groups,
+            classes: named_classes,
         } = selection;
-        let soft_classes = !groups.is_empty() || select::policy_classes(&classes, paths);
-        classes.splice(0..0, groups);
+        let has_policy_classes = !named_classes.is_empty() || select::policy_classes(&classes, paths);
+        classes.splice(0..0, named_classes);
         if is_staged && !classes.is_empty() {
             select::keep_members(&mut hosts, &std::mem::take(&mut classes), paths, inputs.as_deref())?;
         }
 
+        // Check the site, record the push and assign the revisions.
         let mut push = self.prepare(staging, source.as_mut(), &list, &hosts, is_for_all)?;
-        let tree = tree.filter(|_| self.master.is_some());
+        let tree = if self.master.is_some() { tree } else { None };
         if is_dry && matches!(self.action, Action::Rollback { is_staged: false, .. }) {
             stderr_line("cfrun: without staging, hosts can preview only the working tree; no host was called");
             return Ok(Exit::Done);
         }
 
         // Scripts and logs get the output of the agents as it is.
-        let is_readable =
-            is_staged && io::stdout().is_terminal() && options.is_empty() && !(given.verbose || given.debug);
-        let form = self.form(&mut options, output_dir, is_readable);
-        let at_once = given.parallel.or_else(|| u16::try_from(list.max_child?).ok());
-        let new_rule = OnceLock::new();
-        let old_hosts = Mutex::new(Vec::new());
-        let warn_of_old_host = |host: &CfrunHost, lacks: Lacks| {
-            let find = || policy_check::rule_for_new_agents(paths, tree.as_ref()?);
-            if lacks == Lacks::Services
-                && let Some(rule) = new_rule.get_or_init(find)
-            {
-                stderr_line(&format!(
-                    "cfrun: warning: dsau on {} is too old for the rule at {rule}, and will refuse this policy",
-                    host.name
-                ));
-                stderr_line(
-                    "  hint: upgrade it, or move the rule to a file that is imported under the class dsau_services",
-                );
-            } else if let Ok(mut hosts) = old_hosts.lock() {
-                hosts.push((host.name.clone(), lacks));
-            }
-        };
+        let shows_changes =
+            is_staged && io::stdout().is_terminal() && agent_options.is_empty() && !(options.verbose || options.debug);
+        let form = self.form(&mut agent_options, output_dir, shows_changes);
 
-        let connector = push.as_ref().map(|push| push.connector(&host_names(&hosts)));
+        let old_hosts = OldHosts {
+            paths,
+            tree: tree.as_deref(),
+            unsupported_rule: OnceLock::new(),
+            unreported: Mutex::default(),
+        };
+        let at_once = options.parallel.or_else(|| u16::try_from(list.max_child?).ok());
+        let connector = match &push {
+            Some(push) => push.connector(&host_names(&hosts)),
+            None => Connector::new([]),
+        };
         let run = Run {
-            connector: &connector.unwrap_or_else(|| Connector::new([])),
-            on_old_host: &warn_of_old_host,
+            connector: &connector,
+            on_old_host: &|host, lacks| old_hosts.add(host, lacks),
             hosts: &hosts,
-            trusted: trusted(&hosts, given.trust, paths),
-            options,
-            soft_classes: soft_classes && !classes.is_empty(),
+            trusted: trusted(&hosts, options.trust, paths),
+            options: agent_options,
+            soft_classes: has_policy_classes && !classes.is_empty(),
             classes,
-            preview: given.preview,
+            preview: options.preview,
             offers_revisions: is_dry && push.as_ref().is_some_and(|push| push.plan().is_some()),
             keeps_newer: is_staged && self.action.kind() != Kind::Push,
             list: &list,
@@ -145,8 +136,9 @@ impl<'a> Call<'a> {
             note: &|host, note| stderr_line(&format!("cfrun:{}: {note}", host.name)),
         };
 
+        // Set up the output. A dry run records nothing.
         let records = if is_dry { None } else { Some(self.records.as_path()) };
-        let printer = Printer::new(form, &hosts).show_private(given.show_private);
+        let printer = Printer::new(form, &hosts).show_private(options.show_private);
         let number = push.as_ref().and_then(Prepared::number).unwrap_or_default();
         let mut results = Results::new(&hosts, &missing, printer, records, number);
         let master = if is_dry {
@@ -155,65 +147,79 @@ impl<'a> Call<'a> {
             self.master.map(|(master, _)| master)
         };
         results.archive = master.map(Archive::of_master);
-
-        if is_staged && let Some((master, push)) = master.zip(push.as_ref()) {
+        if is_staged
+            && let Some(master) = master
+            && let Some(push) = &push
+        {
             let revisions = Revisions::new(master, &hosts, push, matches!(self.action, Action::Rollback { .. }));
             // A rollout asks the hosts themselves.
             if self.pace == Pace::AtOnce {
                 revisions::warn_of_old_hosts(&hosts, &revisions.old_hosts(), false);
             }
             results.revisions = Some(revisions);
-            results.has_closing_line = is_readable || self.pace == Pace::Batches;
+            results.has_closing_line = shows_changes || self.pace == Pace::Batches;
         }
 
         self.audit.start(&host_names(&hosts), push.as_ref());
         if !is_dry {
-            let staged = master.filter(|_| results.revisions.is_some());
-            interrupt::watch(staged, &hosts, results.finished(), self.audit.clone());
+            let staged_master = if results.revisions.is_some() { master } else { None };
+            interrupt::watch(staged_master, &hosts, results.finished(), self.audit.clone());
         }
 
         let exit = self.call(&run, results, push.as_mut());
-        let old_hosts = old_hosts.into_inner().unwrap_or_default();
-        if let Some(tree) = tree.as_ref()
-            && !old_hosts.is_empty()
-        {
-            policy_check::warn_of_old_hosts(tree, &old_hosts);
-        }
+        old_hosts.warn();
         exit
     }
 
+    /// Reads the file of hosts, and checks that this user may call them. Returns its path and its hosts.
+    fn read_hosts(&self) -> Result<(PathBuf, CfrunHosts), Fail> {
+        let file = hosts_file(self.options.file.as_ref(), &self.paths)?;
+        let mut list = CfrunHosts::read(&file).map_err(|error| Fail::new(Exit::Policy, error))?;
+        check_permission(&list)?;
+        if self.options.file.is_none() {
+            own_host::add(&mut list, &self.paths);
+        }
+        Ok((file, list))
+    }
+
     /// How the output is shown. Adds the options of the agents that this needs.
-    fn form(&self, options: &mut Vec<BString>, output_dir: Option<PathBuf>, is_readable: bool) -> Form {
-        let given = &self.given;
-        let has_json = options.iter().any(|option| option == "--json");
+    fn form(&self, agent_options: &mut Vec<BString>, output_dir: Option<PathBuf>, shows_changes: bool) -> Form {
+        let options = &self.options;
+        let has_json = agent_options.iter().any(|option| option == "--json");
         let form = match output_dir {
             Some(dir) => Form::Files(dir),
-            None if given.json || has_json => Form::Json,
-            None if given.silent => Form::Bare,
-            None if given.preview => Form::Preview,
-            None if is_readable => Form::Changes,
+            None if options.json || has_json => Form::Json,
+            None if options.silent => Form::Bare,
+            None if options.preview => Form::Preview,
+            None if shows_changes => Form::Changes,
             None => Form::Text,
         };
 
-        options.extend(given.preview.then(|| "--dry-run".into()));
-        options.extend((given.preview || form == Form::Changes).then(|| "--diff".into()));
-        let needs_events = given.json || matches!(form, Form::Preview | Form::Changes);
-        options.extend((needs_events && !has_json).then(|| "--json".into()));
+        if options.preview {
+            agent_options.push("--dry-run".into());
+        }
+        if options.preview || form == Form::Changes {
+            agent_options.push("--diff".into());
+        }
+        let needs_events = options.json || matches!(form, Form::Preview | Form::Changes);
+        if needs_events && !has_json {
+            agent_options.push("--json".into());
+        }
         form
     }
 
-    /// `None`: there is nothing to retry.
+    /// Selects the hosts to call. Returns `None` if `--retry` finds no host that has failed.
     fn select<'l>(
         &self,
         list: &'l CfrunHosts,
         file: &Path,
         inputs: Option<&Path>,
     ) -> Result<Option<Selection<'l>>, Fail> {
-        let mut selection = select::select(&self.given.hosts, list, file, &self.paths, inputs)?;
+        let mut selection = select::select(&self.options.hosts, list, file, &self.paths, inputs)?;
         if self.pace != Pace::Preview {
             let _ = attempts::import(&self.paths.state(), &self.records);
         }
-        if self.given.retry {
+        if self.options.retry {
             let last = attempts::read(&self.records)
                 .map_err(|error| Fail::new(Exit::Failed, "cannot read the results of the last calls").because(error))?;
             let has_failed = |host: &&CfrunHost| {
@@ -227,7 +233,7 @@ impl<'a> Call<'a> {
             }
         }
 
-        if !self.given.trust && self.given.file.is_none() {
+        if !self.options.trust && self.options.file.is_none() {
             refuse_on_client(&selection.hosts, &self.paths)?;
         }
         Ok(Some(selection))
@@ -237,21 +243,17 @@ impl<'a> Call<'a> {
     fn usual_hosts(&self, called: &[&str]) -> Result<CfrunHosts, Fail> {
         let mut usual = CfrunHosts::read(&self.paths.cfrun_hosts()).map_err(|e| Fail::new(Exit::Policy, e))?;
         own_host::add(&mut usual, &self.paths);
-        let is_unknown = |name: &&&str| !usual.hosts.iter().any(|known| same_host(&known.name, name));
-        match called
-            .iter()
-            .filter(|_| self.action.kind() != Kind::Rerun)
-            .find(is_unknown)
+        let is_listed = |name: &str| usual.hosts.iter().any(|known| same_host(&known.name, name));
+        if self.action.kind() != Kind::Rerun
+            && let Some(name) = called.iter().find(|name| !is_listed(name))
         {
-            Some(name) => {
-                let text = format!("{name} is not in cfrun.hosts, so it cannot be assigned its own revision");
-                Err(Fail::usage(text).hint("add it there, or call it with --no-freeze"))
-            }
-            None => Ok(usual),
+            let text = format!("{name} is not in cfrun.hosts, so it cannot be assigned its own revision");
+            return Err(Fail::usage(text).hint("add it there, or call it with --no-freeze"));
         }
+        Ok(usual)
     }
 
-    /// `None` on a machine that is not a master, or cannot write its records.
+    /// Checks the site and prepares the push. Returns `None` on a machine that is not a master, or cannot write its records.
     fn prepare(
         &self,
         staging: Option<Staging<'a>>,
@@ -260,53 +262,58 @@ impl<'a> Call<'a> {
         hosts: &[&CfrunHost],
         is_for_all: bool,
     ) -> Result<Option<Prepared<'a>>, Fail> {
-        let given = &self.given;
+        let options = &self.options;
         let names = host_names(hosts);
-        let Some((master, source)) = self.master.zip(source) else {
+        let (Some(master), Some(source)) = (self.master, source) else {
             if matches!(self.action, Action::Rollback { .. }) {
                 role::master(&self.paths)?;
                 return Err(Fail::new(Exit::Failed, "cannot lock the master's records"));
             }
-            return operator::check_policy(&self.paths, None, given, &names, Purpose::Check).map(|_| None);
+            operator::check_policy(&self.paths, None, options, &names, Purpose::Check)?;
+            return Ok(None);
         };
 
-        let usual = (given.file.is_some() && staging.is_some())
-            .then(|| self.usual_hosts(&names))
-            .transpose()?;
+        let usual = if options.file.is_some() && staging.is_some() {
+            Some(self.usual_hosts(&names)?)
+        } else {
+            None
+        };
         let managed: Vec<&CfrunHost> = usual.as_ref().unwrap_or(list).hosts.iter().collect();
-        let clients = |hosts: &[&CfrunHost]| hosts.iter().filter(|host| host.own_address.is_none()).count();
+        let count_clients = |hosts: &[&CfrunHost]| hosts.iter().filter(|host| host.own_address.is_none()).count();
         let request = Request {
             kind: self.action.kind(),
             hosts: &names,
             managed: &host_names(&managed),
             is_for_all,
             pace: self.pace,
-            is_partial: !is_for_all && (given.file.is_some() || clients(hosts) != clients(&managed)),
+            is_partial: !is_for_all && (options.file.is_some() || count_clients(hosts) != count_clients(&managed)),
         };
-        let mut terminal = Terminal::new(&self.paths, given, &request);
+        let mut terminal = Terminal::new(&self.paths, options, &request);
         let prepared = Prepared::new(master, staging, source, &request, &mut terminal);
         self.is_unrecorded.set(terminal.is_unrecorded);
         prepared.map(Some).map_err(|error| terminal.failure(error))
     }
 
+    /// Starts the agents, at once or in batches. Then it records and prints how the call has ended.
     fn call(&self, run: &Run<'_>, mut results: Results<'_>, mut push: Option<&mut Prepared<'_>>) -> Result<Exit, Fail> {
-        let given = &self.given;
+        let options = &self.options;
         let mut clients: Vec<&CfrunHost> = run.list.hosts.iter().collect();
         if self.pace == Pace::Batches
-            && let Some(own) = own_host::position(&clients)
+            && let Some(master_index) = own_host::position(&clients)
         {
-            clients.remove(own);
+            clients.remove(master_index);
         }
-
         let clients = run.of_others(&clients);
-        let batches = given.batch.clone().map(|sizes| Batches {
+        let batches = options.batch.clone().map(|sizes| Batches {
             sizes,
-            confirm_timeout: Duration::from_secs(given.confirm_timeout),
-            wait: Duration::from_secs(given.batch_wait.unwrap_or_default()),
-            accepts_outage: given.allow_stopped,
+            confirm_timeout: Duration::from_secs(options.confirm_timeout),
+            wait: Duration::from_secs(options.batch_wait.unwrap_or_default()),
+            accepts_outage: options.allow_stopped,
             master: own_host::position(run.hosts),
             clients: &clients,
         });
+
+        // `Ok(None)` means that the call was completed; `Ok(Some(_))` and an error mean that a rollout was stopped.
         let ended = match &mut push {
             Some(push) => push.call(run, batches.as_ref(), &mut |event| results.observe(event)),
             None => {
@@ -317,8 +324,8 @@ impl<'a> Call<'a> {
                 Ok(None)
             }
         };
-
         results.flush();
+
         let is_stopped = !matches!(ended, Ok(None));
         let prefix = if is_stopped { "rollout stopped after " } else { "" };
         self.audit.log(format_args!(
@@ -330,7 +337,7 @@ impl<'a> Call<'a> {
         let has_failures = results.has_failures();
         if let Some(push) = push {
             let mut concluded = push.conclude(&format!("{prefix}{}", results.summary()), is_stopped, has_failures);
-            if given.retry && !has_failures && self.pace != Pace::Preview {
+            if options.retry && !has_failures && self.pace != Pace::Preview {
                 concluded = concluded.and_then(|()| push.end_rollback());
             }
             if let Err(error) = concluded {
@@ -342,22 +349,62 @@ impl<'a> Call<'a> {
 
         results.has_closing_line &= ended.is_ok();
         results.has_skipped &= ended.is_ok();
-        let mut exit = results.conclude(given, ended.as_ref().ok().and_then(Option::as_ref));
-        if given.exit_status && self.is_unrecorded.get() && self.pace != Pace::Preview {
+        let mut exit = results.conclude(options, ended.as_ref().ok().and_then(Option::as_ref));
+        if options.exit_status && self.is_unrecorded.get() && self.pace != Pace::Preview {
             exit = Exit::Failed;
         }
 
-        ended.map(|_| exit).map_err(|error| {
-            let fail = Fail::new(Exit::Failed, "rollout stopped").because(&error);
-            match error {
-                RolloutError::LastInService(_) | RolloutError::UnknownDrain(..) => fail
-                    .hint(
-                        "'cfagent --health' shows the state of a host; bring another one back, and repeat the command",
-                    )
-                    .hint("to accept the outage, add --allow-stopped"),
-                _ => fail,
-            }
-        })
+        ended.map_err(rollout_failed)?;
+        Ok(exit)
+    }
+}
+
+/// The hosts that turn out to have a dsau that is too old for the policy. The threads of the calls share this.
+struct OldHosts<'a> {
+    paths: &'a Paths,
+    /// The site that is pushed; `None` unless this machine is a master.
+    tree: Option<&'a Path>,
+    /// The place of the first rule that an agent without services refuses. It is looked up when it is first needed.
+    unsupported_rule: OnceLock<Option<String>>,
+    unreported: Mutex<Vec<(String, Lacks)>>,
+}
+
+impl OldHosts<'_> {
+    /// Warns at once if the host will refuse the policy. Otherwise the host is left to [`OldHosts::warn`].
+    fn add(&self, host: &CfrunHost, lacks: Lacks) {
+        let find = || policy_check::rule_for_new_agents(self.paths, self.tree?);
+        if lacks == Lacks::Services
+            && let Some(rule) = self.unsupported_rule.get_or_init(find)
+        {
+            stderr_line(&format!(
+                "cfrun: warning: dsau on {} is too old for the rule at {rule}, and will refuse this policy",
+                host.name
+            ));
+            stderr_line(
+                "  hint: upgrade it, or move the rule to a file that is imported under the class dsau_services",
+            );
+        } else if let Ok(mut hosts) = self.unreported.lock() {
+            hosts.push((host.name.clone(), lacks));
+        }
+    }
+
+    fn warn(self) {
+        let hosts = self.unreported.into_inner().unwrap_or_default();
+        if let Some(tree) = self.tree
+            && !hosts.is_empty()
+        {
+            policy_check::warn_of_old_hosts(tree, &hosts);
+        }
+    }
+}
+
+fn rollout_failed(error: RolloutError) -> Fail {
+    let fail = Fail::new(Exit::Failed, "rollout stopped").because(&error);
+    match error {
+        RolloutError::LastInService(_) | RolloutError::UnknownDrain(..) => fail
+            .hint("'cfagent --health' shows the state of a host; bring another one back, and repeat the command")
+            .hint("to accept the outage, add --allow-stopped"),
+        _ => fail,
     }
 }
 

@@ -51,16 +51,16 @@ pub(super) fn run(dir: &Path, options: &super::Options) -> Result<Exit, Fail> {
     }
 
     let mut problems = site.findings(Purpose::Check);
-    problems.retain(|one| options.verbose || options.debug || one.finding.severity != Severity::Note);
+    problems.retain(|problem| options.verbose || options.debug || problem.finding.severity != Severity::Note);
     if options.json {
         site::print_json(problems.iter().map(site::json))?;
     } else {
         site::print(&problems);
     }
     site::conclude(&problems, dir, Exit::Failed)?;
+
     if let Some(output) = &options.output_dir {
-        let written = write_files(&site, &hosts, output);
-        written
+        write_files(&site, &hosts, output)
             .map_err(|error| Fail::new(Exit::Failed, format!("cannot write to {}", output.display())).because(error))?;
     }
     stderr_line(&format!("cfrun: no errors for {}", counted(count, "host")));
@@ -71,9 +71,10 @@ pub(super) fn run(dir: &Path, options: &super::Options) -> Result<Exit, Fail> {
 fn find(name: &str, listed: &[String]) -> Result<String, Fail> {
     find_listed(name, listed).cloned().ok_or_else(|| {
         let fail = Fail::usage(format!("{name} is not the name of one host in cfrun.hosts"));
-        did_you_mean(name.as_bytes(), listed.iter().map(String::as_str))
-            .into_iter()
-            .fold(fail, Fail::hint)
+        match did_you_mean(name.as_bytes(), listed.iter().map(String::as_str)) {
+            Some(hint) => fail.hint(hint),
+            None => fail,
+        }
     })
 }
 
@@ -107,8 +108,8 @@ fn explain(site: &Site, name: &str, hosts: &[String]) -> Result<Exit, Fail> {
             } else {
                 format!("{path} = ")
             };
-            let line = out.line(harmless(format!("{host}{path}{text}   {source}").as_bytes()));
-            line.map_err(|error| Fail::new(Exit::Failed, "cannot write").because(error))?;
+            out.line(harmless(format!("{host}{path}{text}   {source}").as_bytes()))
+                .map_err(|error| Fail::new(Exit::Failed, "cannot write").because(error))?;
             is_found = true;
         }
     }

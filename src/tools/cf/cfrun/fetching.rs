@@ -11,7 +11,7 @@ use dsau_policy::download::{Download, Transport};
 
 const FIRST_REPORT: Duration = Duration::from_secs(2);
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
-/// In bytes.
+/// Fewer bytes than this are taken for an empty git repository, which has not received anything yet.
 const EMPTY_REPOSITORY: u64 = 4096;
 
 pub struct Fetching {
@@ -34,9 +34,9 @@ impl Fetching {
     }
 
     pub fn report(&mut self, progress: Progress) {
-        if Instant::now() < self.next_report
-            || self.may_ask && matches!(progress, Progress::Received(..EMPTY_REPOSITORY))
-        {
+        // A report must not disturb the prompt for a password.
+        let may_be_asking = self.may_ask && matches!(progress, Progress::Received(..EMPTY_REPOSITORY));
+        if Instant::now() < self.next_report || may_be_asking {
             return;
         }
         self.next_report = Instant::now() + REPORT_INTERVAL;
@@ -49,9 +49,9 @@ impl Fetching {
 }
 
 pub fn failed(error: &PolicyError) -> Fail {
-    error
-        .hint
-        .iter()
-        .cloned()
-        .fold(Fail::new(Exit::Failed, error), Fail::hint)
+    let fail = Fail::new(Exit::Failed, error);
+    match &error.hint {
+        Some(hint) => fail.hint(hint.clone()),
+        None => fail,
+    }
 }

@@ -61,9 +61,10 @@ pub fn answer(options: &HistoryOptions, json: bool, show_private: bool, paths: &
     Some(show(subject.as_deref(), json, show_private, paths))
 }
 
+/// Lists all pushes, shows the diff of one, or lists those that have changed a path, depending on `subject`.
 fn show(subject: Option<&OsStr>, json: bool, show_private: bool, paths: &Paths) -> Result<Exit, Fail> {
     let log = open(paths)?;
-    // With a path: whether the push has certainly changed it.
+    // `is_certain` is given only for a path, and tells whether the push has certainly changed it.
     let line = |push: &Push, is_certain: Option<bool>| {
         let text = if json {
             as_json(push, is_certain)
@@ -72,16 +73,17 @@ fn show(subject: Option<&OsStr>, json: bool, show_private: bool, paths: &Paths) 
         };
         BString::from(text)
     };
-    let lines: Vec<BString> = match subject.map(|word| (word, word.to_str().and_then(|word| word.parse().ok()))) {
-        None => {
+    let number: Option<u64> = subject.and_then(|word| word.to_str()?.parse().ok());
+    let lines: Vec<BString> = match (subject, number) {
+        (None, _) => {
             let pushes = log.pushes().map_err(cannot("cannot read the push history"))?;
             pushes.iter().map(|push| line(push, None)).collect()
         }
-        Some((_, Some(0))) => return Err(Fail::usage("pushes are counted from 1")),
-        Some((_, Some(number))) => log
+        (_, Some(0)) => return Err(Fail::usage("pushes are counted from 1")),
+        (_, Some(number)) => log
             .diff(number, show_private)
             .map_err(cannot(&format!("cannot show push {number}")))?,
-        Some((path, None)) => {
+        (Some(path), None) => {
             let path = Path::new(path);
             let in_site = path.strip_prefix(paths.master()).unwrap_or(path);
             let changes = log.pushes_of(in_site).map_err(cannot("cannot read the push history"))?;
@@ -141,6 +143,7 @@ fn as_text(push: &Push, is_certain: Option<bool>) -> String {
         .map(|(letter, path)| format!("{letter} {path}"))
         .collect();
     let more = push.changes.len() + push.left_out - named.len();
+    // `tree` is the number of the revision, or 0.
     let mut what = if push.tree == 0 {
         "changes not recorded".to_string()
     } else if named.is_empty() {
@@ -167,16 +170,16 @@ fn as_text(push: &Push, is_certain: Option<bool>) -> String {
     for step in push.moves.iter().flatten() {
         hosts.entry(step.to).or_default().push(&step.hosts);
     }
-
     // The moves are recorded before any host is called.
     let relation = if push.stopped { "meant for" } else { "on" };
     let hosts: String = hosts
         .iter()
         .map(|(to, hosts)| format!("; revision {to} {relation} {}", union(hosts)))
         .collect();
-    let outcome = match format!(" {}", push.outcome).replace(" 1 hosts:", " 1 host:") {
-        _ if push.outcome == Outcome::Unfinished => " interrupted".into(),
-        outcome => outcome,
+    let outcome = if push.outcome == Outcome::Unfinished {
+        " interrupted".into()
+    } else {
+        format!(" {}", push.outcome).replace(" 1 hosts:", " 1 host:")
     };
     format!("{:>4}  {at}  {}  {what};{outcome}{hosts}", push.number, push.user)
 }

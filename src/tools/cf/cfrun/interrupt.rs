@@ -13,7 +13,9 @@ use dsau_base::hosts::CfrunHost;
 use dsau_master::Master;
 use dsau_master::staging::Targets;
 
-/// `finished` tells for each host whether it has run with its current target. A signal that is ignored, as under nohup(1), stays so.
+/// Starts a thread that waits for a signal. A signal that is ignored, as under nohup(1), stays ignored.
+///
+/// `finished` tells for each host whether it has run with its *target*, the revision that the master has assigned to it.
 pub fn watch(master: Option<&Master>, hosts: &[&CfrunHost], finished: Arc<[AtomicBool]>, audit: Audit) {
     let signals = [SIGINT, SIGTERM, SIGHUP]
         .into_iter()
@@ -44,7 +46,7 @@ fn is_ignored(signal: i32) -> bool {
     let mask = status
         .lines()
         .find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
-    mask.is_some_and(|mask| mask >> (signal - 1) & 1 == 1)
+    mask.is_some_and(|mask| (mask >> (signal - 1)) & 1 == 1)
 }
 
 fn describe(targets: &Targets, names: &[String], finished: &[AtomicBool]) {

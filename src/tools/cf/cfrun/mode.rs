@@ -1,4 +1,6 @@
 //! What a call does, and how. Both are decided here from the options.
+//!
+//! With *staging*, a master freezes its site as a revision before a push. A *rerun* starts the agents without pushing anything new.
 
 use bstr::{BString, ByteSlice};
 
@@ -65,11 +67,17 @@ pub fn pace(options: &Options, agent_options: &[BString]) -> Pace {
 
 /// Whether an option of the agent makes a dry run.
 fn is_dry_run(option: &BString) -> bool {
-    let long = [&b"--dry-run"[..], b"--recon", b"--just-print"];
-    let short = option.strip_prefix(b"-").filter(|rest| !rest.starts_with(b"-"));
-    // The value of an option such as `-D` is not a cluster of options.
-    let cluster = short.map(|rest| &rest[..rest.find_byteset("DjNoQZf").unwrap_or(rest.len())]);
-    long.contains(&option.as_slice()) || cluster.is_some_and(|cluster| cluster.contains(&b'n'))
+    if matches!(option.as_slice(), b"--dry-run" | b"--recon" | b"--just-print") {
+        return true;
+    }
+    match option.strip_prefix(b"-") {
+        Some(letters) if !letters.starts_with(b"-") => {
+            // These options take a value, so the letters after one of them are not options.
+            let end = letters.find_byteset("DjNoQZf").unwrap_or(letters.len());
+            letters[..end].contains(&b'n')
+        }
+        _ => false,
+    }
 }
 
 #[cfg(test)]

@@ -1,4 +1,7 @@
 //! The messages and questions of a push, before it calls any host.
+//!
+//! The crate `dsau_master` prepares a push, and turns to an [`Operator`] to check the site, to print a [`Notice`] and to confirm a
+//! [`Doubt`], which is a reason to refuse the push unless the administrator agrees. [`Terminal`] is that operator for cfrun.
 
 use std::collections::{BTreeSet, HashSet};
 use std::io::{self, IsTerminal};
@@ -9,7 +12,7 @@ use bstr::{BStr, BString, ByteSlice};
 use super::fetching::{self, Fetching};
 use super::select::warn_of_departure;
 use super::{Options, ask_yes_no};
-use crate::tools::cf::host_list::folded;
+use crate::tools::cf::host_list::{folded, folded_strings};
 use crate::tools::cf::policy_check::{self, Checked};
 use crate::tools::cf::site;
 use dsau_base::diag::{Exit, Fail, harmless, stderr_line};
@@ -36,6 +39,7 @@ pub struct Terminal<'a> {
     request: &'a Request<'a>,
     /// Why the policy cannot be pushed.
     refusal: Option<Fail>,
+    /// The site, if it has passed its check in this call.
     checked: Option<Checked>,
     /// The directory of a site that needed no new check.
     unread_site: Option<PathBuf>,
@@ -57,7 +61,8 @@ pub fn check_policy(
     policy_check::check(paths, source, hosts, purpose, options.json).map_err(|fail| fail.hint(NO_CHECK))
 }
 
-/// Returns whether the error is a failure: a user who may not write the records can still call hosts.
+/// Prints why a push is not recorded, and returns whether that is a failure. A user who may not write the records gets no
+/// message, and can still call hosts.
 pub fn report_unrecorded(error: &io::Error) -> bool {
     let is_failure = error.kind() != io::ErrorKind::PermissionDenied;
     if is_failure {
@@ -66,6 +71,7 @@ pub fn report_unrecorded(error: &io::Error) -> bool {
     is_failure
 }
 
+/// The message for a push that could not be prepared, with a hint what to do.
 pub fn failed(error: PushError) -> Fail {
     let hint = match &error {
         PushError::Staging(StagingError::Conflict(conflict)) => {
@@ -76,17 +82,17 @@ pub fn failed(error: PushError) -> Fail {
             return fail.hint("nothing was pushed; 'cfshow --directories' lists all directories");
         }
         PushError::Staging(StagingError::Secret { hosts, .. }) if !hosts.is_empty() => {
-            let hosts = folded(&Vec::from_iter(hosts.iter().map(String::as_str)));
+            let hosts = folded_strings(hosts);
             return Fail::new(Exit::Failed, format!("{error} (for {hosts})"))
                 .hint("nothing was pushed; encrypt it with 'age -R recipients'");
         }
         PushError::OldAgents(hosts) | PushError::OldNodes(hosts) => {
-            let hosts = folded(&Vec::from_iter(hosts.iter().map(String::as_str)));
+            let hosts = folded_strings(hosts);
             return Fail::new(Exit::Failed, format!("{error}: {hosts}"))
                 .hint("nothing was pushed; upgrade dsau there, and have them report with 'cfrun --no-freeze'");
         }
         PushError::CannotDrain(hosts) => {
-            let hosts = folded(&Vec::from_iter(hosts.iter().map(String::as_str)));
+            let hosts = folded_strings(hosts);
             return Fail::new(Exit::Failed, format!("{error}: {hosts}"))
                 .hint("nothing was pushed; upgrade dsau there, or move the rule to a file that they do not import");
         }
@@ -152,12 +158,12 @@ fn remedy(refusal: &CheckoutError) -> String {
     }
 }
 
-fn print_some(indent: &str, lines: &[BString], most: usize) {
-    for line in lines.iter().take(most) {
+fn print_some(indent: &str, lines: &[BString], limit: usize) {
+    for line in lines.iter().take(limit) {
         stderr_line(&format!("{indent}{}", harmless(line).as_bstr()));
     }
-    if lines.len() > most {
-        stderr_line(&format!("  and {} more", lines.len() - most));
+    if lines.len() > limit {
+        stderr_line(&format!("  and {} more", lines.len() - limit));
     }
 }
 
@@ -175,11 +181,12 @@ impl<'a> Terminal<'a> {
         }
     }
 
+    /// As [`failed`], but with the reason that the check of the policy has found.
     pub fn failure(&mut self, error: PushError) -> Fail {
-        self.refusal
-            .take()
-            .filter(|_| matches!(error, PushError::Policy))
-            .unwrap_or_else(|| failed(error))
+        match (self.refusal.take(), &error) {
+            (Some(refusal), PushError::Policy) => refusal,
+            _ => failed(error),
+        }
     }
 
     /// Whether the checkout of `--from` lists other hosts than the master.
@@ -228,21 +235,28 @@ impl<'a> Terminal<'a> {
 
 impl Operator for Terminal<'_> {
     fn check_policy(&mut self, dir: &Path, name: &str, replaced: Option<&Replaced<'_>>) -> bool {
-        let visit = |look: &mut Visitor<'_>| replaced.into_iter().for_each(|replaced| replaced.visit(look));
-        let purpose = replaced.map_or(Purpose::Rollback, |replaced| {
-            Purpose::Push(Former {
+        let visit = |visitor: &mut Visitor<'_>| {
+            if let Some(replaced) = replaced {
+                replaced.visit(visitor);
+            }
+        };
+        let purpose = match replaced {
+            Some(replaced) => Purpose::Push(Former {
                 values: &replaced.values,
                 removed: &replaced.removed,
                 visit: &visit,
-            })
-        });
-        (self.checked, self.refusal) = match check_policy(
+            }),
+            None => Purpose::Rollback,
+        };
+
+        let result = check_policy(
             self.paths,
             Some((dir, name)),
             self.options,
             self.request.managed,
             purpose,
-        ) {
+        );
+        (self.checked, self.refusal) = match result {
             Ok(checked) => (checked, None),
             Err(fail) if self.has_other_hosts() => {
                 let hint = "the master's cfrun.hosts counts, and that of the checkout differs: add a host with csync_wizard before \
@@ -270,17 +284,22 @@ impl Operator for Terminal<'_> {
 
     fn stay_private(&mut self, paths: &[BString]) -> Vec<BString> {
         let hosts = || self.request.managed.iter().map(ToString::to_string).collect();
-        let read = self.unread_site.as_ref().and_then(|dir| site::read(dir, hosts()).ok());
+        let read_site = self.unread_site.as_ref().and_then(|dir| site::read(dir, hosts()).ok());
         let wanted: HashSet<&BStr> = paths.iter().map(|path| path.as_bstr()).collect();
         let reports = Master::find(self.paths)
             .ok()
             .and_then(|master| NewestReports::read(&master).ok());
+        // Versions 0.2 and 0.3 do not know the values of a site. A host without a report counts as new enough.
         let knows_values = |host: &str| {
             let version = reports.as_ref().and_then(|reports| Some(reports.of(host)?.version));
             !version.is_some_and(|version| version.starts_with("0.2.") || version.starts_with("0.3."))
         };
 
-        let site = self.checked.as_ref().map(|checked| &checked.site).or(read.as_ref());
+        let site = self
+            .checked
+            .as_ref()
+            .map(|checked| &checked.site)
+            .or(read_site.as_ref());
         site.into_iter()
             .flat_map(|site| site.readable(&|path| wanted.contains(path), &knows_values))
             .filter(|(_, is_readable)| !is_readable)
@@ -308,7 +327,7 @@ impl Operator for Terminal<'_> {
             Doubt::Readable(_) => self.options.allow_readable,
             Doubt::EndsStrict => self.options.allow_non_strict,
         };
-        is_allowed || io::stdin().is_terminal() && ask_yes_no(&format!("cfrun: {doubt}. Continue? (yes/no)"))
+        is_allowed || (io::stdin().is_terminal() && ask_yes_no(&format!("cfrun: {doubt}. Continue? (yes/no)")))
     }
 
     fn tell(&mut self, notice: Notice<'_>) {
@@ -338,8 +357,9 @@ impl Operator for Terminal<'_> {
             Notice::Incomplete(gaps) => {
                 let summary = Gap::summary(gaps);
                 stderr_line(&format!("cfrun: warning: the working tree is incomplete: {summary}"));
-                gaps.first()
-                    .inspect(|gap| stderr_line(&format!("  hint: {}", gap.hint())));
+                if let Some(gap) = gaps.first() {
+                    stderr_line(&format!("  hint: {}", gap.hint()));
+                }
             }
             Notice::Trouble(error) => stderr_line(&format!("cfrun: {error}")),
             Notice::RollingBack(moves) => self.print_moves(moves),
@@ -364,7 +384,7 @@ impl Operator for Terminal<'_> {
             }
             Notice::Regrouped(groups) => {
                 for (group, hosts) in groups {
-                    let hosts = folded(&Vec::from_iter(hosts.iter().map(String::as_str)));
+                    let hosts = folded_strings(hosts);
                     stderr_line(&format!(
                         "cfrun: warning: the withdrawn revision has also moved {hosts} into or out of the group {group}"
                     ));
@@ -373,18 +393,18 @@ impl Operator for Terminal<'_> {
             }
             Notice::Repeated(further) => {
                 stderr_line("cfrun: completing the last rollback");
-                further.inspect(|push| {
+                if let Some(push) = further {
                     stderr_line(&format!(
                         "  hint: to go further back, name push {push} after --rollback"
-                    ))
-                });
+                    ));
+                }
             }
             Notice::AfterRefusal => {
                 stderr_line("cfrun: warning: the last push was refused, so this rollback withdraws the one before it");
             }
             Notice::RollbackSpreads(revision, hosts) => stderr_line(&format!(
                 "cfrun: warning: this push takes the change of revision {revision} from {}; it was rolled back only on other hosts",
-                folded(&Vec::from_iter(hosts.iter().map(String::as_str)))
+                folded_strings(hosts)
             )),
             Notice::LacksCommit {
                 revision,
@@ -408,11 +428,17 @@ impl Operator for Terminal<'_> {
                 stderr_line("  hint: --batch keeps half of the hosts of a service in service");
             }
             Notice::Fetching(download) => self.fetching = Some(Fetching::begin(download)),
-            Notice::Fetched(progress) => self.fetching.iter_mut().for_each(|fetching| fetching.report(progress)),
+            Notice::Fetched(progress) => {
+                if let Some(fetching) = &mut self.fetching {
+                    fetching.report(progress);
+                }
+            }
             Notice::NewHosts(hosts) => stderr_line(&format!("cfrun: warning: {hosts}")),
-            Notice::Departed(departures) => departures
-                .iter()
-                .for_each(|(group, hosts)| warn_of_departure(group, hosts)),
+            Notice::Departed(departures) => {
+                for (group, hosts) in departures.iter() {
+                    warn_of_departure(group, hosts);
+                }
+            }
             Notice::Pushing(revision, commit) => {
                 let whom = if self.request.is_for_all {
                     "all hosts".into()
@@ -422,7 +448,7 @@ impl Operator for Terminal<'_> {
                 let commit = if commit.is_empty() {
                     String::new()
                 } else {
-                    format!(" [{}]", commit)
+                    format!(" [{commit}]")
                 };
                 stderr_line(&format!("cfrun: pushing revision {revision} to {whom}{commit}"));
             }

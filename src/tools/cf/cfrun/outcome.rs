@@ -1,4 +1,6 @@
 //! The result of a push: hosts by outcome, and failed promises with their reasons, each listed once with its hosts.
+//!
+//! A *promise* is one rule of the policy, which a run keeps or fails to keep. A host's `number` is its index in the list of called hosts.
 
 use std::collections::BTreeMap;
 
@@ -23,20 +25,23 @@ pub struct Outcome {
     not_concerned: usize,
     /// Hosts that a pause has kept from running, or would, by its description.
     pauses: BTreeMap<String, Vec<usize>>,
-    /// Their number, without those of a dry run.
+    /// The number of hosts that a pause has kept from running; a dry run counts none.
     paused: usize,
     /// Hosts that failed or could not be reached, or whose agent could not keep promises.
     pub failed: Vec<usize>,
+    /// The number of failed hosts, by kind of failure.
     kinds: BTreeMap<FailureKind, usize>,
     /// Why hosts failed, without their names.
     errors: Vec<(String, Vec<usize>)>,
-    /// The same with name and address.
-    texts: BTreeMap<usize, String>,
+    /// The whole error of each of these hosts, with its name and address.
+    full_errors: BTreeMap<usize, String>,
     /// The number of promises that could not be kept, and their descriptions.
     unkept: Vec<((u64, Vec<PromiseNote>), Vec<usize>)>,
+    /// The hosts by the ID of the policy that they have run.
     policies: BTreeMap<String, Vec<usize>>,
 }
 
+/// Adds a host to the group with this key, or starts that group.
 fn add<T: PartialEq>(groups: &mut Vec<(T, Vec<usize>)>, key: T, number: usize) {
     match groups.iter_mut().find(|(known, _)| *known == key) {
         Some((_, numbers)) => numbers.push(number),
@@ -63,8 +68,8 @@ impl Outcome {
         }
         if let Some((kind, text)) = &result.failure {
             *self.kinds.entry(*kind).or_default() += 1;
-            add(&mut self.errors, general(text, &host.name), number);
-            self.texts.insert(number, text.clone());
+            add(&mut self.errors, without_host(text, &host.name), number);
+            self.full_errors.insert(number, text.clone());
             self.failed.push(number);
             return false;
         }
@@ -99,7 +104,7 @@ impl Outcome {
         self.pauses.iter().map(line).collect()
     }
 
-    /// Counts a host as failed that was counted before.
+    /// Replaces the result of a host that was counted before by a failure, which a later check of a rollout has found.
     pub fn relapse(&mut self, number: usize, host: &CfrunHost, result: &CallResult) {
         if self.failed.contains(&number) {
             self.failed.retain(|failed| *failed != number);
@@ -120,7 +125,9 @@ impl Outcome {
         for (_, numbers) in &mut self.unkept {
             numbers.sort_unstable();
         }
-        self.policies.values_mut().for_each(|numbers| numbers.sort_unstable());
+        for numbers in self.policies.values_mut() {
+            numbers.sort_unstable();
+        }
         self.errors.sort_by_key(|(_, numbers)| numbers.first().copied());
         self.unkept.sort_by_key(|(_, numbers)| numbers.first().copied());
     }
@@ -153,9 +160,9 @@ impl Outcome {
             .unkept
             .iter()
             .flat_map(|(_, numbers)| numbers)
-            .filter(|number| !self.texts.contains_key(number))
+            .filter(|number| !self.full_errors.contains_key(number))
             .count();
-        let silent = self.texts.len() + total.saturating_sub(self.done + self.failed.len() + self.not_concerned);
+        let silent = self.full_errors.len() + total.saturating_sub(self.done + self.failed.len() + self.not_concerned);
         let mut text = format!("{} of {total} would change", self.changed);
         if failing > 0 {
             text += &format!(", {failing} could not keep every promise");
@@ -177,24 +184,24 @@ impl Outcome {
             }
             count => format!("{policy} on {count} hosts"),
         };
-        let texts: Vec<String> = all.iter().map(shown).collect();
-        (!texts.is_empty()).then(|| format!("policy {}", texts.join(", ")))
+        let parts: Vec<String> = all.iter().map(shown).collect();
+        (!parts.is_empty()).then(|| format!("policy {}", parts.join(", ")))
     }
 
     /// Every failure with its hosts, one line each; the reasons of promises are indented below them.
     pub fn failures(&self, hosts: &[&CfrunHost]) -> Vec<String> {
         let names = |numbers: &[usize]| names(hosts, numbers);
         let error = |(text, numbers): &(String, Vec<usize>)| match numbers.as_slice() {
-            [one] => format!("cfrun: {}", self.texts.get(one).unwrap_or(text)),
+            [one] => format!("cfrun: {}", self.full_errors.get(one).unwrap_or(text)),
             _ => format!("cfrun: {}", text.replace(ANY_HOST, &names(numbers))),
         };
         let mut lines: Vec<String> = self.errors.iter().map(error).collect();
         for ((failed, notes), numbers) in &self.unkept {
-            let described = if notes.is_empty() { "" } else { ":" };
+            let colon = if notes.is_empty() { "" } else { ":" };
             lines.push(match failed {
-                0 => format!("cfrun: {}{described}", names(numbers)),
+                0 => format!("cfrun: {}{colon}", names(numbers)),
                 _ => format!(
-                    "cfrun: {} could not keep {}{described}",
+                    "cfrun: {} could not keep {}{colon}",
                     names(numbers),
                     counted(failed, "promise")
                 ),
@@ -213,7 +220,7 @@ impl Outcome {
 const ANY_HOST: &str = "\u{0}";
 
 /// An error without the name of its host and without its address, which differ from host to host.
-fn general(text: &str, name: &str) -> String {
+fn without_host(text: &str, name: &str) -> String {
     let mut text = text.replace(name, ANY_HOST);
     // `cannot connect to HOST (10.0.0.1:5308): no answer in time`
     if let Some((start, rest)) = text.split_once(&format!("{ANY_HOST} ("))

@@ -33,7 +33,7 @@ const MAX_HELD: usize = 64 << 20;
 pub enum Form {
     /// With the names of the hosts around it.
     Text,
-    /// What would change, under the names of the hosts; nothing of hosts where nothing would.
+    /// What would change, under the names of the hosts. Hosts without changes are left out.
     Preview,
     /// The same for a real run, with what commands and alerts have printed.
     Changes,
@@ -47,7 +47,7 @@ pub enum Form {
 
 /// The line of cfservd before the output of an agent that got options.
 const ANNOUNCEMENT: &[u8] = b"cfservd Executing ";
-/// Stands for the name of a host in lines that are compared. No text has it.
+/// Replaces the name of a host in lines that are compared. It does not occur in text.
 const HOST_MARK: &[u8] = b"\0";
 
 /// Equal output of several hosts.
@@ -59,7 +59,7 @@ struct Group {
 }
 
 impl Group {
-    /// The lines, which name all hosts where that of one host names itself.
+    /// The lines to print. Where the output of each host has its own name, they have `names`, the names of the whole group.
     fn lines_of(self, names: &str) -> Vec<BString> {
         if self.numbers.len() == 1 || self.lines.is_empty() {
             return self.lines;
@@ -76,7 +76,9 @@ pub struct Printer<'a> {
     form: Form,
     hosts: &'a [&'a CfrunHost],
     out: Out,
+    /// Output that waits for equal output of other hosts.
     held: Vec<Group>,
+    /// The bytes in `held`.
     size: usize,
     preview: Preview,
     show_private: bool,
@@ -125,6 +127,7 @@ impl<'a> Printer<'a> {
                 match self.held.iter_mut().find(|group| group.text == text) {
                     Some(group) => group.numbers.push(number),
                     None => {
+                        // The group holds the output twice.
                         self.size += 2 * text.len();
                         self.held.push(Group {
                             text,
@@ -140,12 +143,12 @@ impl<'a> Printer<'a> {
                 Ok(())
             }
             Form::Bare => {
-                let text = block(&result.lines);
+                let text = harmless_text(&result.lines);
                 self.out.write_all(&text).and_then(|()| self.out.flush())
             }
             Form::Json => {
                 let mut text = Vec::new();
-                for object in objects(host, result) {
+                for object in json_objects(host, result) {
                     text.extend_from_slice(object.to_string().as_bytes());
                     text.push(b'\n');
                 }
@@ -162,7 +165,9 @@ impl<'a> Printer<'a> {
     pub fn finish(&mut self) -> io::Result<()> {
         let mut groups = std::mem::take(&mut self.held);
         self.size = 0;
-        groups.iter_mut().for_each(|group| group.numbers.sort_unstable());
+        for group in &mut groups {
+            group.numbers.sort_unstable();
+        }
         groups.sort_by_key(|group| group.numbers.first().copied());
         for group in groups {
             let first = group.numbers.first().copied().unwrap_or_default();
@@ -175,7 +180,7 @@ impl<'a> Printer<'a> {
     }
 }
 
-fn block(lines: &[BString]) -> Vec<u8> {
+fn harmless_text(lines: &[BString]) -> Vec<u8> {
     let mut text = Vec::new();
     for line in lines {
         text.extend(harmless(line));
@@ -191,14 +196,14 @@ fn framed(number: usize, name: &str, lines: &[BString]) -> Vec<u8> {
     let mut text = format!("cfrun({number}):         .......... [ Hailing {name} ] ..........\n\n").into_bytes();
     if !lines.is_empty() {
         text.extend_from_slice(format!("{rule}\n\n").as_bytes());
-        text.extend(block(lines));
+        text.extend(harmless_text(lines));
         text.extend_from_slice(format!("{rule}\n").as_bytes());
     }
     text
 }
 
 /// The events of the agent with the name of the host, its messages, and the result of the call.
-fn objects(host: &CfrunHost, result: &CallResult) -> Vec<Value> {
+fn json_objects(host: &CfrunHost, result: &CallResult) -> Vec<Value> {
     let mut all = Vec::new();
     for line in &result.lines {
         let event = serde_json::from_slice::<Value>(line).ok();
@@ -274,7 +279,7 @@ mod tests {
             .to_vec(),
             ..CallResult::default()
         };
-        let all = objects(&list.hosts[0], &result);
+        let all = json_objects(&list.hosts[0], &result);
         let events: Vec<&str> = all.iter().filter_map(|object| object["event"].as_str()).collect();
         assert_eq!(events, ["promise", "message", "result"]);
         assert!(all.iter().all(|object| object["host"] == "c1.x.y"));

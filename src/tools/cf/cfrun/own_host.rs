@@ -15,7 +15,9 @@ use dsau_wizard::names::{self, NameService, ResolvedHost, SystemNameService};
 /// Adds this machine to the list if csync_wizard has made it a master and it is not listed. On a site that was set up by hand,
 /// only listed hosts are called.
 pub fn add(list: &mut CfrunHosts, paths: &Paths) {
-    list.hosts.extend(unlisted_master(list, paths));
+    if let Some(master) = unlisted_master(list, paths) {
+        list.hosts.push(master);
+    }
 }
 
 fn unlisted_master(list: &CfrunHosts, paths: &Paths) -> Option<CfrunHost> {
@@ -25,30 +27,30 @@ fn unlisted_master(list: &CfrunHosts, paths: &Paths) -> Option<CfrunHost> {
     }
 
     let names = SystemNameService;
-    let mut own = names::find(&names, &names.own()?, true).ok()?;
-    if HostName::new(&own.name).domain().is_none() {
+    let mut this_host = names::find(&names, &names.own()?, true).ok()?;
+    if HostName::new(&this_host.name).domain().is_none() {
         // The agent remembers its name while DNS is down.
-        own.name = HostFacts::detect().full.to_ascii_lowercase();
+        this_host.name = HostFacts::detect().full.to_ascii_lowercase();
     }
 
     let machine = ThisMachine {
-        name: own.name.clone(),
+        name: this_host.name.clone(),
         addresses: names.interfaces(),
         has_own_key: Some(has_own_key),
     };
     let is_loopback = |host: &CfrunHost| host.name.parse().is_ok_and(|address: IpAddr| address.is_loopback());
-    if list
+    let is_listed = list
         .hosts
         .iter()
-        .any(|host| HostName::new(&host.name).is_this_machine(&machine) || is_loopback(host))
-    {
+        .any(|host| HostName::new(&host.name).is_this_machine(&machine) || is_loopback(host));
+    if is_listed {
         return None;
     }
 
     Some(CfrunHost {
-        own_address: Some(trusted_address(&own, paths)?),
-        written: own.name.clone(),
-        name: own.name,
+        own_address: Some(trusted_address(&this_host, paths)?),
+        written: this_host.name.clone(),
+        name: this_host.name,
         port: None,
         options: BString::default(),
         aliases: Vec::new(),
@@ -68,10 +70,10 @@ pub fn position(hosts: &[&CfrunHost]) -> Option<usize> {
     })
 }
 
-/// Where its own key is trusted.
-fn trusted_address(own: &ResolvedHost, paths: &Paths) -> Option<IpAddr> {
+/// The first address of this machine for which it has stored its own public key as trusted.
+fn trusted_address(this_host: &ResolvedHost, paths: &Paths) -> Option<IpAddr> {
     let store = KeyStore::at(paths.ppkeys());
     let key = store.load_local().ok()?.public();
     let is_trusted = |address: &&IpAddr| matches!(store.trusted("root", **address), Ok(Some(known)) if known == key);
-    own.addresses.iter().find(is_trusted).copied()
+    this_host.addresses.iter().find(is_trusted).copied()
 }

@@ -1,4 +1,6 @@
-//! `--pin`: writes the digest or commit of downloads into their files. Nothing else is kept.
+//! `--pin`: fetches downloads, and writes the digest or commit of each into its file. The fetched content is not kept.
+//!
+//! A *download* is a small file in the site that names a URL or a git repository. Its *pin* is the sha256 or commit that it must have.
 
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -15,7 +17,7 @@ use dsau_policy::PolicyError;
 use dsau_policy::download::{DOWNLOAD_SUFFIX, Download, MAX_DOWNLOAD_FILE, Transport};
 use dsau_transfer::fsx::{Kind, Select, WORK_FILES, scan};
 
-/// A download that fails does not stop the others.
+/// Pins these files, and the unpinned downloads in these directories. A download that fails does not stop the others.
 pub(super) fn run(paths: &[PathBuf]) -> Result<Exit, Fail> {
     let mut files = Vec::new();
     for path in paths {
@@ -42,9 +44,11 @@ pub(super) fn run(paths: &[PathBuf]) -> Result<Exit, Fail> {
     }
 
     let mut exit = Exit::Done;
-    for fail in files.iter().filter_map(|file| pin(file).err()) {
-        fail.report("cfrun");
-        exit = Exit::Failed;
+    for file in &files {
+        if let Err(fail) = pin(file) {
+            fail.report("cfrun");
+            exit = Exit::Failed;
+        }
     }
     Ok(exit)
 }
@@ -62,7 +66,7 @@ fn read(path: &Path) -> Result<(Download, Vec<u8>), Fail> {
     Ok((download, text))
 }
 
-/// Also those that have a mistake.
+/// The downloads below a directory that have no pin, including those that cannot be read or parsed.
 fn unpinned_below(dir: &Path) -> Result<Vec<PathBuf>, Fail> {
     let select = Select {
         recurse: u32::MAX,
@@ -74,7 +78,11 @@ fn unpinned_below(dir: &Path) -> Result<Vec<PathBuf>, Fail> {
     let entries = scan(&dir.join("."), &select, &mut |path, error| {
         unread = Some(cannot("read", &dir.join(path.to_path_lossy()))(error));
     });
-    let entries = unread.map_or(entries.map_err(cannot("read", dir)), Err)?;
+    if let Some(fail) = unread {
+        return Err(fail);
+    }
+    let entries = entries.map_err(cannot("read", dir))?;
+
     Ok(entries
         .iter()
         .filter(|entry| entry.kind == Kind::File && entry.path.ends_with(DOWNLOAD_SUFFIX.as_bytes()))
@@ -90,10 +98,12 @@ fn pin(path: &Path) -> Result<(), Fail> {
     let fetched = dsau_download::fetch(&download, None, &|_| true, &mut |progress| fetching.report(progress));
     let fetched =
         fetched.map_err(|error| failed(&PolicyError::new(&download.pos, error.message).with_hint(error.hint)))?;
+
     let line = format!("{key} = \"{}\"", fetched.pin);
     let old = download.pin().ok();
     if old.as_ref() != Some(&fetched.pin) {
-        if read(path)?.1 != text {
+        let (_, current_text) = read(path)?;
+        if current_text != text {
             return Err(
                 Fail::new(Exit::Failed, format!("{} was edited during the fetch", path.display()))
                     .hint("repeat the command"),
@@ -108,30 +118,24 @@ fn pin(path: &Path) -> Result<(), Fail> {
         dsau_base::log::notice(c"cfrun", &format!("pin by {}: {} has {line}", caller(), file.display()));
     }
 
-    let was = old.map(|old| {
-        if old == fetched.pin {
-            ", unchanged".into()
-        } else {
-            format!(", was {}", &old[..12])
-        }
-    });
+    let change = match old {
+        None => String::new(),
+        Some(old) if old == fetched.pin => ", unchanged".into(),
+        Some(old) => format!(", was {}", &old[..12]),
+    };
     let files = fetched
         .members
         .values()
         .filter(|member| **member != Member::Directory)
         .count();
-    stderr_line(&format!(
-        "  {line} ({}{})",
-        counted(files, "file"),
-        was.unwrap_or_default()
-    ));
+    stderr_line(&format!("  {line} ({}{change})", counted(files, "file")));
     if let Some(hint) = advice(path, &download, &fetched) {
         stderr_line(&format!("  hint: {hint}"));
     }
     Ok(())
 }
 
-/// For a download that is valid, but probably not what was meant.
+/// A hint for a download that is valid, but probably not what was meant.
 fn advice(path: &Path, download: &Download, fetched: &Fetched) -> Option<String> {
     if fetched.is_program() && path.metadata().ok()?.mode() & 0o100 == 0 {
         return Some(format!(

@@ -1,4 +1,7 @@
 //! Takes the result of each call: prints it, counts it, and records it.
+//!
+//! Hosts are identified by their `number`, the index in the list of called hosts. A *rollout* is a push in batches, which reports its
+//! course as events.
 
 use std::io::{self, IsTerminal};
 use std::path::Path;
@@ -26,25 +29,30 @@ pub struct Results<'a> {
     labels: Vec<String>,
     printer: Printer<'a>,
     outcome: Outcome,
-    gauge: ProgressLine,
+    progress_line: ProgressLine,
     /// Where attempts are recorded; nowhere in a preview.
     records: Option<&'a Path>,
     /// Where a master files the reports.
     pub archive: Option<Archive>,
     /// The number of the push in the history.
     push: u64,
+    /// The results for `--retry` that [`Results::flush`] has yet to write.
     unsaved: Attempts,
+    /// The hosts that a rollout has skipped and that are not announced yet.
     skipped: Vec<usize>,
     /// A rollout has skipped hosts, and gives them its revision all the same.
     pub has_skipped: bool,
     /// With staging, except in a dry run.
     pub revisions: Option<Revisions<'a>>,
+    /// The output ends with a line that has the revision and the summary.
     pub has_closing_line: bool,
     /// See [`dsau_master::push::Prepared::is_repeatable`].
     pub is_repeatable: bool,
-    /// What a rollout says at its end about skipped hosts, and whether it has withheld the revision from some.
-    unproved: (Vec<String>, bool),
-    /// For each host: whether its last call has ended.
+    /// What a rollout says at its end about skipped hosts whose change no other host has tested.
+    untested_notes: Vec<String>,
+    /// The rollout has withheld the revision from some of these hosts.
+    has_withheld: bool,
+    /// For each host: whether its last call has ended without a failure. The thread that handles signals reads this.
     finished: Arc<[AtomicBool]>,
 }
 
@@ -62,7 +70,7 @@ impl<'a> Results<'a> {
             labels: hosts.iter().map(|host| host.name.clone()).collect(),
             printer,
             outcome: Outcome::default(),
-            gauge: ProgressLine::new("cfrun", hosts.len(), true, false),
+            progress_line: ProgressLine::new("cfrun", hosts.len(), true, false),
             records,
             archive: None,
             push,
@@ -72,7 +80,8 @@ impl<'a> Results<'a> {
             revisions: None,
             has_closing_line: false,
             is_repeatable: false,
-            unproved: (Vec::new(), false),
+            untested_notes: Vec::new(),
+            has_withheld: false,
             finished: hosts.iter().map(|_| AtomicBool::new(false)).collect(),
         }
     }
@@ -81,11 +90,12 @@ impl<'a> Results<'a> {
         Arc::clone(&self.finished)
     }
 
+    /// Handles the start or the end of the call of one host.
     pub fn call(&mut self, progress: Progress<CallResult>) {
         match progress {
-            Progress::Began(number) => self.gauge.started(number),
+            Progress::Began(number) => self.progress_line.started(number),
             Progress::Ended(number, mut result) => {
-                self.gauge.clear();
+                self.progress_line.clear();
                 let host = self.hosts[number];
                 if let Err(error) = self.printer.add(number, &mut result)
                     && result.failure.is_none()
@@ -95,10 +105,10 @@ impl<'a> Results<'a> {
                 }
                 self.record(number, &result);
                 let is_done = self.outcome.add(number, host, &result);
-                self.gauge.done(number, is_done);
+                self.progress_line.done(number, is_done);
             }
         }
-        self.gauge.draw(&self.labels);
+        self.progress_line.draw(&self.labels);
     }
 
     fn record(&mut self, number: usize, result: &CallResult) {
@@ -120,13 +130,12 @@ impl<'a> Results<'a> {
         self.unsaved.insert(attempts::key(host), attempt);
     }
 
+    fn is_rollback(&self) -> bool {
+        self.revisions.as_ref().is_some_and(|revisions| revisions.is_rollback)
+    }
+
+    /// Prints and records one event of a push.
     pub fn observe(&mut self, event: Event<'_>) {
-        // A rollback is not on trial.
-        let what = if self.revisions.as_ref().is_some_and(|revisions| revisions.is_rollback) {
-            ""
-        } else {
-            "revert and "
-        };
         match event {
             Event::Call(progress) => self.call(progress),
             Event::Skipped(number, result) => {
@@ -134,7 +143,7 @@ impl<'a> Results<'a> {
                 self.skipped.push(number);
                 self.record(number, &result);
                 self.outcome.add(number, self.hosts[number], &result);
-                self.gauge.done(number, false);
+                self.progress_line.done(number, false);
             }
             Event::OldHosts(hosts) => revisions::warn_of_old_hosts(self.hosts, hosts, true),
             Event::Batch(number, count, hosts) => {
@@ -170,12 +179,12 @@ impl<'a> Results<'a> {
             } => {
                 let hosts = names(self.hosts, hosts);
                 let change = dsau_base::log::clean(change);
-                self.unproved.0.push(if is_withheld {
+                self.untested_notes.push(if is_withheld {
                     format!("cfrun: revision not released to {hosts}: no host has tested {change}")
                 } else {
                     format!("cfrun: warning: the next run of {hosts} applies {change}, which no host has tested")
                 });
-                self.unproved.1 |= is_withheld;
+                self.has_withheld |= is_withheld;
             }
             Event::Pausing(time) => {
                 self.flush();
@@ -190,21 +199,25 @@ impl<'a> Results<'a> {
                 self.record(number, &result);
                 self.outcome.relapse(number, self.hosts[number], &result);
             }
-            Event::Stopping(bad) => {
-                self.finished
-                    .iter()
-                    .for_each(|flag| flag.store(false, Ordering::Relaxed));
+            Event::Stopping(failed) => {
+                for flag in self.finished.iter() {
+                    flag.store(false, Ordering::Relaxed);
+                }
                 self.flush();
                 stderr_line(&format!(
                     "cfrun: {} failed; rolling back the revision",
-                    names(self.hosts, bad)
+                    names(self.hosts, failed)
                 ));
             }
-            Event::Waiting(hosts, time) => stderr_line(&format!(
-                "cfrun: waiting up to {} seconds for {} to {what}respond",
-                time.as_secs(),
-                names(self.hosts, hosts)
-            )),
+            Event::Waiting(hosts, time) => {
+                // A rollback is not on trial, so hosts do not revert it by themselves.
+                let what = if self.is_rollback() { "" } else { "revert and " };
+                stderr_line(&format!(
+                    "cfrun: waiting up to {} seconds for {} to {what}respond",
+                    time.as_secs(),
+                    names(self.hosts, hosts)
+                ));
+            }
             Event::Returned(number, result) => {
                 self.record(number, &result);
                 self.outcome.note_pause(number, &result);
@@ -219,7 +232,7 @@ impl<'a> Results<'a> {
 
     /// Prints the output that is held, and writes the attempts.
     pub fn flush(&mut self) {
-        self.gauge.clear();
+        self.progress_line.clear();
         let _ = self.printer.finish();
         self.outcome.finish();
         let unsaved = std::mem::take(&mut self.unsaved);
@@ -246,7 +259,7 @@ impl<'a> Results<'a> {
         self.outcome.summary(self.missing.len())
     }
 
-    /// The end of a sentence; empty if no host has failed.
+    /// `; not done: web[1-2]`, to follow the summary; empty if no host has failed.
     pub fn failed_hosts(&self) -> String {
         if self.outcome.failed.is_empty() {
             return String::new();
@@ -257,8 +270,8 @@ impl<'a> Results<'a> {
     /// Prints the failures and the summary.
     pub fn conclude(&self, options: &Options, stopped: Option<&Stopped>) -> Exit {
         let total = self.hosts.len() + self.missing.len();
-        if !options.preview && (options.summary || (total > 1 && io::stderr().is_terminal() && !self.has_closing_line))
-        {
+        let wants_summary = || options.summary || (total > 1 && io::stderr().is_terminal() && !self.has_closing_line);
+        if !options.preview && wants_summary() {
             stderr_line(&format!("cfrun: {}", self.summary()));
             if let Some(policies) = self.outcome.policies(self.hosts) {
                 stderr_line(&format!("cfrun: {policies}"));
@@ -267,7 +280,9 @@ impl<'a> Results<'a> {
 
         let pauses = self.outcome.pauses(self.hosts, self.records.is_none());
         let failures = self.outcome.failures(self.hosts);
-        pauses.iter().chain(&failures).for_each(|line| stderr_line(line));
+        for line in pauses.iter().chain(&failures) {
+            stderr_line(line);
+        }
         let failed: Vec<&str> = self
             .outcome
             .failed
@@ -276,11 +291,16 @@ impl<'a> Results<'a> {
             .chain(self.missing.iter().map(String::as_str))
             .collect();
 
-        if let Some((revisions, stopped)) = self.revisions.as_ref().zip(stopped) {
+        if let Some(revisions) = &self.revisions
+            && let Some(stopped) = stopped
+        {
             revisions.print_stop(stopped, options.from.is_some() || options.revision.is_some());
             return Exit::Failed;
         }
-        self.revisions.iter().for_each(Revisions::print_remains);
+
+        if let Some(revisions) = &self.revisions {
+            revisions.print_remains();
+        }
         if options.preview {
             stderr_line(&format!("cfrun: {}", self.outcome.preview(total)));
         } else if !failed.is_empty() {
@@ -291,30 +311,35 @@ impl<'a> Results<'a> {
             ));
         }
 
-        let (unproved, is_withheld) = &self.unproved;
-        unproved.iter().for_each(|line| stderr_line(line));
-        if *is_withheld {
+        self.print_hints();
+        if let Some(revisions) = &self.revisions
+            && self.has_closing_line
+        {
+            stderr_line(&format!("cfrun: {}: {}", revisions.title(), self.summary()));
+        }
+        if (options.exit_status && !failed.is_empty()) || self.has_withheld {
+            Exit::Failed
+        } else {
+            Exit::Done
+        }
+    }
+
+    /// Says how to complete a rollout that has skipped hosts, or a rollback that has failed on some.
+    fn print_hints(&self) {
+        for line in &self.untested_notes {
+            stderr_line(line);
+        }
+        if self.has_withheld {
             stderr_line("  hint: when they can run, repeat the command, or name them after --revision and its number");
         } else if self.has_skipped {
             stderr_line("  hint: skipped hosts get the revision with their next run, or with 'cfrun --retry'");
         }
-        if self.revisions.as_ref().is_some_and(|revisions| revisions.is_rollback) && self.has_failures() {
+        if self.is_rollback() && self.has_failures() {
             stderr_line(if self.is_repeatable {
                 "  hint: repeating the command completes this rollback, and goes no further back"
             } else {
                 "  hint: 'cfrun --retry' completes this rollback; another one goes further back"
             });
-        }
-
-        if let Some(revisions) = self.revisions.as_ref()
-            && self.has_closing_line
-        {
-            stderr_line(&format!("cfrun: {}: {}", revisions.title(), self.summary()));
-        }
-        if options.exit_status && !failed.is_empty() || *is_withheld {
-            Exit::Failed
-        } else {
-            Exit::Done
         }
     }
 }

@@ -1,4 +1,7 @@
 //! What a push with staging says about revisions: which hosts have which, and what was not undone.
+//!
+//! A revision is a frozen copy of the site. A *generation* identifies the push that gave a revision to a host; a host reverts the
+//! changes of a generation that the master withdraws. Hosts are identified by their index in the list of called hosts.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,14 +66,14 @@ impl<'a> Revisions<'a> {
         }
     }
 
-    /// The hosts that get another revision, and whose last report is that of a dsau that cannot revert exactly.
+    /// The hosts that get another revision although, by their last report, their dsau is too old to revert it exactly.
     pub fn old_hosts(&self) -> Vec<usize> {
         let newest = LazyCell::new(|| NewestReports::read(self.master).unwrap_or_default());
         let archive = Archive::of_master(self.master);
         let is_old = |host: &usize| {
             let (before, after) = &self.moves[*host];
             let name = &self.hosts[*host].name;
-            // Only the report of a push can be found without looking through those of all hosts.
+            // The report of the last push is tried first, because finding the newest report means reading those of all hosts.
             before.id != after.id
                 && archive
                     .last_pushed(name)
@@ -88,7 +91,11 @@ impl<'a> Revisions<'a> {
         if let Some(report) = &result.report {
             self.own_names.insert(number, report.host.clone());
             let new: Vec<_> = report.leftovers.iter().filter(|leftover| leftover.is_new).collect();
-            let further = report.further_leftovers().filter(|_| !new.is_empty());
+            let further = if new.is_empty() {
+                None
+            } else {
+                report.further_leftovers()
+            };
             for line in new.into_iter().map(|leftover| &leftover.text).chain(&further) {
                 self.remains
                     .entry(dsau_base::log::clean(line))
@@ -97,8 +104,12 @@ impl<'a> Revisions<'a> {
             }
         }
 
-        let generations = result.report.iter().flat_map(|report| &report.generations);
-        for withdrawn in generations.flat_map(|generations| &generations.withdrawn) {
+        let withdrawals = result
+            .report
+            .iter()
+            .flat_map(|report| &report.generations)
+            .flat_map(|generations| &generations.withdrawn);
+        for withdrawn in withdrawals {
             if withdrawn.is_new || [before.generation, after.generation].contains(&withdrawn.generation) {
                 for line in &withdrawn.remains {
                     self.remains
@@ -122,8 +133,9 @@ impl<'a> Revisions<'a> {
         )
     }
 
+    /// One line for each thing that was not undone or is left behind. `has_withdrawn`: this call has withdrawn a revision.
     fn remains(&self, has_withdrawn: bool) -> Vec<String> {
-        let old = Some((OLD_HOST, &self.old)).filter(|_| has_withdrawn && !self.old.is_empty());
+        let old = (has_withdrawn && !self.old.is_empty()).then_some((OLD_HOST, &self.old));
         self.remains
             .iter()
             .map(|(what, hosts)| (what.as_str(), hosts))
@@ -136,7 +148,7 @@ impl<'a> Revisions<'a> {
         let reported = self
             .own_names
             .iter()
-            .map(|(host, own)| (&*self.hosts[*host].name, &**own));
+            .map(|(host, own_name)| (&*self.hosts[*host].name, &**own_name));
         for line in self.master.misnamed_hosts(reported) {
             stderr_line(&format!("cfrun: warning: {line}"));
         }
@@ -156,6 +168,7 @@ impl<'a> Revisions<'a> {
         }
     }
 
+    /// Prints where a stopped rollout has left the hosts. `has_other_source`: the push was not of the working tree.
     pub fn print_stop(&self, stopped: &Stopped, has_other_source: bool) {
         let untouched = match stopped.untouched {
             1 => "1 host was".to_string(),
@@ -173,15 +186,19 @@ impl<'a> Revisions<'a> {
                 format!("still on revision {number}, from an earlier push")
             });
         }
-        self.remains(true)
-            .iter()
-            .for_each(|line| stderr_line(&format!("  {line}")));
+        for line in self.remains(true) {
+            stderr_line(&format!("  {line}"));
+        }
 
-        stderr_line(match self.moves.iter().any(|(before, after)| before.id != after.id) {
-            _ if self.is_rollback => "  hint: to roll back anyway, repeat the command without --batch",
-            true if has_other_source => "  hint: fix or revert the change, and push again",
-            true => "  hint: the working tree still has the change: fix it, or discard it with 'cfrun --rollback'",
-            false => "  hint: all hosts had this revision already; 'cfrun --rollback' withdraws it",
+        let has_new_revision = self.moves.iter().any(|(before, after)| before.id != after.id);
+        stderr_line(if self.is_rollback {
+            "  hint: to roll back anyway, repeat the command without --batch"
+        } else if !has_new_revision {
+            "  hint: all hosts had this revision already; 'cfrun --rollback' withdraws it"
+        } else if has_other_source {
+            "  hint: fix or revert the change, and push again"
+        } else {
+            "  hint: the working tree still has the change: fix it, or discard it with 'cfrun --rollback'"
         });
     }
 }

@@ -1,4 +1,6 @@
 //! Whether this machine may push now, and the error for a command of the master that is typed on another machine.
+//!
+//! A master may be the package `csync` of a cluster. The nodes on which that package is not running are *standbys*.
 
 use std::io;
 
@@ -51,7 +53,9 @@ pub fn find_master(paths: &Paths) -> Result<Option<Master>, Fail> {
     }
 }
 
-/// Waits for other pushes. The inner error: the records cannot be written, which prevents a push only with staging.
+/// Takes the push lock. If another push holds it, calls `before_waiting` and waits.
+///
+/// The inner error means that the master's records cannot be written. Without staging, the push can go on without the lock.
 pub fn lock(
     master: &Master,
     purpose: &str,

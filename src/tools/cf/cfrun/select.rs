@@ -6,7 +6,7 @@ use std::path::Path;
 
 use bstr::{BString, ByteSlice};
 
-use crate::tools::cf::host_list::folded;
+use crate::tools::cf::host_list::folded_strings;
 use crate::tools::cf::policy_check;
 use crate::tools::fan::targets::{SystemSources, unusable_list};
 use dsau_base::diag::{Exit, Fail, stderr_line};
@@ -23,7 +23,7 @@ pub struct Selection<'a> {
     pub hosts: Vec<&'a CfrunHost>,
     /// Named hosts that are not in the file. They are never called.
     pub missing: Vec<String>,
-    /// `@CLASS`, where CLASS is no group but a class of the policy: only hosts where one of these holds do something.
+    /// The arguments `@CLASS` that name a class of the policy and not a group. Only hosts that have one of these classes act.
     pub classes: Vec<BString>,
 }
 
@@ -35,13 +35,13 @@ pub fn select<'a>(
     paths: &Paths,
     inputs: Option<&Path>,
 ) -> Result<Selection<'a>, Fail> {
-    let mut all: Vec<&CfrunHost> = Vec::new();
+    let mut all = Vec::new();
     let mut seen = HashSet::new();
-    all.extend(
-        list.hosts
-            .iter()
-            .filter(|host| seen.insert((normalized_host_name(&host.name), host.port))),
-    );
+    for host in &list.hosts {
+        if seen.insert((normalized_host_name(&host.name), host.port)) {
+            all.push(host);
+        }
+    }
     if all.is_empty() {
         return Err(Fail::new(Exit::Policy, format!("{} lists no hosts", file.display())));
     }
@@ -66,19 +66,21 @@ pub fn select<'a>(
     let mut lists = Vec::new();
     for word in words {
         let class = word.strip_prefix('@').filter(|name| !name.contains(':'));
-        match hosts::expand_with(word, &mut source) {
-            Err(_) if class.is_some_and(|class| sets_class(paths, inputs, class)) => {
-                selection.classes.push(class.unwrap_or_default().into());
-            }
-            _ => lists.push(word.as_str()),
+        if hosts::expand_with(word, &mut source).is_err()
+            && let Some(class) = class
+            && sets_class(paths, inputs, class)
+        {
+            selection.classes.push(class.into());
+        } else {
+            lists.push(word.as_str());
         }
     }
 
     if !lists.is_empty() {
-        // Each word was expanded once already.
+        // The loop above has expanded each word once, and its notes must not be printed twice.
         source.notes.clear();
         let text = lists.join(",");
-        let named = named(&text, &selection.hosts, &mut source).map_err(|error| unusable_list(None, &error))?;
+        let named = expand_list(&text, &selection.hosts, &mut source).map_err(|error| unusable_list(None, &error))?;
         source.report_notes("cfrun");
         keep_named(&mut selection, &named, file);
         if named.iter().next().is_none() {
@@ -94,7 +96,7 @@ pub fn select<'a>(
 }
 
 pub fn warn_of_departure(group: &str, hosts: &[String]) {
-    let names = folded(&Vec::from_iter(hosts.iter().map(String::as_str)));
+    let names = folded_strings(hosts);
     let what = match hosts {
         [_] => format!("has left the group {group}, and keeps its files until it gets a push"),
         _ => format!("have left the group {group}, and keep its files until they get a push"),
@@ -102,7 +104,8 @@ pub fn warn_of_departure(group: &str, hosts: &[String]) {
     stderr_line(&format!("cfrun: warning: {names} {what}"));
 }
 
-/// For groups that have become empty, so that there is no push to compare the hosts with.
+/// Warns of hosts that are still registered in these groups, which have become empty. A push usually gives this warning, but here
+/// there is no host to push to.
 fn warn_of_former_members(words: &[&str], paths: &Paths) {
     let registered = Master::find(paths)
         .ok()
@@ -120,7 +123,8 @@ fn warn_of_former_members(words: &[&str], paths: &Paths) {
     }
 }
 
-fn named(text: &str, all: &[&CfrunHost], source: &mut SystemSources) -> Result<HostSet, ListError> {
+/// Expands a host list. A list that only filters is applied to `all`.
+fn expand_list(text: &str, all: &[&CfrunHost], source: &mut SystemSources) -> Result<HostSet, ListError> {
     if !hosts::only_filters(text)? {
         return hosts::expand_with(text, source);
     }
@@ -130,10 +134,11 @@ fn named(text: &str, all: &[&CfrunHost], source: &mut SystemSources) -> Result<H
 
 /// Keeps the hosts of the file that are named. A name without its domain is enough if only one host has it.
 fn keep_named(selection: &mut Selection<'_>, named: &HostSet, file: &Path) {
-    let written = |host: &CfrunHost, name: &str| same_host(&host.name, name) || same_host(&host.written, name);
-    // A host that is listed by its short name must not answer for a namesake. The master also knows itself by its key.
+    let is_exact = |host: &CfrunHost, name: &str| same_host(&host.name, name) || same_host(&host.written, name);
+    // A host that is listed by its short name must not be taken for a host with that name in another domain. The master also
+    // recognizes its own names by its key.
     let machine = LazyCell::new(|| this_machine(&HostFacts::detect()));
-    let is_own = |name: &str| HostName::new(name).is_this_machine(&machine);
+    let is_this_machine = |name: &str| HostName::new(name).is_this_machine(&machine);
     let is_alike = |host: &CfrunHost, name: &str| {
         let typed = HostName::new(name);
         if !typed.is_alike(&host.name) {
@@ -142,41 +147,43 @@ fn keep_named(selection: &mut Selection<'_>, named: &HostSet, file: &Path) {
         if typed.domain().is_none() {
             return true;
         }
-        if is_own(&host.name) {
-            is_own(name)
+        if is_this_machine(&host.name) {
+            is_this_machine(name)
         } else {
             typed.is_same_host(&host.name)
         }
     };
 
     let all = std::mem::take(&mut selection.hosts);
-    let mut wanted = vec![false; all.len()];
-    for named in named.iter() {
-        let name = named.name.as_str();
-        let fits = |host: &CfrunHost| written(host, name) && (named.port.is_none() || named.port == host.port);
-        let mut found: Vec<usize> = (0..all.len()).filter(|at| fits(all[*at])).collect();
+    let mut is_selected = vec![false; all.len()];
+    for argument in named.iter() {
+        let name = argument.name.as_str();
+        let fits = |host: &CfrunHost| is_exact(host, name) && (argument.port.is_none() || argument.port == host.port);
+        let mut found: Vec<usize> = (0..all.len()).filter(|index| fits(all[*index])).collect();
         if found.is_empty() {
-            found = (0..all.len()).filter(|at| is_alike(all[*at], name)).collect();
+            found = (0..all.len()).filter(|index| is_alike(all[*index], name)).collect();
             if found.len() != 1 {
                 stderr_line(&format!(
                     "cfrun: {name} is not in {}: it will not be called",
                     file.display()
                 ));
                 if !found.is_empty() {
-                    let several: Vec<&str> = found.iter().map(|at| all[*at].name.as_str()).collect();
+                    let several: Vec<&str> = found.iter().map(|index| all[*index].name.as_str()).collect();
                     stderr_line(&format!("  hint: the name is ambiguous: {}", several.join(" ")));
                 }
                 selection.missing.push(name.to_string());
                 continue;
             }
         }
-        found.into_iter().for_each(|at| wanted[at] = true);
+        for index in found {
+            is_selected[index] = true;
+        }
     }
 
     selection.hosts = all
         .into_iter()
-        .zip(wanted)
-        .filter(|(_, wanted)| *wanted)
+        .zip(is_selected)
+        .filter(|(_, is_selected)| *is_selected)
         .map(|(host, _)| host)
         .collect();
 }

@@ -1,4 +1,6 @@
-//! The tree that a call pushes. It is fixed before the call waits for its turn.
+//! Takes the push lock, and determines the tree that a call pushes: the working tree, a checkout or an earlier revision.
+//!
+//! A push that has to wait for the lock pins its tree first, so that edits made during the wait are not pushed.
 
 use super::{Options, operator, role};
 use dsau_base::diag::Fail;
@@ -9,12 +11,12 @@ pub fn failed(error: SourceError) -> Fail {
     operator::failed(error.into())
 }
 
-/// A machine that is not a master has neither a source nor a lock.
+/// What a call holds when its turn has come. A machine that is not a master has neither a source nor a lock.
 #[derive(Default)]
 pub struct Turn {
     pub source: Option<Source>,
     pub lock: Option<PushLock>,
-    /// A failure of the records has prevented the lock.
+    /// The lock could not be taken because writing to the master's records failed, so the push will not be in the history.
     pub is_unrecorded: bool,
 }
 
@@ -22,6 +24,7 @@ pub fn take_turn(master: Option<&Master>, options: &Options, kind: Kind, pace: P
     let is_staged = master.is_some_and(staging::is_enabled);
     if (options.from.is_some() || options.revision.is_some()) && !is_staged {
         if master.is_none() {
+            // This fails with a hint where to run the command, which is the better message.
             role::master(&dsau_base::sys::Paths::from_env())?;
         }
         let fail = Fail::usage("--from and --revision need a master with staging");
@@ -44,18 +47,16 @@ pub fn take_turn(master: Option<&Master>, options: &Options, kind: Kind, pace: P
             Ok(())
         }
     };
-    let lock = role::lock(
-        master,
-        if pace == Pace::Preview { "preview" } else { "push" },
-        &mut before_waiting,
-    )?;
+    let purpose = if pace == Pace::Preview { "preview" } else { "push" };
+    let lock = role::lock(master, purpose, &mut before_waiting)?;
 
     if let Some(number) = options.revision {
         source = Source::revision(master, number).map_err(failed)?;
     }
+    let is_unrecorded = lock.as_ref().is_err_and(operator::report_unrecorded);
     Ok(Turn {
         source: Some(source),
-        is_unrecorded: lock.as_ref().is_err_and(operator::report_unrecorded),
+        is_unrecorded,
         lock: lock.ok(),
     })
 }

@@ -1,4 +1,6 @@
 //! Reads the changes of one host from the output of `cfagent --diff --json`.
+//!
+//! That output mixes JSON events with lines of text. A *promise* is one rule of the policy; its event follows its changes and messages.
 
 use std::collections::HashSet;
 
@@ -24,9 +26,9 @@ pub(super) fn join_events(lines: Vec<BString>) -> Vec<BString> {
     let mut is_open = false;
     for line in lines {
         let is_full = line.len() == MAX_TEXT;
-        match joined.last_mut().filter(|_| is_open) {
-            Some(last) => last.extend_from_slice(&line),
-            None => joined.push(line),
+        match joined.last_mut() {
+            Some(last) if is_open => last.extend_from_slice(&line),
+            _ => joined.push(line),
         }
         let is_cut = |last: &BString| last.starts_with(b"{\"") && AgentEvent::parse(last).is_none();
         is_open = is_full && joined.last().is_some_and(is_cut);
@@ -34,7 +36,9 @@ pub(super) fn join_events(lines: Vec<BString>) -> Vec<BString> {
     joined
 }
 
-/// `is_private` judges the paths in diffs of older agents, which do not mark private content. Their lines are hidden.
+/// The changes in the output of one agent. `is_real`: the run was not a dry run.
+///
+/// Older agents do not mark private content, so their diff of a path is hidden if `is_private` holds for it.
 pub(super) fn blocks(lines: &[BString], is_real: bool, is_private: &dyn Fn(&str) -> bool) -> Vec<Block> {
     let mut reader = Reader {
         is_real,
@@ -46,26 +50,24 @@ pub(super) fn blocks(lines: &[BString], is_real: bool, is_private: &dyn Fn(&str)
             None => reader.line(line),
         }
     }
-
     reader.end_diff();
+
     let mut blocks = reader.blocks;
     // A real run prints its diffs only as text, in which it hides private content.
-    for (path, lines) in reader.diffs.iter().filter(|_| is_real) {
-        let is_of_file = |block: &&mut Block| {
-            block
-                .title
-                .strip_prefix(path)
-                .is_some_and(|rest| rest.starts_with(": c"))
-        };
-        if let Some(block) = blocks
-            .iter_mut()
-            .filter(is_of_file)
-            .find(|block| block.lines.is_empty())
-        {
-            block.lines.clone_from(lines);
+    if is_real {
+        for (path, lines) in &reader.diffs {
+            // The title is such as `PATH: content updated` or `PATH: created`.
+            let is_of_file = |title: &str| title.strip_prefix(path).is_some_and(|rest| rest.starts_with(": c"));
+            if let Some(block) = blocks
+                .iter_mut()
+                .find(|block| is_of_file(&block.title) && block.lines.is_empty())
+            {
+                block.lines.clone_from(lines);
+            }
         }
     }
 
+    // A diff for which there is no event becomes a change of its own.
     let unclaimed = reader
         .diffs
         .into_iter()
@@ -92,8 +94,9 @@ struct Reader {
     blocks: Vec<Block>,
     has_events: bool,
     is_real: bool,
-    /// Actions that describe their changes in events, and their objects.
+    /// The actions that have described a change in an event.
     described: HashSet<String>,
+    /// The objects of these changes.
     objects: HashSet<String>,
     /// The diff of the last change event; none after one that is not shown.
     diff: Option<String>,
@@ -109,7 +112,10 @@ impl Reader {
     fn event(&mut self, event: AgentEvent) {
         self.has_events = true;
         if let AgentEvent::Diff { text, .. } = &event {
-            return self.diff.iter_mut().for_each(|diff| diff.push_str(text));
+            if let Some(diff) = &mut self.diff {
+                diff.push_str(text);
+            }
+            return;
         }
         self.end_diff();
         match event {
@@ -123,13 +129,18 @@ impl Reader {
         let suffix = if change.may_follow { " (may follow)" } else { "" };
         self.blocks.push(Block {
             title: format!("{}: {}{suffix}", change.object, change.text),
-            lines: Vec::from_iter(change.private.then(|| HIDDEN.into())),
+            lines: if change.private {
+                vec![HIDDEN.into()]
+            } else {
+                Vec::new()
+            },
         });
         self.described.insert(change.action);
         self.objects.insert(change.object);
         self.diff = Some(String::new());
     }
 
+    /// Ends a promise. If it has changed something without an event, its messages stand for the change.
     fn promise(&mut self, promise: &Promise) {
         let lines = std::mem::take(&mut self.messages);
         let has_changed = promise.outcome == "repaired" || promise.objects.repaired > 0;
@@ -164,25 +175,28 @@ impl Reader {
     fn end_diff(&mut self) {
         let diff = self.diff.take().filter(|diff| !diff.is_empty());
         if let (Some(diff), Some(block)) = (diff, self.blocks.last_mut()) {
-            // The title names the file.
+            // The two header lines are left out, because the title names the file.
             let header = if diff.starts_with("--- ") { 2 } else { 0 };
             block.lines = diff.split('\n').skip(header).map(BString::from).collect();
         }
     }
 
+    /// Takes a line that is not an event: a part of a diff, or a message.
     fn line(&mut self, line: &BString) {
         let path = line.strip_prefix(b"+++ ").and_then(|rest| rest.strip_suffix(b" (new)"));
-        let before = match self.diffs.last_mut().filter(|_| self.is_in_diff) {
-            Some((_, lines)) => lines,
-            None => &mut self.messages,
+        let earlier_lines = match self.diffs.last_mut() {
+            Some((_, lines)) if self.is_in_diff => lines,
+            _ => &mut self.messages,
         };
-        if let Some(path) = path.filter(|path| before.last().and_then(|last| last.strip_prefix(b"--- ")) == Some(path))
+        // A diff begins with the lines `--- PATH` and `+++ PATH (new)`.
+        if let Some(path) = path
+            && earlier_lines.last().and_then(|last| last.strip_prefix(b"--- ")) == Some(path)
         {
-            before.pop();
+            earlier_lines.pop();
             self.diffs.push((path.to_str_lossy().into_owned(), Vec::new()));
             self.is_in_diff = true;
         } else if self.is_in_diff && line.first().is_none_or(|first| b" +-@\\".contains(first)) {
-            before.push(line.clone());
+            earlier_lines.push(line.clone());
         } else {
             self.is_in_diff = false;
             // The prefix of the agent names the host.

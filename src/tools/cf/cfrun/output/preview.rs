@@ -1,4 +1,6 @@
-//! A push or its preview: each distinct change once, under the names of its hosts.
+//! Prints the changes of a push or a preview: each distinct change once, under the names of its hosts.
+//!
+//! Hosts are identified by their `number`, the index in the list of called hosts.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -23,7 +25,7 @@ const MAX_HELD: usize = 256 << 20;
 /// Stands for a diff that was printed for an earlier batch.
 const REPEATED: &str = "(same diff as above)";
 
-/// The hosts of a change, and its position in the run of the first.
+/// The hosts that have a change, and the latest position that it has in the run of any of them.
 #[derive(Clone, Debug, Default)]
 struct Seen {
     numbers: Vec<usize>,
@@ -33,10 +35,11 @@ struct Seen {
 #[derive(Default)]
 pub(super) struct Preview {
     changes: HashMap<Block, Seen>,
+    /// The bytes of the diffs that were added; see [`MAX_HELD`].
     size: usize,
     /// For each title, the diff that was printed last.
     printed: HashMap<String, Vec<BString>>,
-    /// The changes were made.
+    /// The changes were made, and not only previewed.
     is_real: bool,
     private_names: OnceCell<HashSet<BString>>,
 }
@@ -79,7 +82,7 @@ impl Preview {
         }
     }
 
-    /// The changes of most hosts first.
+    /// Takes the changes that were added, and returns them as text. Those that most hosts share come first.
     pub fn text(&mut self, hosts: &[&CfrunHost]) -> Vec<u8> {
         let mut groups: BTreeMap<Vec<usize>, Vec<(usize, Block)>> = BTreeMap::new();
         for (block, mut seen) in merged(std::mem::take(&mut self.changes), hosts) {
@@ -94,29 +97,42 @@ impl Preview {
         let verb = if self.is_real { "changed" } else { "would change" };
         for (numbers, mut blocks) in groups {
             out.extend(format!("{} {verb}:\n", names(hosts, &numbers)).bytes());
-            blocks.sort_by(|(one, a), (other, b)| (one, &a.title, &a.lines).cmp(&(other, &b.title, &b.lines)));
+            blocks.sort_by(|(a_position, a), (b_position, b)| {
+                (a_position, &a.title, &a.lines).cmp(&(b_position, &b.title, &b.lines))
+            });
             for (_, mut block) in blocks {
                 self.shorten_repeated(&mut block);
-                let title = Some(("  ", block.title.as_bytes())).filter(|_| !block.title.is_empty());
-                let indent = if title.is_some() { "    " } else { "  " };
-                for (indent, line) in title
-                    .into_iter()
-                    .chain(block.lines.iter().map(|line| (indent, &line[..])))
-                {
-                    out.extend(indent.bytes().chain(diff_line(line)).chain([b'\n']));
+                let mut indent = "  ";
+                if !block.title.is_empty() {
+                    push_line(&mut out, indent, block.title.as_bytes());
+                    indent = "    ";
+                }
+                for line in &block.lines {
+                    push_line(&mut out, indent, line);
                 }
             }
         }
         out
     }
 
+    /// Replaces a diff that was printed before by [`REPEATED`].
     /// Only the last diff under a title is referred to, so that the reference is not ambiguous.
     fn shorten_repeated(&mut self, block: &mut Block) {
         let is_diff = block.lines.iter().any(|line| line.starts_with(b"@@ -"));
-        if is_diff && self.printed.insert(block.title.clone(), block.lines.clone()).as_ref() == Some(&block.lines) {
+        if !is_diff {
+            return;
+        }
+        let previous = self.printed.insert(block.title.clone(), block.lines.clone());
+        if previous.as_ref() == Some(&block.lines) {
             block.lines = vec![REPEATED.into()];
         }
     }
+}
+
+fn push_line(out: &mut Vec<u8>, indent: &str, line: &[u8]) {
+    out.extend(indent.bytes());
+    out.extend(diff_line(line));
+    out.push(b'\n');
 }
 
 /// Puts the changes of single hosts together: those that differ only in the host's name, then many versions of one change.
@@ -138,46 +154,53 @@ fn merged(changes: HashMap<Block, Seen>, hosts: &[&CfrunHost]) -> HashMap<Block,
         if all.len() == 1 {
             variants.entry(marked.title).or_default().extend(all);
         } else {
-            all.iter()
-                .for_each(|(_, seen)| insert(&mut changes, marked.clone(), &seen.numbers, seen.position));
+            for (_, seen) in &all {
+                insert(&mut changes, marked.clone(), &seen.numbers, seen.position);
+            }
         }
     }
 
-    for (title, all) in variants
-        .into_iter()
-        .flat_map(|(title, all)| by_turn(all).into_iter().map(move |all| (title.clone(), all)))
-    {
-        let mut sample = None;
-        if all.len() > MAX_VARIANTS && !title.is_empty() {
-            let (block, seen) = &all[0];
-            let host = &hosts[seen.numbers[0]].name;
-            let note = format!("(differs by host; this is {host}, 'cfrun --preview HOST' shows another)");
-            let lines = [note.into()].into_iter().chain(block.lines.iter().cloned()).collect();
-            sample = Some(Block { title, lines });
-        }
-
-        for (block, seen) in all {
-            insert(
-                &mut changes,
-                sample.clone().unwrap_or(block),
-                &seen.numbers,
-                seen.position,
-            );
+    for (title, all) in variants {
+        for turn in by_turn(all) {
+            insert_variants(&mut changes, &title, turn, hosts);
         }
     }
     changes
 }
 
-/// Changes with one title, such as the commands of one program: the first of each host, the second of each host, and so on.
+/// Inserts the versions that single hosts have of one change. If there are too many, the first stands for all.
+fn insert_variants(
+    changes: &mut HashMap<Block, Seen>,
+    title: &str,
+    variants: Vec<(Block, Seen)>,
+    hosts: &[&CfrunHost],
+) {
+    let mut sample = None;
+    if variants.len() > MAX_VARIANTS && !title.is_empty() {
+        let (block, seen) = &variants[0];
+        let host = &hosts[seen.numbers[0]].name;
+        let note = format!("(differs by host; this is {host}, 'cfrun --preview HOST' shows another)");
+        let lines = [note.into()].into_iter().chain(block.lines.iter().cloned()).collect();
+        sample = Some(Block {
+            title: title.into(),
+            lines,
+        });
+    }
+
+    for (block, seen) in variants {
+        insert(changes, sample.clone().unwrap_or(block), &seen.numbers, seen.position);
+    }
+}
+
+/// Groups changes with one title, such as the commands of one program: the first of each host, the second of each host, and so on.
 fn by_turn(mut all: Vec<(Block, Seen)>) -> Vec<Vec<(Block, Seen)>> {
     all.sort_by_key(|(_, seen)| (seen.numbers[0], seen.position));
     let mut turns: Vec<Vec<(Block, Seen)>> = Vec::new();
-    for own in all.chunk_by(|(_, one), (_, other)| one.numbers == other.numbers) {
-        turns.resize_with(turns.len().max(own.len()), Vec::new);
-        turns
-            .iter_mut()
-            .zip(own)
-            .for_each(|(turn, change)| turn.push(change.clone()));
+    for of_one_host in all.chunk_by(|(_, one), (_, other)| one.numbers == other.numbers) {
+        turns.resize_with(turns.len().max(of_one_host.len()), Vec::new);
+        for (turn, change) in turns.iter_mut().zip(of_one_host) {
+            turn.push(change.clone());
+        }
     }
     turns
 }
