@@ -17,7 +17,7 @@ use dsau_base::sys::Paths;
 use dsau_policy::PolicyError;
 use dsau_policy::facts::HostFacts;
 
-/// Lines of one run that go to syslog if there is not a valid mail address.
+/// Lines of one run that go to syslog if there is no valid mail address.
 const SYSLOG_LINES: usize = 100;
 
 pub static TOOL: Tool = Tool {
@@ -96,7 +96,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         keep: options.keep,
         verbosity: [(options.verbose, "-v"), (options.debug, "-d")]
             .into_iter()
-            .filter_map(|(given, option)| given.then_some(option))
+            .filter_map(|(is_set, option)| is_set.then_some(option))
             .collect(),
         library_path: options.ld_library_path.clone(),
     };
@@ -148,7 +148,9 @@ impl Scheduler {
         let settings = match Settings::read(&self.paths, &self.host, &Zoned::now()) {
             Ok(settings) => settings,
             Err(errors) => {
-                errors.iter().for_each(|error| stderr_line(&error.to_string()));
+                for error in &errors {
+                    stderr_line(&error.to_string());
+                }
                 return Err(Fail::silent(Exit::Policy));
             }
         };
@@ -161,7 +163,6 @@ impl Scheduler {
             "EmailFrom = ( {} )",
             settings.from.as_deref().unwrap_or_default()
         ));
-
         let _ = out.line(format!("EmailMaxLines = ( {lines} )"));
         if let Some(server) = &settings.server {
             let _ = out.line(format!("smtpserver = ( {server} )"));
@@ -237,12 +238,12 @@ impl Scheduler {
 
         // Read after the run, because the agent may have fetched a new policy.
         let settings = self.check_for_alerts(&now);
-        let unread = |e| Fail::new(Exit::Failed, format!("cannot read {}", record.file.display())).because(e);
+        let cannot_read = |e| Fail::new(Exit::Failed, format!("cannot read {}", record.file.display())).because(e);
         if settings.to.is_none() {
-            self.tell_syslog(&record).map_err(unread)?;
+            self.tell_syslog(&record).map_err(cannot_read)?;
         } else {
             let address = self.host.interfaces.first().map(|interface| interface.address);
-            let mail = sched::compose(&settings, &record, differs, &self.host.full, address).map_err(unread)?;
+            let mail = sched::compose(&settings, &record, differs, &self.host.full, address).map_err(cannot_read)?;
             let unsent = Unsent::at(state.join("mail"));
             match mail {
                 Some(mail) => unsent.add(&mail, second).map_err(fail)?,
@@ -257,20 +258,24 @@ impl Scheduler {
                 Ok(())
             });
             if let Some(last) = errors.pop() {
-                errors.iter().for_each(|error| warn!("{error}"));
+                for error in &errors {
+                    warn!("{error}");
+                }
                 return Err(fail(last));
             }
         }
         Ok(if outcome.success() { Exit::Done } else { Exit::Failed })
     }
 
-    /// Returns the settings that it has read.
+    /// Reads the settings of the policy, and sends the alerts of a master that they ask for. Returns the settings.
     fn check_for_alerts(&self, now: &Zoned) -> Settings {
         let settings = Settings::read(&self.paths, &self.host, now).unwrap_or_else(|errors| {
             log_errors(&errors);
             Settings::default()
         });
-        settings.faults.iter().for_each(|fault| warn!("{fault}"));
+        for fault in &settings.faults {
+            warn!("{fault}");
+        }
         if let Err(fail) = super::cfshow::check_for_alerts(&self.paths, &self.host.full, &settings) {
             warn!("{fail}");
         }
@@ -283,7 +288,9 @@ impl Scheduler {
         }
         let (lines, more) = record.head(SYSLOG_LINES)?;
         dsau_base::log::to_syslog();
-        lines.iter().for_each(|line| info!("{line}"));
+        for line in &lines {
+            info!("{line}");
+        }
         if more {
             info!("full output is in {}", record.file.display());
         }
@@ -292,5 +299,7 @@ impl Scheduler {
 }
 
 fn log_errors(errors: &[PolicyError]) {
-    errors.iter().for_each(|error| warn!("{error}"));
+    for error in errors {
+        warn!("{error}");
+    }
 }

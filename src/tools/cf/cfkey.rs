@@ -48,35 +48,35 @@ fn add_options(command: clap::Command) -> clap::Command {
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let Options {
-        file: given,
+        file: base_option,
         print,
         check,
         quiet,
     } = crate::tools::options(&TOOL, args)?;
     let store = KeyStore::at(Paths::from_env().ppkeys());
-    let base = given.clone().unwrap_or_else(|| store.local());
+    let base = base_option.clone().unwrap_or_else(|| store.local());
     if print {
         let key = public(&base)?;
-        say(&key.fingerprint())
+        print_line(&key.fingerprint())
     } else if check {
         let key = KeyStore::check(&base).map_err(report)?;
         if quiet {
             return Ok(Exit::Done);
         }
-        say(&format!(
+        print_line(&format!(
             "{}: key pair is in order, {}",
             base.display(),
             key.fingerprint()
         ))
     } else {
-        if given.is_none() {
+        if base_option.is_none() {
             store.prepare().map_err(|e| Fail::new(Exit::Failed, e))?;
         }
-        let key = KeyStore::create(&base).map_err(made_already)?;
+        let key = KeyStore::create(&base).map_err(creation_failed)?;
         if quiet {
             return Ok(Exit::Done);
         }
-        say(&format!(
+        print_line(&format!(
             "Made {}.priv and {}.pub, {}",
             base.display(),
             base.display(),
@@ -85,7 +85,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     }
 }
 
-fn say(line: &str) -> Result<Exit, Fail> {
+fn print_line(line: &str) -> Result<Exit, Fail> {
     let mut out = Out::stdout();
     out.line(line)
         .and_then(|()| out.flush())
@@ -94,7 +94,7 @@ fn say(line: &str) -> Result<Exit, Fail> {
 }
 
 /// cfengine 2 prints this line without the program name.
-fn made_already(error: KeyError) -> Fail {
+fn creation_failed(error: KeyError) -> Fail {
     match error {
         KeyError::Exists(_) => {
             stderr_line(&error.to_string());

@@ -108,14 +108,14 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         }
     };
 
-    if policy.seen.is_empty() && !policy.await_first() {
+    if policy.watched.is_empty() && !policy.await_first() {
         return Err(
             Fail::new(Exit::Policy, format!("policy file {} does not exist", policy.entry))
                 .hint(format!("it belongs in {}", policy.paths.inputs().display())),
         );
     }
-    if let Some(ask) = PolicyQuery::new(options.lint, None, options.json) {
-        return ask.answer(&policy.programs);
+    if let Some(query) = PolicyQuery::new(options.lint, None, options.json) {
+        return query.answer(&policy.programs);
     }
     if options.parse_only {
         return Ok(Exit::Done);
@@ -190,13 +190,16 @@ struct Daemon {
     policy: Policy,
     server: Server,
     pid_file: PidFile,
+    /// Becomes readable when a signal arrives.
     wake: UnixStream,
+    /// The number of the signal that asks the daemon to stop, or 0.
     stop: Arc<AtomicUsize>,
+    /// Not 0 after SIGHUP.
     reread: Arc<AtomicUsize>,
     started: Zoned,
     /// Last update of the "last seen" file, and the thread that writes it.
-    noted: Instant,
-    notes: Option<thread::JoinHandle<()>>,
+    last_saved: Instant,
+    saver: Option<thread::JoinHandle<()>>,
 }
 
 impl Daemon {
@@ -221,20 +224,20 @@ impl Daemon {
             stop,
             reread,
             started: Zoned::now(),
-            noted: Instant::now(),
-            notes: None,
+            last_saved: Instant::now(),
+            saver: None,
         })
     }
 
     fn run(mut self) -> Result<Exit, Fail> {
         use std::io::Read;
         let address = self.server.address().map_err(|e| Fail::new(Exit::Internal, e))?;
-        // The log destination was not known before.
+        // The warnings come here because the destination of the log is not known when the server is made.
         self.server.warn_about_limits();
         info!("listening on {address}");
 
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
-        // The watchdog of a revision on trial does not survive a reboot.
+        // A revision on trial is reverted unless the master confirms it. The agent that waits for that does not survive a reboot.
         if dsau_agent::trial::is_pending(&self.policy.paths.state())
             && let Err(error) = self.server.start_agent("--await-confirm")
         {
@@ -243,18 +246,19 @@ impl Daemon {
 
         let mut wait = POLICY_POLL;
         loop {
-            let mut waited = [
+            let mut fds = [
                 PollFd::new(self.server.readiness_fd(), PollFlags::POLLIN),
                 PollFd::new(self.wake.as_fd(), PollFlags::POLLIN),
             ];
-            let _ = poll(&mut waited, PollTimeout::try_from(wait).unwrap_or(PollTimeout::NONE));
+            let _ = poll(&mut fds, PollTimeout::try_from(wait).unwrap_or(PollTimeout::NONE));
+            // Discard the bytes that the signal handlers have written.
             while matches!((&self.wake).read(&mut [0; 64]), Ok(n) if n > 0) {}
 
             let signal = self.stop.load(Ordering::Relaxed);
             if signal != 0 {
                 self.save_last_seen();
                 // Up to two seconds to finish the "last seen" file.
-                let is_saved = || self.notes.as_ref().is_none_or(|notes| notes.is_finished());
+                let is_saved = || self.saver.as_ref().is_none_or(|saver| saver.is_finished());
                 wait::until(Duration::from_secs(2), Duration::from_millis(10), is_saved);
                 return Ok(self.end(signal));
             }
@@ -263,7 +267,7 @@ impl Daemon {
                 self.policy.reload(&self.server);
             }
             wait = self.server.accept().unwrap_or(POLICY_POLL).min(POLICY_POLL);
-            if self.noted.elapsed() >= LAST_SEEN_INTERVAL {
+            if self.last_saved.elapsed() >= LAST_SEEN_INTERVAL {
                 self.save_last_seen();
             }
         }
@@ -271,10 +275,10 @@ impl Daemon {
 
     /// Updates the "last seen" file in a thread, so that a lock on it never delays clients.
     fn save_last_seen(&mut self) {
-        if self.notes.as_ref().is_some_and(|notes| !notes.is_finished()) {
+        if self.saver.as_ref().is_some_and(|saver| !saver.is_finished()) {
             return;
         }
-        self.noted = Instant::now();
+        self.last_saved = Instant::now();
         let seen = self.server.take_sightings();
         if seen.is_empty() {
             return;
@@ -284,7 +288,9 @@ impl Daemon {
         let work = move || {
             let written = state::Store::open(&dir).and_then(|store| {
                 store.update(state::Hosts::FILE, |hosts: &mut state::Hosts| {
-                    seen.iter().for_each(|seen| hosts.add(seen));
+                    for sighting in &seen {
+                        hosts.add(sighting);
+                    }
                     // Only the number of hosts is limited here; the agent's policy limits their age.
                     hosts.forget(i64::MIN);
                 })
@@ -295,7 +301,7 @@ impl Daemon {
                 Err(error) => warn!("cannot record client connections in {}: {error}", dir.display()),
             }
         };
-        self.notes = thread::Builder::new().name("clients".into()).spawn(work).ok();
+        self.saver = thread::Builder::new().name("clients".into()).spawn(work).ok();
     }
 
     fn end(&self, signal: usize) -> Exit {

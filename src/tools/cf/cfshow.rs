@@ -71,8 +71,10 @@ fn add_options(command: clap::Command) -> clap::Command {
             .long(view.option)
             .help(view.help)
     };
-    let last = Arg::new(LAST.option).long(LAST.option).value_name("N").num_args(0..=1);
-    let last = last
+    let last = Arg::new(LAST.option)
+        .long(LAST.option)
+        .value_name("N")
+        .num_args(0..=1)
         .default_missing_value("1")
         .value_parser(clap::value_parser!(u16).range(1..));
     let views = command
@@ -167,12 +169,11 @@ fn purge(options: &Options, query: &Query, named: &[&View]) -> Result<Exit, Fail
     let oldest = query.now() - i64::from(days) * 24 * 3600;
     let mut out = Out::stdout();
     for view in VIEWS {
-        let Some(forget) = view
-            .forget
-            .filter(|_| named.is_empty() || named.iter().any(|n| n.option == view.option))
-        else {
+        let Some(forget) = view.forget else { continue };
+        let is_selected = named.is_empty() || named.iter().any(|other| other.option == view.option);
+        if !is_selected {
             continue;
-        };
+        }
 
         let count = forget::records(&query.dir, oldest, forget).map_err(|error| {
             Fail::new(

@@ -9,7 +9,7 @@ use dsau_base::sys::Paths;
 use dsau_policy::{self as policy, Finding, NoSite, Pos, Program, Severity, SiteNames};
 use dsau_site_check::{Purpose, Site, SiteFinding, check_golden_files, check_uncopied_golden_files};
 
-/// Also returns whether they are a failure: an error of the site, or a warning about what this machine reads.
+/// Returns the findings, and whether they are a failure: an error of the site, or a warning about what this machine reads.
 pub fn findings(programs: &[Program], hosts: &[String]) -> (Vec<SiteFinding>, bool) {
     let problem = |finding| SiteFinding {
         finding,
@@ -22,7 +22,7 @@ pub fn findings(programs: &[Program], hosts: &[String]) -> (Vec<SiteFinding>, bo
     };
 
     let mut all = site.findings(Purpose::Check);
-    let mut has_failed = all.iter().any(|one| one.finding.severity == Severity::Error);
+    let mut has_failed = all.iter().any(|known| known.finding.severity == Severity::Error);
     for finding in own_findings(programs, hosts, &site) {
         let path = std::path::absolute(&*finding.what.pos.file).unwrap_or_default();
         let path = path.strip_prefix(&tree).unwrap_or(&path);
@@ -35,13 +35,14 @@ pub fn findings(programs: &[Program], hosts: &[String]) -> (Vec<SiteFinding>, bo
         }
         has_failed |= !finding.is_advisory();
 
-        let is_same = |one: &&mut SiteFinding| {
-            one.finding.what.pos == pos && (one.finding.check == finding.check || !one.can_be_allowed())
+        // A finding that the site has too is printed once, with the path by which this machine reads the file.
+        let is_same = |known: &&mut SiteFinding| {
+            known.finding.what.pos == pos && (known.finding.check == finding.check || !known.can_be_allowed())
         };
         if let Some(same) = all.iter_mut().find(is_same) {
             same.finding.what.pos = finding.what.pos;
         } else if finding.severity != Severity::Note || !site.has_policy_file(path) {
-            // The site knows better what is unused.
+            // Notes about a file of the site are left to the site, which knows better what is unused.
             all.push(problem(finding));
         }
     }
@@ -59,12 +60,11 @@ fn site_of(programs: &[Program]) -> Option<(PathBuf, Site)> {
     let tree = inputs
         .parent()
         .filter(|tree| inputs.ends_with("inputs") && tree.join("master_files").is_dir())?;
-    Some((
-        tree.into(),
-        site::read(tree, site::listed_hosts(tree).unwrap_or_default()).ok()?,
-    ))
+    let hosts = site::listed_hosts(tree).unwrap_or_default();
+    Some((tree.into(), site::read(tree, hosts).ok()?))
 }
 
+/// The findings of the policy as this machine reads it.
 fn own_findings(programs: &[Program], hosts: &[String], site: &dyn SiteNames) -> Vec<Finding> {
     let mut findings: Vec<_> = programs
         .iter()

@@ -44,12 +44,12 @@ fn refusal(config: &Config) -> Option<String> {
         .interfaces()
         .into_iter()
         .map(|address| {
-            let name = names_needed.then(|| names.name_of(address)).flatten();
+            let name = if names_needed { names.name_of(address) } else { None };
             Peer::new(address, Vec::from_iter(name.map(|name| name.to_ascii_lowercase())))
         })
         .map(|peer| config.refuses_connection(&peer))
         .collect();
-    // Which address clients see depends on their network: one that is let in will do.
+    // Which address clients see depends on their network: one that is let in will do. `None` is the minimum of options.
     if let Some(reason) = refused.iter().min().copied().flatten() {
         return Some(reason.to_string());
     }

@@ -67,7 +67,7 @@ pub fn check(
     }
 
     let mut problems = site.findings(purpose);
-    problems.retain(|one| one.finding.severity != Severity::Note);
+    problems.retain(|problem| problem.finding.severity != Severity::Note);
     site::print(&problems[..problems.len().min(MAX_FINDINGS)]);
     if problems.len() > MAX_FINDINGS {
         let more = problems.len() - MAX_FINDINGS;
@@ -125,7 +125,7 @@ pub fn warn_of_old_hosts(tree: &Path, hosts: &[(String, Lacks)]) {
     warn_of_unsupported_values(tree, hosts);
 }
 
-/// The places of the rules that run only because the site is strict, each with its section and promiser.
+/// The places of the rules that run only because the site sets `StrictSite`, each with its section and promiser.
 pub fn rules_woken_by_strict(paths: &Paths) -> Result<Vec<String>, Fail> {
     let tree = edited_tree(paths);
     let mut hosts = site::listed_hosts(&tree)?;

@@ -42,13 +42,13 @@ impl PolicyQuery {
     /// findings, or if the word to explain is unknown.
     pub fn answer(&self, programs: &[Program]) -> Result<Exit, Fail> {
         if programs.is_empty() {
-            let fail = Fail::new(Exit::Code(1), "no policy found");
+            let fail = Fail::new(Exit::Failed, "no policy found");
             return Err(fail.hint("specify one with -f, or put cfagent.conf in the inputs directory"));
         }
 
         let terminal = std::io::stdout().is_terminal();
         let mut out = Out::stdout();
-        let mut say = |text: String| {
+        let mut print = |text: String| {
             let line = if terminal {
                 bstr::join("\n", text.lines().map(|line| harmless(line.as_bytes())))
             } else {
@@ -62,48 +62,25 @@ impl PolicyQuery {
             QueryKind::Lint => {
                 let (problems, has_failed) = lint::findings(programs, &managed_hosts(&Paths::from_env()));
                 for problem in &problems {
-                    say(if self.json {
+                    print(if self.json {
                         site::json(problem).to_string()
                     } else {
                         site::text(problem, "", terminal)
                     })?;
                 }
-                Ok(Exit::Code(u8::from(has_failed)))
+                Ok(if has_failed { Exit::Failed } else { Exit::Done })
             }
             QueryKind::Explain(word) => {
                 let hosts = managed_hosts(&Paths::from_env());
-                let explain = |program| {
-                    let mut explained = policy::explain(program, word.as_bstr());
-                    if explained.about == policy::About::Class {
-                        let named: Vec<String> = hosts
-                            .iter()
-                            .filter(|host| gives_class(host, word))
-                            .map(|host| format!("it is defined on {host} by its host name"))
-                            .collect();
-                        explained.known |= !named.is_empty();
-                        explained.facts.extend(named);
-                    }
-
-                    let golden: Vec<String> = program
-                        .context
-                        .values()
-                        .explain(&word.to_str_lossy())
-                        .into_iter()
-                        .map(|(name, text, source)| format!("{name} = {text}   {source}"))
-                        .chain(golden_files(program, word))
-                        .collect();
-                    explained.known |= !golden.is_empty();
-                    explained.facts.extend(golden);
-                    explained
-                };
-                let all: Vec<Explained> = programs.iter().map(explain).collect();
+                let all: Vec<Explained> = programs.iter().map(|program| explain(program, word, &hosts)).collect();
                 let known = all.iter().any(|explained| explained.known);
+                // If no program knows the word, each of them says so.
                 for (program, explained) in programs.iter().zip(&all).filter(|(_, one)| one.known || !known) {
                     for line in self.explained(program, explained, programs.len() > 1) {
-                        say(line)?;
+                        print(line)?;
                     }
                 }
-                Ok(Exit::Code(u8::from(!known)))
+                Ok(if known { Exit::Done } else { Exit::Failed })
             }
         }
     }
@@ -136,6 +113,25 @@ impl PolicyQuery {
     }
 }
 
+/// What a program says about a word, together with the hosts that have it as a class, and the values and golden files that it names.
+fn explain(program: &Program, word: &BString, hosts: &[String]) -> Explained {
+    let mut explained = policy::explain(program, word.as_bstr());
+    let mut facts = Vec::new();
+    if explained.about == policy::About::Class {
+        for host in hosts.iter().filter(|host| gives_class(host, word)) {
+            facts.push(format!("it is defined on {host} by its host name"));
+        }
+    }
+    for (name, text, source) in program.context.values().explain(&word.to_str_lossy()) {
+        facts.push(format!("{name} = {text}   {source}"));
+    }
+    facts.extend(golden_files(program, word));
+
+    explained.known |= !facts.is_empty();
+    explained.facts.extend(facts);
+    explained
+}
+
 /// The names and declared aliases of the hosts that this master manages.
 fn managed_hosts(paths: &Paths) -> Vec<String> {
     let hosts = CfrunHosts::read(&paths.cfrun_hosts()).unwrap_or_default().hosts;
@@ -156,20 +152,25 @@ fn gives_class(host: &str, class: &BString) -> bool {
 fn golden_files(program: &Program, path: &BString) -> Vec<String> {
     let mut found = Vec::new();
     for (rule, from, to) in policy::class_dirs(program) {
-        let Some(rel) = path.strip_prefix(to.as_slice()).filter(|_| path.starts_with(b"/")) else {
+        if !path.starts_with(b"/") {
+            continue;
+        }
+        let Some(relative) = path.strip_prefix(to.as_slice()) else {
             continue;
         };
 
         let from = Path::new(OsStr::from_bytes(&from));
-        let rel = Path::new(OsStr::from_bytes(rel.trim_start_with(|c| c == '/')));
+        let relative = Path::new(OsStr::from_bytes(relative.trim_start_with(|c| c == '/')));
         let server = rule
             .attrs
             .get("server")
             .map(|attr| program.context.expand(attr.value.as_bstr()));
         let files = if from.is_dir() {
-            class_files(&mut Local::new(false), from, rel)
+            class_files(&mut Local::new(false), from, relative)
         } else {
-            server.map_or(Ok(Vec::new()), |server| remote_files(&server.to_str_lossy(), from, rel))
+            server.map_or(Ok(Vec::new()), |server| {
+                remote_files(&server.to_str_lossy(), from, relative)
+            })
         };
 
         match files {
@@ -189,17 +190,17 @@ fn golden_files(program: &Program, path: &BString) -> Vec<String> {
     found
 }
 
-fn remote_files(server: &str, from: &Path, rel: &Path) -> Result<Vec<(String, PathBuf)>, SourceError> {
+fn remote_files(server: &str, from: &Path, relative: &Path) -> Result<Vec<(String, PathBuf)>, SourceError> {
     let options = sync::Options {
         connect: Duration::from_secs(5),
         timeout: Duration::from_secs(5),
         ..sync::Options::default()
     };
-    class_files(&mut sync::connect(server, &options)?, from, rel)
+    class_files(&mut sync::connect(server, &options)?, from, relative)
 }
 
 /// The directories of classes that have something other than a directory at this path.
-fn class_files(source: &mut dyn Source, from: &Path, rel: &Path) -> Result<Vec<(String, PathBuf)>, SourceError> {
+fn class_files(source: &mut dyn Source, from: &Path, relative: &Path) -> Result<Vec<(String, PathBuf)>, SourceError> {
     let level = |recurse| Select {
         recurse,
         ..Select::default()
@@ -211,7 +212,7 @@ fn class_files(source: &mut dyn Source, from: &Path, rel: &Path) -> Result<Vec<(
         .filter(|entry| !entry.path.is_empty())
     {
         let class = entry.path.to_str_lossy().into_owned();
-        let file = from.join(OsStr::from_bytes(&entry.path)).join(rel);
+        let file = from.join(OsStr::from_bytes(&entry.path)).join(relative);
         for suffix in [&b""[..], TEMPLATE_SUFFIX, b".age"] {
             let file = PathBuf::from(OsStr::from_bytes(&[file.as_os_str().as_bytes(), suffix].concat()));
             match source.manifest(&file, &level(0)) {
@@ -228,12 +229,13 @@ fn class_files(source: &mut dyn Source, from: &Path, rel: &Path) -> Result<Vec<(
     Ok(found)
 }
 
+/// One line for a place in the policy that mentions the word. `entries` is the length of the action sequence.
 fn mention_text(mention: &Mention, about: policy::About, entries: usize) -> String {
     let holds = if mention.holds { "holds" } else { "does not hold" };
-    let acts = about == policy::About::Path;
+    let is_about_path = about == policy::About::Path;
     let turn = match mention.turn {
-        Some(turn) if acts => format!(", turn {turn} of {entries}"),
-        None if acts && mention.relation == "touches" => ", no turn".into(),
+        Some(turn) if is_about_path => format!(", turn {turn} of {entries}"),
+        None if is_about_path && mention.relation == "touches" => ", no turn".into(),
         _ => String::new(),
     };
     let decides = if mention.decides.is_empty() {
@@ -242,7 +244,7 @@ fn mention_text(mention: &Mention, about: policy::About, entries: usize) -> Stri
         format!(" [decides {}]", mention.decides.join(", "))
     };
 
-    let relation = if acts {
+    let relation = if is_about_path {
         String::new()
     } else {
         format!("{} ", mention.relation)

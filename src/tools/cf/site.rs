@@ -3,7 +3,7 @@
 use std::io::IsTerminal;
 use std::path::Path;
 
-use super::host_list::folded;
+use super::host_list::folded_strings;
 use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
 use dsau_base::hosts::CfrunHosts;
 use dsau_base::text::counted;
@@ -20,7 +20,7 @@ pub fn listed_hosts(dir: &Path) -> Result<Vec<String>, Fail> {
     Ok(list.hosts.into_iter().map(|host| host.name).collect())
 }
 
-/// Messages name its files by their paths below `dir`.
+/// Reads the site in `dir` for these hosts. Messages name its files by their paths below `dir`.
 pub fn read(dir: &Path, hosts: Vec<String>) -> Result<Site, Fail> {
     Site::read(dir, hosts)
         .map_err(|error| Fail::new(Exit::Failed, format!("cannot read {}", dir.display())).because(error))
@@ -50,11 +50,7 @@ fn message(SiteFinding { finding, hosts }: &SiteFinding) -> String {
     if hosts.is_empty() {
         return finding.what.message.clone();
     }
-    format!(
-        "{} (on {})",
-        finding.what.message,
-        folded(&Vec::from_iter(hosts.iter().map(String::as_str)))
-    )
+    format!("{} (on {})", finding.what.message, folded_strings(hosts))
 }
 
 pub fn json(problem: &SiteFinding) -> serde_json::Value {
@@ -79,7 +75,7 @@ pub fn json(problem: &SiteFinding) -> serde_json::Value {
     })
 }
 
-/// To standard error.
+/// Prints findings to standard error.
 pub fn print(problems: &[SiteFinding]) {
     for problem in problems {
         for line in text(problem, "warning: ", std::io::stderr().is_terminal()).lines() {
@@ -105,7 +101,7 @@ pub fn print_json(mut objects: impl Iterator<Item = serde_json::Value>) -> Resul
 pub fn conclude(problems: &[SiteFinding], dir: &Path, exit: Exit) -> Result<(), Fail> {
     let errors: Vec<_> = problems
         .iter()
-        .filter(|one| one.finding.severity == Severity::Error)
+        .filter(|problem| problem.finding.severity == Severity::Error)
         .collect();
     if errors.is_empty() {
         return Ok(());
@@ -115,10 +111,16 @@ pub fn conclude(problems: &[SiteFinding], dir: &Path, exit: Exit) -> Result<(), 
         exit,
         format!("the site in {} has {}", dir.display(), counted(errors.len(), "error")),
     );
-    // An agent refuses an unknown name whatever the comments say.
-    Err(errors.iter().find(|one| one.can_be_allowed() && one.finding.check != "unset-variable").map(|SiteFinding { finding, .. }| {
-        let check = finding.check;
-let file = &finding.what.pos.file;
-        format!("if a finding is intended, a comment in the policy allows it, such as '# dsau: allow {check} in {file}'; see cfcheck(7)")
-    }).into_iter().fold(fail, Fail::hint))
+    // No comment is suggested for an unset variable, because an agent refuses that whatever the comments say.
+    let allowable = errors
+        .iter()
+        .find(|problem| problem.can_be_allowed() && problem.finding.check != "unset-variable");
+    let Some(SiteFinding { finding, .. }) = allowable else {
+        return Err(fail);
+    };
+    let check = finding.check;
+    let file = &finding.what.pos.file;
+    Err(fail.hint(format!(
+        "if a finding is intended, a comment in the policy allows it, such as '# dsau: allow {check} in {file}'; see cfcheck(7)"
+    )))
 }

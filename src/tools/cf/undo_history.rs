@@ -35,20 +35,20 @@ pub struct UndoOptions {
 
 /// Handles these options; `None` if none of them is given.
 pub fn answer(options: &UndoOptions, json: bool, dry_run: bool) -> Option<Result<Exit, Fail>> {
-    let past = UndoHistory {
+    let history = UndoHistory {
         state: Paths::from_env().state(),
         now: dsau_policy::facts::now(),
         json,
         out: Out::stdout(),
     };
     if options.generation {
-        return Some(past.generation());
+        return Some(history.generation());
     }
-    if let Some(which) = &options.history {
-        return Some(past.history(which));
+    if let Some(argument) = &options.history {
+        return Some(history.history(argument));
     }
-    let which = options.undo.as_ref()?;
-    Some(past.undo(which, dry_run, options.force_undo))
+    let argument = options.undo.as_ref()?;
+    Some(history.undo(argument, dry_run, options.force_undo))
 }
 
 struct UndoHistory {
@@ -60,7 +60,7 @@ struct UndoHistory {
 
 impl UndoHistory {
     /// Prints a line as text or as JSON.
-    fn say(&mut self, text: impl FnOnce() -> String, json: impl FnOnce() -> Value) -> Result<(), Fail> {
+    fn print(&mut self, text: impl FnOnce() -> String, json: impl FnOnce() -> Value) -> Result<(), Fail> {
         let written = if self.json {
             self.out.line(json().to_string())
         } else {
@@ -68,12 +68,12 @@ impl UndoHistory {
                 .lines()
                 .try_for_each(|line| self.out.line(harmless(line.as_bytes())))
         };
-        written.map_err(|error| Fail::new(Exit::Code(1), "cannot write").because(error))
+        written.map_err(|error| Fail::new(Exit::Failed, "cannot write").because(error))
     }
 
-    fn trouble(&self, error: &io::Error) -> Fail {
+    fn cannot_read(&self, error: &io::Error) -> Fail {
         let place = self.state.join("undo");
-        let fail = Fail::new(Exit::Code(1), format!("cannot read {}", place.display())).because(error);
+        let fail = Fail::new(Exit::Failed, format!("cannot read {}", place.display())).because(error);
         match error.kind() {
             io::ErrorKind::PermissionDenied => fail.hint("only root can read this machine's state"),
             _ => fail,
@@ -83,28 +83,28 @@ impl UndoHistory {
     /// The undo store and the numbers of its runs.
     fn store(&self) -> Result<Option<(UndoStore, Vec<u32>)>, Fail> {
         // `None` if the state directory does not exist.
-        let store = UndoStore::open(&self.state).map_err(|error| self.trouble(&error))?;
+        let store = UndoStore::open(&self.state).map_err(|error| self.cannot_read(&error))?;
         let Some(store) = store else { return Ok(None) };
-        let runs = store.runs().map_err(|error| self.trouble(&error))?;
+        let runs = store.runs().map_err(|error| self.cannot_read(&error))?;
         Ok(Some((store, runs)))
     }
 
     /// Resolves a run number or `last`.
-    fn number(&self, which: &str) -> Result<u32, Fail> {
+    fn number(&self, argument: &str) -> Result<u32, Fail> {
         let runs = self.store()?.map_or(Vec::new(), |(_, runs)| runs);
-        let number = match which {
+        let number = match argument {
             "last" => runs.last().copied(),
             number => number.parse().ok().filter(|number| runs.contains(number)),
         };
         number.ok_or_else(|| {
-            let fail = Fail::new(Exit::Code(1), format!("no record of run {which}"));
+            let fail = Fail::new(Exit::Failed, format!("no record of run {argument}"));
             fail.hint("cfagent --history lists the runs that can be undone")
         })
     }
 
-    fn history(mut self, which: &str) -> Result<Exit, Fail> {
-        if which != "all" {
-            return self.details(which);
+    fn history(mut self, argument: &str) -> Result<Exit, Fail> {
+        if argument != "all" {
+            return self.details(argument);
         }
 
         let Some((store, runs)) = self.store()? else {
@@ -128,16 +128,17 @@ impl UndoHistory {
             }
         }
 
-        let undone: BTreeMap<u32, u32> = records
+        // For each run that was undone: the run that has undone it.
+        let undone_by: BTreeMap<u32, u32> = records
             .iter()
             .filter_map(|(run, record)| Some((record.header.undo_of?, *run)))
             .collect();
         for (run, record) in records {
-            let undone = undone.get(&run).copied();
+            let undone = undone_by.get(&run).copied();
             let counts = counts(&record);
             let header = &record.header;
             let when = self.moment(header.at);
-            self.say(
+            self.print(
                 || {
                     let counts: Vec<String> = counts.iter().map(|(what, count)| format!("{count} {what}")).collect();
                     let policy = match header.policy.as_str() {
@@ -159,23 +160,23 @@ impl UndoHistory {
                 },
             )?;
         }
-        Ok(Exit::Code(u8::from(damaged)))
+        Ok(if damaged { Exit::Failed } else { Exit::Done })
     }
 
-    fn details(&mut self, which: &str) -> Result<Exit, Fail> {
-        let run = self.number(which)?;
+    fn details(&mut self, argument: &str) -> Result<Exit, Fail> {
+        let run = self.number(argument)?;
         let record = match self.store()? {
-            Some((store, _)) => store.record(run).map_err(|error| self.trouble(&error))?,
+            Some((store, _)) => store.record(run).map_err(|error| self.cannot_read(&error))?,
             None => None,
         };
         for change in &record.unwrap_or_default().changes {
-            self.say(|| described(change), || json_of(run, change))?;
+            self.print(|| described(change), || json_of(run, change))?;
         }
         Ok(Exit::Done)
     }
 
-    fn undo(mut self, which: &str, dry: bool, force: bool) -> Result<Exit, Fail> {
-        let run = self.number(which)?;
+    fn undo(mut self, argument: &str, dry: bool, force: bool) -> Result<Exit, Fail> {
+        let run = self.number(argument)?;
         let state = self.state.clone();
         let now = self.now.timestamp().as_second();
         let mut printed = Ok(());
@@ -195,18 +196,19 @@ impl UndoHistory {
                 Progress::NotEmpty => ("stays", format!("Left {path} in place: it is not empty")),
             };
             if printed.is_ok() {
-                printed = self.done(event, change, &text);
+                printed = self.print_step(event, change, &text);
             }
         });
         let undone = undone.map_err(|error| match &error {
-            UndoError::Io(error) => self.trouble(error),
-            UndoError::Refused(_) => Fail::new(Exit::Code(1), error.to_string())
+            UndoError::Io(error) => self.cannot_read(error),
+            UndoError::Refused(_) => Fail::new(Exit::Failed, error.to_string())
                 .hint("--force-undo restores what it can and overwrites later changes; an undo can be undone"),
-            UndoError::Busy(_) | UndoError::NoRecord(_) => Fail::new(Exit::Code(1), error.to_string()),
+            UndoError::Busy(_) | UndoError::NoRecord(_) => Fail::new(Exit::Failed, error.to_string()),
         })?;
 
-        let owing = dsau_agent::owe_reloads(&Paths::from_env(), &restored).map_err(|error| self.trouble(&error))?;
-        for service in owing {
+        let reloading =
+            dsau_agent::owe_reloads(&Paths::from_env(), &restored).map_err(|error| self.cannot_read(&error))?;
+        for service in reloading {
             stderr_line(&format!(
                 "cfagent: service {service} loads the restored files in the next run"
             ));
@@ -218,11 +220,11 @@ impl UndoHistory {
         if !dry {
             warn_of_master(&Paths::from_env());
         }
-        Ok(Exit::Code(u8::from(undone.failed > 0)))
+        Ok(if undone.failed > 0 { Exit::Failed } else { Exit::Done })
     }
 
-    fn done(&mut self, event: &str, change: &ObjectChange, text: &str) -> Result<(), Fail> {
-        self.say(
+    fn print_step(&mut self, event: &str, change: &ObjectChange, text: &str) -> Result<(), Fail> {
+        self.print(
             || text.to_string(),
             || json!({"event": event, "path": name(change), "what": changed_properties(change)}),
         )
@@ -238,10 +240,10 @@ impl UndoHistory {
     }
 
     fn generation(mut self) -> Result<Exit, Fail> {
-        let cannot = |error: io::Error| self.trouble(&error);
-        let standing: Option<CurrentPolicy> = Store::peek(&self.state.join(CurrentPolicy::FILE)).map_err(cannot)?;
-        let Some(standing) = standing.filter(|standing| !standing.id.is_empty()) else {
-            let fail = Fail::new(Exit::Code(1), "no policy has run on this machine yet");
+        let cannot = |error: io::Error| self.cannot_read(&error);
+        let current: Option<CurrentPolicy> = Store::peek(&self.state.join(CurrentPolicy::FILE)).map_err(cannot)?;
+        let Some(current) = current.filter(|current| !current.id.is_empty()) else {
+            let fail = Fail::new(Exit::Failed, "no policy has run on this machine yet");
             return Err(fail.hint("cfagent runs the policy; cfagent -p only checks it"));
         };
 
@@ -249,11 +251,11 @@ impl UndoHistory {
         let kept = kept.unwrap_or_default();
         let files = kept.paths();
         let changed = kept.changed();
-        let version = String::from_utf8_lossy(&Vec::unescape_bytes(&standing.version)).into_owned();
-        let since = self.moment(standing.since);
-        self.say(
+        let version = String::from_utf8_lossy(&Vec::unescape_bytes(&current.version)).into_owned();
+        let since = self.moment(current.since);
+        self.print(
             || {
-                let mut lines = vec![format!("{} since {since}", standing.id)];
+                let mut lines = vec![format!("{} since {since}", current.id)];
                 if !version.is_empty() {
                     lines.push(format!("version {version}"));
                 }
@@ -272,7 +274,7 @@ impl UndoHistory {
                 lines.join("\n")
             },
             || {
-                json!({"generation": standing.id, "since": iso_time(standing.since), "version": version,
+                json!({"generation": current.id, "since": iso_time(current.since), "version": version,
                     "files": files, "changed": changed})
             },
         )?;

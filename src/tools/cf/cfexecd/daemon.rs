@@ -47,10 +47,10 @@ pub(super) fn run(scheduler: &Scheduler, pid_file: &PidFile, foreground: bool) -
 
         let now = Zoned::now();
         // Once per minute, so that none is missed or used twice.
-        let minute_by = |settings: &Settings| settings.clock(&scheduler.host, &now).timestamp().as_second() / 60;
-        if minute != Some(minute_by(&policy.settings)) {
+        let current_minute = |settings: &Settings| settings.clock(&scheduler.host, &now).timestamp().as_second() / 60;
+        if minute != Some(current_minute(&policy.settings)) {
             let settings = policy.settings(scheduler, &now);
-            minute = Some(minute_by(settings));
+            minute = Some(current_minute(settings));
             if settings.due(&scheduler.host, &settings.clock(&scheduler.host, &now)) {
                 match start(scheduler, foreground) {
                     Ok(child) => runs.push(child),
@@ -107,8 +107,10 @@ fn start(scheduler: &Scheduler, foreground: bool) -> std::io::Result<Child> {
 struct ServiceManager {
     watchdog: Option<Duration>,
     pinged: Option<Instant>,
-    said: Option<String>,
-    last: Option<String>,
+    /// The status that was sent last.
+    sent_status: Option<String>,
+    /// When the last run began, as text.
+    last_start: Option<String>,
     running: bool,
 }
 
@@ -118,8 +120,8 @@ impl ServiceManager {
         ServiceManager {
             watchdog: sd_notify::watchdog_enabled(),
             pinged: None,
-            said: None,
-            last: None,
+            sent_status: None,
+            last_start: None,
             running: false,
         }
     }
@@ -127,17 +129,17 @@ impl ServiceManager {
     /// Called once per loop.
     fn report(&mut self, running: bool, now: &Zoned) {
         if running && !self.running {
-            self.last = Some(now.strftime("%Y-%m-%d %H:%M:%S").to_string());
+            self.last_start = Some(now.strftime("%Y-%m-%d %H:%M:%S").to_string());
         }
         self.running = running;
-        let status = match (&self.last, running) {
-            (Some(last), true) => format!("running the agent since {last}"),
-            (Some(last), false) => format!("waiting; the last run began {last}"),
+        let status = match (&self.last_start, running) {
+            (Some(last_start), true) => format!("running the agent since {last_start}"),
+            (Some(last_start), false) => format!("waiting; the last run began {last_start}"),
             (None, _) => "waiting; no run yet".to_string(),
         };
-        if self.said.as_ref() != Some(&status) {
+        if self.sent_status.as_ref() != Some(&status) {
             let _ = sd_notify::notify(&[NotifyState::Status(&status)]);
-            self.said = Some(status);
+            self.sent_status = Some(status);
         }
 
         if let Some(interval) = self.watchdog
@@ -165,6 +167,7 @@ fn pause(time: Duration) {
 #[derive(Default)]
 struct Policy {
     settings: Settings,
+    /// The files of the policy, with their modification times when it was read.
     seen: Vec<(PathBuf, Option<SystemTime>)>,
 }
 
@@ -175,7 +178,9 @@ impl Policy {
             let mut files = vec![scheduler.paths.inputs().join("cfagent.conf")];
             match Settings::read(&scheduler.paths, &scheduler.host, now) {
                 Ok(settings) => {
-                    settings.faults.iter().for_each(|fault| warn!("{fault}"));
+                    for fault in &settings.faults {
+                        warn!("{fault}");
+                    }
                     self.settings = settings;
                 }
                 Err(errors) => {

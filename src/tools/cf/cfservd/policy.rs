@@ -30,10 +30,13 @@ pub struct Policy {
     pub programs: Vec<Program>,
     /// Directory for the last valid policy. `None` for a file of `-f` and with `-p`.
     last_good_dir: Option<PathBuf>,
-    pub seen: Vec<(PathBuf, Option<Stamp>)>,
+    /// The files of the policy, with their stamps when it was read. Empty if there is no policy.
+    pub watched: Vec<(PathBuf, Option<Stamp>)>,
+    /// When the policy in force was loaded.
     since: Zoned,
 }
 
+/// What shows that a file has changed: inode, size, mtime in seconds and nanoseconds, and the nanoseconds of ctime.
 type Stamp = (u64, u64, i64, i64, i64);
 
 fn stamp(path: &PathBuf) -> Option<Stamp> {
@@ -48,22 +51,22 @@ fn stamp(path: &PathBuf) -> Option<Stamp> {
 }
 
 impl Policy {
-    pub(super) fn new(given: &super::Options) -> Self {
-        let entry = given.file.clone();
-        let library_path = given.ld_library_path.clone();
-        let launcher = given
+    pub(super) fn new(arguments: &super::Options) -> Self {
+        let entry = arguments.file.clone();
+        let library_path = arguments.ld_library_path.clone();
+        let launcher = arguments
             .launcher
             .as_ref()
             .map(|line| split(line.as_encoded_bytes()))
             .unwrap_or_default();
         let paths = Paths::from_env();
-        let own = entry == "cfservd.conf" && !given.parse_only;
+        let is_default_policy = entry == "cfservd.conf" && !arguments.parse_only;
         let options = policy::Options {
-            keep_text: given.lint,
+            keep_text: arguments.lint,
             ..policy::Options::default()
         };
         Policy {
-            last_good_dir: own.then(|| paths.state()),
+            last_good_dir: is_default_policy.then(|| paths.state()),
             paths,
             options,
             programs: Vec::new(),
@@ -73,7 +76,7 @@ impl Policy {
                 .map(|path| ("LD_LIBRARY_PATH".into(), path))
                 .into_iter()
                 .collect(),
-            seen: Vec::new(),
+            watched: Vec::new(),
             since: Zoned::now(),
         }
     }
@@ -86,7 +89,7 @@ impl Policy {
         let mut world = Machine::new(&self.paths, host);
         let mut reader = Reader::recording(&mut world, now.timestamp().as_second(), false);
 
-        // Taken first, so that a change during the reading is noticed.
+        // The stamps are taken first, so that a change during the reading is noticed.
         self.update_stamps();
         let (mut config, program) = load(self.entry.as_ref(), &self.options, context, &mut reader)?;
         for warning in &program.warnings {
@@ -101,9 +104,9 @@ impl Policy {
 
         config.env.clone_from(&self.env);
         config.launcher.clone_from(&self.launcher);
-        let known: Vec<PathBuf> = self.seen.iter().map(|(path, _)| path.clone()).collect();
+        let known: Vec<PathBuf> = self.watched.iter().map(|(path, _)| path.clone()).collect();
         if program.files != known {
-            self.seen = program.files.iter().map(|path| (path.clone(), stamp(path))).collect();
+            self.watched = program.files.iter().map(|path| (path.clone(), stamp(path))).collect();
         }
         if self.options.keep_text {
             self.programs.push(program);
@@ -128,12 +131,13 @@ impl Policy {
         let (mut config, program) = load(self.entry.as_ref(), &self.options, context, &mut reader).ok()?;
         config.env.clone_from(&self.env);
         config.launcher.clone_from(&self.launcher);
-        self.seen = program.files.iter().map(|path| (path.clone(), stamp(path))).collect();
+        self.watched = program.files.iter().map(|path| (path.clone(), stamp(path))).collect();
         self.refuse(errors);
         Some(config)
     }
 
-    /// Watches for the policy that the first run of the agent will fetch. Without one, nothing is admitted. False: none is to come.
+    /// Watches for the policy that the first run of the agent will fetch. Until then, no client is admitted.
+    /// Returns false if no such policy is expected.
     pub fn await_first(&mut self) -> bool {
         let inputs = self.paths.inputs();
         let is_coming = self.last_good_dir.is_some() && inputs.join("update.conf").exists();
@@ -142,7 +146,7 @@ impl Policy {
                 "{} does not exist yet: refusing all requests until cfagent has fetched it",
                 self.entry
             );
-            self.seen = vec![(inputs.join(self.entry.to_string()), None)];
+            self.watched = vec![(inputs.join(self.entry.to_string()), None)];
         }
         is_coming
     }
@@ -153,34 +157,34 @@ impl Policy {
             error!("{error}");
             // Also watch a file that is imported for the first time, to notice its repair.
             let file = PathBuf::from(error.pos.file.as_ref());
-            if !self.seen.iter().any(|(known, _)| *known == file) {
-                self.seen.push((file.clone(), stamp(&file)));
+            if !self.watched.iter().any(|(known, _)| *known == file) {
+                self.watched.push((file.clone(), stamp(&file)));
             }
         }
         error!("the policy has errors: keeping the one loaded on {}", time(&self.since));
     }
 
     pub fn update_stamps(&mut self) {
-        for (path, seen) in &mut self.seen {
-            *seen = stamp(path);
+        for (path, known) in &mut self.watched {
+            *known = stamp(path);
         }
     }
 
     pub fn changed(&self) -> bool {
-        self.seen.iter().any(|(path, seen)| stamp(path) != *seen)
+        self.watched.iter().any(|(path, known)| stamp(path) != *known)
     }
 
     /// Reloads a changed policy. A broken or missing one changes nothing.
     pub fn reload(&mut self, server: &Server) {
-        let before = self.seen.clone();
+        let before = self.watched.clone();
         match self.read() {
-            Ok(config) if !self.seen.is_empty() => {
+            Ok(config) if !self.watched.is_empty() => {
                 server.reconfigure(config);
                 self.since = Zoned::now();
                 info!("reloaded the policy");
             }
             Ok(_) => {
-                self.seen = before;
+                self.watched = before;
                 self.update_stamps();
                 error!(
                     "{} no longer exists: keeping the policy loaded on {}",

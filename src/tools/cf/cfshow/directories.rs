@@ -3,7 +3,7 @@
 use bstr::ByteSlice;
 use regex::Regex;
 
-use crate::tools::cf::host_list::folded;
+use crate::tools::cf::host_list::folded_strings;
 use crate::tools::cf::role;
 use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
 use dsau_base::sys::Paths;
@@ -19,7 +19,8 @@ pub fn show(regex: Option<&Regex>, as_json: bool) -> Result<Exit, Fail> {
     if !staging::is_enabled(&master) {
         stderr_line("cfshow: staging is disabled, so every host is served every directory");
         for directory in &mut directories {
-            (directory.hosts, directory.refusal) = (None, None);
+            directory.hosts = None;
+            directory.refusal = None;
         }
     }
 
@@ -72,7 +73,7 @@ fn table(directories: &[Directory]) -> Vec<String> {
         let mut hosts = match directory.hosts.as_deref() {
             None => "all hosts".to_string(),
             Some([]) => "nobody".to_string(),
-            Some(hosts) => folded(&hosts.iter().map(String::as_str).collect::<Vec<_>>()),
+            Some(hosts) => folded_strings(hosts),
         };
         if directory.refusal.is_some() {
             hosts += " (push refused)";

@@ -113,10 +113,9 @@ pub fn show(options: &FleetOptions, regex: Option<&regex::Regex>, as_json: bool)
         }
         Vec::new()
     } else {
-        overview
-            .notes
-            .iter()
-            .for_each(|note| stderr_line(&format!("cfshow: {note}")));
+        for note in &overview.notes {
+            stderr_line(&format!("cfshow: {note}"));
+        }
         match (&options.host, hosts.as_slice()) {
             (Some(_), [host]) => lines::history(host, &overview),
             _ => lines::summary(&overview),
@@ -138,7 +137,8 @@ fn cannot_write(error: std::io::Error) -> Fail {
     Fail::new(Exit::Failed, "cannot write").because(error)
 }
 
-/// Read here, or for a user without root by way of sudo.
+/// Reads the overview directly, or through sudo if this user may not read the records. `--export` is what sudo runs, so it never
+/// uses sudo itself.
 fn overview(paths: &Paths, is_export: bool) -> Result<Overview, Fail> {
     let is_denied = |master: &Master| !viewer::can_read(master);
     match Master::find(paths) {
@@ -149,6 +149,7 @@ fn overview(paths: &Paths, is_export: bool) -> Result<Overview, Fail> {
     }
 }
 
+/// The host that a full name, a short name or an address means.
 fn named<'a>(hosts: &'a [HostView], name: &str) -> Result<&'a HostView, Fail> {
     if let Some(host) = hosts.iter().find(|host| same_host(&host.name, name)) {
         return Ok(host);
@@ -186,14 +187,13 @@ fn write_file(file: &Path, text: &str) -> Result<(), Fail> {
         Some(dir) if dir != Path::new("") => dir,
         _ => Path::new("."),
     };
-    let wanted = FileAttributes {
+    let attributes = FileAttributes {
         mode: 0o644,
         ..FileAttributes::default()
     };
     let written = match file.file_name() {
-        Some(name) => {
-            Dir::open(dir).and_then(|dir| write_whole(&dir, name.as_bytes().as_bstr(), text.as_bytes(), &wanted, None))
-        }
+        Some(name) => Dir::open(dir)
+            .and_then(|dir| write_whole(&dir, name.as_bytes().as_bstr(), text.as_bytes(), &attributes, None)),
         None => Err(std::io::ErrorKind::IsADirectory.into()),
     };
     written

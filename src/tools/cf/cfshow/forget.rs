@@ -11,17 +11,17 @@ use dsau_transfer::state::{Audit, Digests, History, Hosts, Promises, Store};
 /// The kind of record, and when it is old.
 #[derive(Clone, Copy)]
 pub(super) enum Forget {
-    /// Not checked since the given time.
+    /// Promises that were not checked since the given time.
     Locks,
-    /// Files that no longer exist, at any age.
+    /// The checksums of files that no longer exist, at any age.
     Checksums,
-    /// Not set since.
+    /// Classes that were not defined since the given time.
     Classes,
-    /// Not measured since.
+    /// The durations of promises that were not measured since the given time.
     Performance,
-    /// Not seen since.
+    /// Hosts that were not seen since the given time.
     Hosts,
-    /// Recorded before.
+    /// Entries of the audit log from before the given time.
     Audit,
 }
 

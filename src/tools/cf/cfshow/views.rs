@@ -147,13 +147,14 @@ impl Query {
         moment.strftime("%a %b %e %H:%M:%S %Y").to_string()
     }
 
+    /// As [`Query::ctime`], without seconds and year.
     fn minute(&self, at: i64) -> String {
         self.ctime(at).chars().take(16).collect()
     }
 }
 
-/// Invalid UTF-8 in a name stays escaped.
-fn plain(key: &str) -> String {
+/// Reverses [`state::key_of`]. A name that is not valid UTF-8 stays escaped.
+fn unescaped(key: &str) -> String {
     String::from_utf8(<Vec<u8> as bstr::ByteVec>::unescape_bytes(key)).unwrap_or_else(|_| key.to_string())
 }
 
@@ -167,7 +168,7 @@ fn canonical(text: &str) -> String {
 fn locks(query: &Query) -> io::Result<Vec<Row>> {
     let promises: Promises = query.read(Promises::FILE)?;
     let line = |(key, at): (&String, &i64)| {
-        let key = &plain(key);
+        let key = &unescaped(key);
         let (phase, rest) = key.split_once('.').unwrap_or(("", key));
         let (operator, rest) = rest.split_once('.').unwrap_or(("", rest));
         let (object, digest) = rest.rsplit_once('.').unwrap_or((rest, ""));
@@ -190,14 +191,17 @@ fn locks(query: &Query) -> io::Result<Vec<Row>> {
 /// `/etc/sum = BLAKE3=f4d5…`: the algorithm that was used, whatever `checksum=` says.
 fn checksums(query: &Query) -> io::Result<Vec<Row>> {
     let digests: Digests = query.read(Digests::FILE)?;
-    let mut lines: Vec<Row> = digests.files.iter().flat_map(|(file, digests)| {
-        let file = plain(file);
-        digests.iter().map(move |(checksum, digest)| Row {
-            name: file.clone(),
-            text: format!("{file} = BLAKE3={digest}"),
-            json: json!({"view": "checksum", "file": file, "checksum": checksum, "algorithm": "blake3", "digest": digest}),
-        })
-    }).collect();
+    let mut lines = Vec::new();
+    for (file, by_checksum) in &digests.files {
+        let file = unescaped(file);
+        for (checksum, digest) in by_checksum {
+            lines.push(Row {
+                name: file.clone(),
+                text: format!("{file} = BLAKE3={digest}"),
+                json: json!({"view": "checksum", "file": file, "checksum": checksum, "algorithm": "blake3", "digest": digest}),
+            });
+        }
+    }
     lines.dedup_by(|a, b| a.text == b.text && a.json == b.json);
     Ok(lines)
 }
@@ -212,7 +216,7 @@ fn classes(query: &Query) -> io::Result<Vec<Row>> {
     let until = |class: &str| persistent.until.get(class).filter(|until| **until > query.now());
     let line = |(class, seen): (&String, &state::ClassSeen)| {
         let until = until(class);
-        let class = &plain(class);
+        let class = &unescaped(class);
         let holds = until.map_or(String::new(), |until| {
             format!(" (persistent until {})", query.ctime(*until))
         });
@@ -230,7 +234,7 @@ fn classes(query: &Query) -> io::Result<Vec<Row>> {
 fn performance(query: &Query) -> io::Result<Vec<Row>> {
     let history: History = query.read(History::FILE)?;
     let line = |(promise, timing): (&String, &state::Timing)| {
-        let promise = &plain(promise);
+        let promise = &unescaped(promise);
         let average = timing.seconds.average;
         let deviation = timing.seconds.deviation();
         Row {
@@ -273,7 +277,7 @@ fn last_seen(query: &Query) -> io::Result<Vec<Row>> {
                 "address": address, "last": iso_time(contact.at), "hours": silent,
                 "average_hours": average, "deviation_hours": deviation,
                 "policy": contact.policy.as_ref().map(|policy| json!({"generation": policy.id,
-                    "since": iso_time(policy.since), "version": plain(&policy.version)}))}),
+                    "since": iso_time(policy.since), "version": unescaped(&policy.version)}))}),
         }
     };
     Ok(hosts.seen.iter().map(line).collect())

@@ -31,7 +31,9 @@ pub(super) fn now(paths: &Paths) -> Result<Exit, Fail> {
     let settings = match Settings::read(paths, &host, &jiff::Zoned::now()) {
         Ok(settings) => settings,
         Err(errors) => {
-            errors.iter().for_each(|error| stderr_line(&error.to_string()));
+            for error in &errors {
+                stderr_line(&error.to_string());
+            }
             return if is_standby {
                 Ok(Exit::Done)
             } else {
@@ -39,10 +41,9 @@ pub(super) fn now(paths: &Paths) -> Result<Exit, Fail> {
             };
         }
     };
-    settings
-        .faults
-        .iter()
-        .for_each(|fault| stderr_line(&format!("cfshow: {fault}")));
+    for fault in &settings.faults {
+        stderr_line(&format!("cfshow: {fault}"));
+    }
 
     if !is_standby && !settings.has_alerts() && settings.heartbeat_command.is_none() {
         return Err(Fail::new(Exit::Failed, "alerts are not configured")
@@ -60,8 +61,10 @@ pub fn check_for_alerts(paths: &Paths, host: &str, settings: &Settings) -> Resul
 
     if settings.has_alerts() {
         let deliver = |alert: &Alert| deliver(alert, host, settings);
-        let of_cluster = cm::send_alert(paths, deliver);
-        send_fleet_alert(paths, deliver).and(of_cluster)?;
+        // A failure of one alert does not hold up the other.
+        let cluster_result = cm::send_alert(paths, deliver);
+        send_fleet_alert(paths, deliver)?;
+        cluster_result?;
     }
     send_heartbeat(paths, settings)
 }
@@ -73,7 +76,7 @@ fn send_fleet_alert(paths: &Paths, deliver: impl FnOnce(&Alert) -> Result<(), Fa
     };
     let overview = site::overview(&master);
 
-    // If the package has left meanwhile, the overview is incomplete, and the records are on another node.
+    // If the master is a package of a cluster and has moved meanwhile, the overview is incomplete, and the records are on another node.
     if Master::find(paths).is_err() {
         return Ok(());
     }
@@ -112,6 +115,7 @@ fn send_heartbeat(paths: &Paths, settings: &Settings) -> Result<(), Fail> {
     run("FleetHeartbeatCommand", command)
 }
 
+/// Sends an alert by mail and to the command, as far as they are configured. Both are tried even if the first fails.
 fn deliver(alert: &Alert, host: &str, settings: &Settings) -> Result<(), Fail> {
     let mailed = settings.alert_to.as_ref().map(|to| mail(alert, to, host, settings));
     let handled = settings.alert_command.as_ref().map(|line| pipe(alert, line));
@@ -140,17 +144,17 @@ fn pipe(alert: &Alert, line: &str) -> Result<(), Fail> {
     run("FleetAlertCommand", command)
 }
 
-/// `variable`: the one that has the command in the policy.
+/// Runs a command. Errors name it by `variable`, the variable of the policy that holds it.
 fn run(variable: &str, mut command: Command) -> Result<(), Fail> {
     command.timeout = Some(COMMAND_TIMEOUT);
     let failed = || Fail::new(Exit::Failed, format!("{variable} failed"));
-    let mut last = String::new();
+    let mut last_line = String::new();
     let outcome = process::run(&command, &mut |line| {
-        last = format!(": {}", String::from_utf8_lossy(line))
+        last_line = format!(": {}", String::from_utf8_lossy(line))
     });
     match outcome.map_err(|error| failed().because(error))? {
         outcome if outcome.timed_out => Err(failed().because("timed out")),
         outcome if outcome.success() => Ok(()),
-        outcome => Err(failed().because(format!("exit status {}{last}", outcome.status))),
+        outcome => Err(failed().because(format!("exit status {}{last_line}", outcome.status))),
     }
 }

@@ -1,4 +1,4 @@
-//! `--facts`: the upkeep of each host, as a table.
+//! `--facts`: the system, kernel, uptime, needed reboot and pending updates of each host, as a table.
 
 use std::collections::BTreeMap;
 

@@ -31,7 +31,7 @@ pub(super) fn line(host: &HostView, overview: &Overview, with_runs: bool) -> Str
         "rollout": overview.rollout,
         "pause": host.pause.as_ref().map(pause),
         "pauses": Vec::from_iter(host.pause.iter().flat_map(Pause::all).map(|one| pause(&one))),
-        "facts": host.facts.as_ref().map(|facts| upkeep(facts, overview.now)),
+        "facts": host.facts.as_ref().map(|facts| facts_json(facts, overview.now)),
         "logs": overview.logs.hosts.get(&host.name),
         "cluster": overview.cluster.as_ref().map(cluster),
         "drained": host.drained,
@@ -61,7 +61,7 @@ fn cluster(cluster: &ClusterHealth) -> Value {
     json!({"name": cluster.name, "ok": cluster.reasons.is_empty(), "reasons": cluster.reasons})
 }
 
-fn upkeep(facts: &Facts, now: i64) -> Value {
+fn facts_json(facts: &Facts, now: i64) -> Value {
     json!({
         "system": facts.system,
         "kernel": facts.kernel,

@@ -7,7 +7,7 @@ use dsau_master::fleet::{HostState, HostView, LastChange, Overview, PastRun, Pro
 
 /// Changes that the summary lists.
 const MAX_CHANGES: usize = 5;
-/// Likewise the things that are left behind or not undone.
+/// The summary lists at most this many leftovers: things that a removed rule has left behind, or that were not undone.
 const MAX_LEFTOVERS: usize = 20;
 
 pub(super) fn age(seconds: i64) -> String {
@@ -43,9 +43,10 @@ pub(super) fn summary(overview: &Overview) -> Vec<String> {
         }
         lines.push(format!("{:>4} {:8} {}", all.len(), state.name(), names(&all)));
         for problem in problems(all, failure) {
-            let seen = problem.hosts.iter().map(|host| host.seen).max();
-            let seen = seen.filter(|seen| state == HostState::Silent && *seen > 0);
-            let seen = seen.map_or(String::new(), |seen| format!("; last seen {}", age(now - seen)));
+            let seen = match problem.hosts.iter().map(|host| host.seen).max() {
+                Some(at) if state == HostState::Silent && at > 0 => format!("; last seen {}", age(now - at)),
+                _ => String::new(),
+            };
             lines.push(format!("       {}: {}{seen}", names(&problem.hosts), problem.cause));
         }
     }
@@ -93,11 +94,15 @@ fn last_changes(hosts: &[HostView], by_revision: bool, now: i64) -> Vec<String> 
     let mut changes: BTreeMap<_, (i64, Vec<&HostView>)> = BTreeMap::new();
     for host in hosts {
         if let Some(LastChange { at, changes: notes }) = &host.last_change {
-            let run = host.runs.iter().rfind(|run| by_revision && !run.changes.is_empty());
+            let run = if by_revision {
+                host.runs.iter().rfind(|run| !run.changes.is_empty())
+            } else {
+                None
+            };
             let notes: Vec<String> = notes.iter().map(PromiseNote::summary).collect();
-            let group = changes.entry((notes, run.and_then(|run| run.revision))).or_default();
-            group.0 = group.0.max(*at);
-            group.1.push(host);
+            let (latest, group) = changes.entry((notes, run.and_then(|run| run.revision))).or_default();
+            *latest = (*latest).max(*at);
+            group.push(host);
         }
     }
 
@@ -110,8 +115,13 @@ fn last_changes(hosts: &[HostView], by_revision: bool, now: i64) -> Vec<String> 
         let revision = revision
             .map(|number| format!(" (revision {number})"))
             .unwrap_or_default();
-        let times = hosts.iter().filter_map(|host| host.last_change.as_ref());
-        let mut ages = vec![age(now - times.map(|last| last.at).min().unwrap_or(*at)), age(now - at)];
+        let earliest = hosts
+            .iter()
+            .filter_map(|host| host.last_change.as_ref())
+            .map(|last| last.at)
+            .min()
+            .unwrap_or(*at);
+        let mut ages = vec![age(now - earliest), age(now - at)];
         ages.dedup();
         lines.push(format!("     {} {}{revision}:", ages.join(" to "), names(hosts)));
         lines.extend(notes.iter().take(MAX_CHANGES).map(|note| format!("       {note}")));
@@ -152,14 +162,11 @@ pub(super) fn history(host: &HostView, overview: &Overview) -> Vec<String> {
     }
 
     let is_same = |one: &PastRun, other: &PastRun| {
-        (one.outcome, one.is_paused, one.revision, &one.changes, &one.failures)
-            == (
-                other.outcome,
-                other.is_paused,
-                other.revision,
-                &other.changes,
-                &other.failures,
-            )
+        one.outcome == other.outcome
+            && one.is_paused == other.is_paused
+            && one.revision == other.revision
+            && one.changes == other.changes
+            && one.failures == other.failures
     };
 
     for runs in host.runs.chunk_by(is_same).rev() {

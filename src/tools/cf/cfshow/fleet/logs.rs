@@ -24,7 +24,7 @@ use dsau_master::fleet::{Collection, HostLogs, HostRole, HostView};
 use dsau_master::names::Namesakes;
 use dsau_wizard::{LogCoverage, is_clog_enabled, log_coverage, log_store};
 
-/// For a file system or a node that hangs.
+/// Limits the wait for a file system or a node that hangs.
 const TIMEOUT: Duration = Duration::from_secs(15);
 const REMOTE_TIMEOUT: Duration = Duration::from_secs(12);
 const MAX_OUTPUT: usize = 64 << 20;
@@ -35,12 +35,14 @@ struct Answer {
     /// Empty if the collector is on another node.
     coverage: LogCoverage,
     is_space_low: bool,
-    /// The hosts that are not collected, and that `cexec --reboot` has rebooted within the grace. Empty if the collector is on
-    /// another node.
+    /// The hosts that are not collected, and that `cexec --reboot` has rebooted within [`PlannedHalts::GRACE`]. Empty if the
+    /// collector is on another node.
     rebooting: HashSet<String>,
 }
 
+/// What the collector, `clogd` on the log server, has said about its hosts.
 pub(super) struct Collector {
+    /// The site has enabled the collection of logs, so every host should be collected.
     is_required: bool,
     answer: Result<Answer, String>,
 }
@@ -77,7 +79,7 @@ impl Collector {
 
     /// Every listed host of the site should be collected, unless it was left out on purpose.
     pub fn collection(self, site: &[HostView], halts: &PlannedHalts) -> Collection {
-        // Without the switch, nobody has asked for the clients that a working collector lacks.
+        // Unless collection is required, a host that a working collector does not list is no fault.
         let fault = if self.answer.is_err() {
             Some("collector")
         } else {
@@ -94,18 +96,21 @@ impl Collector {
             is_planned: false,
         };
 
+        // Match each host of the site with a host of the collector.
         let logs_of = |summary: &HostSummary| logs_of(summary, answer.rebooting.contains(&summary.host));
         let namesakes = Namesakes::among(site.iter().map(|host| &host.name));
         let mut hosts = BTreeMap::new();
-        let mut taken = HashSet::new();
+        let mut matched = HashSet::new();
         for host in site {
-            let absent = answer.coverage.missing.iter().find(|one| one.name == host.name);
-            let is_its = |one: &&HostSummary| match answer.coverage.listed.get(&host.name) {
-                Some(name) => one.host == *name,
-                None => absent.is_none() && (one.host == host.address || namesakes.means(&one.host, &host.name)),
+            let absent = answer.coverage.missing.iter().find(|absent| absent.name == host.name);
+            let is_same_host = |summary: &&HostSummary| match answer.coverage.listed.get(&host.name) {
+                Some(name) => summary.host == *name,
+                None => {
+                    absent.is_none() && (summary.host == host.address || namesakes.means(&summary.host, &host.name))
+                }
             };
-            if let Some(summary) = answer.hosts.iter().find(is_its) {
-                taken.insert(&summary.host);
+            if let Some(summary) = answer.hosts.iter().find(is_same_host) {
+                matched.insert(&summary.host);
                 hosts.insert(host.name.clone(), logs_of(summary));
             } else if let Some(absent) = absent {
                 let problems = vec![absent.reason.clone()];
@@ -123,10 +128,12 @@ impl Collector {
             }
         }
 
-        for other in answer.hosts.iter().filter(|one| !taken.contains(&one.host)) {
+        // Add the hosts that only the collector knows.
+        for other in answer.hosts.iter().filter(|summary| !matched.contains(&summary.host)) {
             hosts.entry(other.host.clone()).or_insert_with(|| logs_of(other));
         }
 
+        // A gap is planned while the collector or the host is halted for maintenance.
         let is_collector_away = ["csync", "clog"].iter().any(|name| halts.packages.contains(*name));
         for (name, logs) in hosts.iter_mut().filter(|(_, logs)| !logs.collected) {
             logs.is_planned |= is_collector_away || halts.nodes.iter().any(|node| HostName::new(name).is_alike(node));
@@ -140,7 +147,7 @@ impl Collector {
 fn logs_of(summary: &HostSummary, is_planned: bool) -> HostLogs {
     let collected = summary.collected.unwrap_or(summary.connected);
     let mut faults = summary.faults.clone();
-    // A member with version 0.5.0 names no kinds.
+    // A cluster member with version 0.5.0 reports no faults, so the usual one is assumed.
     if !collected && faults.is_empty() {
         faults.push("connection".into());
     }

@@ -27,7 +27,8 @@ use dsau_transfer::sync;
 
 /// Pushes that the page lists.
 const MAX_PUSHES: usize = 8;
-/// The steps of cmviewcl have limits of their own, and give better reasons. This covers a slow fence device and the comparison of files.
+/// The time limit for the health of the cluster. It is long, because the steps of that check have limits of their own, which give better
+/// reasons. It allows for a slow fence device and the comparison of files.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(300);
 
 fn cannot_read(path: &Path) -> impl Fn(io::Error) -> Fail {
@@ -45,6 +46,7 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
     reports.extend(Archive::below(records).all().map_err(cannot_read(records))?);
 
     let seen: Option<Hosts> = Store::peek(&state.join(Hosts::FILE)).map_err(cannot_read(&state))?;
+    // The keys of hosts that have connected to this machine are `-ADDRESS`.
     let contacts = seen
         .unwrap_or_default()
         .seen
@@ -57,6 +59,8 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
         Some(ReportedRevision { number, id })
     };
     let expected = expected(master, &this_machine(&host), &listed, &reports, &target);
+
+    // A master that is a package moves between nodes. A report is foreign if another node has received it.
     let is_foreign =
         |stored: &&StoredReport| !stored.receiver.is_empty() && !HostName::new(&stored.receiver).is_alike(&host.full);
     let former_owners: BTreeSet<&str> = reports
@@ -64,9 +68,9 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
         .filter(is_foreign)
         .map(|stored| &*stored.receiver)
         .collect();
-
-    let last_foreign = reports.iter().filter(is_foreign).map(|stored| stored.received).max();
     let former_owners = Vec::from_iter(former_owners).join(", ");
+    let last_foreign = reports.iter().filter(is_foreign).map(|stored| stored.received).max();
+
     let now = jiff::Timestamp::now();
     let sources = Sources {
         expected,
@@ -82,30 +86,7 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
     };
     let mut hosts = sources.overview();
     let copied = copied_keys(master, &mut hosts, now.as_second());
-    let is_down = is_server_down(master);
-    let departures = targets
-        .as_ref()
-        .map(|targets| targets.unfinished_departures(master))
-        .unwrap_or_default();
-
-    for host in &mut hosts {
-        if host.role == HostRole::Master && is_down {
-            (host.state, host.why) = (
-                HostState::Failing,
-                "its cfservd is not running, so no host can fetch".into(),
-            );
-        } else if host.state == HostState::InSync
-            && targets.as_ref().is_some_and(|targets| targets.is_waiting(&host.name))
-        {
-            (host.state, host.why) = (HostState::Behind, "is new, and waits for its first push".into());
-        } else if host.state == HostState::InSync
-            && let Some((group, revision)) = departures.get(&*normalized_host_name(&host.name))
-        {
-            let why =
-                format!("has left the group {group} in revision {revision}, and keeps its files until it gets a push");
-            (host.state, host.why) = (HostState::Behind, why);
-        }
-    }
+    correct_states(master, targets.as_ref(), &mut hosts);
 
     let inherited = hosts
         .iter()
@@ -140,6 +121,30 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
     })
 }
 
+/// Corrects the state of hosts whose reports cannot show what is wrong: a master without its cfservd, and hosts that wait for a push.
+fn correct_states(master: &Master, targets: Option<&Targets>, hosts: &mut [HostView]) {
+    let is_down = is_server_down(master);
+    let departures = targets
+        .map(|targets| targets.unfinished_departures(master))
+        .unwrap_or_default();
+    for host in hosts {
+        if host.role == HostRole::Master && is_down {
+            host.state = HostState::Failing;
+            host.why = "its cfservd is not running, so no host can fetch".into();
+        } else if host.state == HostState::InSync && targets.is_some_and(|targets| targets.is_waiting(&host.name)) {
+            host.state = HostState::Behind;
+            host.why = "is new, and waits for its first push".into();
+        } else if host.state == HostState::InSync
+            && let Some((group, revision)) = departures.get(&*normalized_host_name(&host.name))
+        {
+            host.state = HostState::Behind;
+            host.why =
+                format!("has left the group {group} in revision {revision}, and keeps its files until it gets a push");
+        }
+    }
+}
+
+/// The health of the master's cluster, and its halts for maintenance. `None` without a cluster, or for a user other than root.
 fn cluster_health(master: &Master) -> Option<(ClusterHealth, PlannedHalts)> {
     let sentences = |reasons: Vec<Reason>| {
         reasons
@@ -184,7 +189,10 @@ fn copied_keys(master: &Master, hosts: &mut [HostView], now: i64) -> Vec<String>
         let location = Location::read(master.paths(), &host.name);
         match location.and_then(|location| Some((location.alternations(now), location.suspicion(now)?))) {
             Some((1, why)) => notes.push(format!("{}: {why}", host.name)),
-            Some((_, why)) => (host.state, host.why) = (HostState::Failing, why),
+            Some((_, why)) => {
+                host.state = HostState::Failing;
+                host.why = why;
+            }
             None => {}
         }
     }
@@ -242,7 +250,7 @@ fn expected(
         .collect();
     let listed_name = own_names.first().copied().unwrap_or(&machine.name);
 
-    // Beside a namesake, its calls are found only by the name under which they were recorded.
+    // If another host has the same short name, the calls of the master are found only by the name under which they were recorded.
     let has_namesake = listed
         .iter()
         .any(|name| HostName::new(name).is_alike(own.short()) && !own_names.contains(&name));
@@ -266,12 +274,12 @@ fn expected(
         }
     }
 
-    let special = hosts.len();
+    let non_clients = hosts.len();
     let mut seen = HashSet::new();
     for name in listed {
         let is_known = |known: &ExpectedHost| same_host(&known.name, name) || known.addresses.contains(name);
         if !own_names.contains(&name)
-            && !hosts[..special].iter().any(is_known)
+            && !hosts[..non_clients].iter().any(is_known)
             && seen.insert(name.to_ascii_lowercase())
         {
             hosts.push(host(name, HostRole::Client));
