@@ -59,3 +59,10 @@ pub fn listing(dir: &Path, times: bool) -> BString {
     );
     shell(dir, &script)
 }
+
+/// As [`crate::ssh::local`], but in `/bin/sh`: the account that runs the tests may have no login shell.
+pub fn local_launch(command: &[std::ffi::OsString]) -> crate::ssh::Launch {
+    let mut launch = crate::ssh::local(command);
+    launch.argv[0] = "/bin/sh".into();
+    launch
+}

@@ -13,7 +13,7 @@ fn job(name: &str, text: &str) -> Job {
             argv: vec!["/bin/sh".into(), "-c".into(), text.into()],
             ssh: false,
             mux: None,
-            env: Vec::new(),
+            env: vec![("SHELL".into(), "/bin/sh".into())],
         }
         .into(),
         input: Input::Nothing,
@@ -239,7 +239,7 @@ fn stand_in(dir: &std::path::Path, name: &str) -> Job {
             far) echo remote says; exit 255;;\n\
             closed) echo 'Connection to closed closed by remote host.' >&2; exit 255;;\n\
             silent) exit 255;;\n\
-            tied) shift 4; exec /bin/sh -c \"$*\";;\n\
+            tied) shift 4; SHELL=/bin/sh exec /bin/sh -c \"$*\";;\n\
             liar) echo 'ssh: connect to host liar port 22: Connection refused' >&2; exit 255;;\n\
             gone) echo 'ssh: Could not resolve hostname gone: Name or service not known' >>$log; exit 255;;\n\
             busy) echo x >>$0.tries; [ $(wc -l <$0.tries) -gt 2 ] && exit 0\n\

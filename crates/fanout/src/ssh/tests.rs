@@ -140,16 +140,24 @@ fn script_has_no_special_characters() {
 
 #[test]
 fn local_command_runs_in_the_login_shell() {
+    testkit::needs!("login shell");
     let launch = local(&["echo".into(), "a;".into(), "exit".into(), "3".into()]);
     let out = Command::new(&launch.argv[0]).args(&launch.argv[1..]).output().unwrap();
     assert_eq!((out.stdout.as_slice(), out.status.code()), (b"a\n".as_slice(), Some(3)));
+}
+
+/// The shell of a user as sshd starts it. The account that runs the tests may have none.
+fn user_shell() -> Command {
+    let mut shell = Command::new("/bin/sh");
+    shell.env("SHELL", "/bin/sh");
+    shell
 }
 
 /// Starts a command as sshd does it, as the leader of a group, or not.
 fn start_tied(command: &str, leads: bool) -> std::process::Child {
     use std::os::unix::process::CommandExt;
     let line = tied(&[command.into()], None);
-    let mut shell = Command::new("/bin/sh");
+    let mut shell = user_shell();
     shell.arg("-c").arg(&line[0]);
     if leads {
         shell.process_group(0);
@@ -257,7 +265,7 @@ fn tied_command_writes_the_end_marker() {
     let marker = EndMarker::new().unwrap();
     for command in ["echo a; echo b >&2; exit 7", "echo 'a'; echo b >&2; exit 7"] {
         let line = tied(&[command.into()], Some(&marker));
-        let mut shell = Command::new("/bin/sh");
+        let mut shell = user_shell();
         shell.arg("-c").arg(&line[0]).stdin(Stdio::piped());
         let mut child = shell.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let held = child.stdin.take();
@@ -287,7 +295,7 @@ fn start_with_input(command: &str, leads: bool, input: &[u8]) -> (std::process::
     use std::io::Write;
     use std::os::unix::process::CommandExt;
     let line = tied_with_input(&[command.into()], None, input.len() as u64);
-    let mut shell = Command::new("/bin/sh");
+    let mut shell = user_shell();
     shell
         .arg("-c")
         .arg(&line[0])

@@ -129,7 +129,7 @@ impl Host {
             due = (0..3).filter(|&index| self.services[index].run.is_touched).collect();
         }
 
-        // `commit` makes this one step; tests/cli/services/kills.rs interrupts the real one.
+        // `commit` makes this one step; tests/cli/cfagent/services/kills.rs interrupts the real one.
         let is_alive = self.spend();
         if is_alive {
             self.budget = usize::MAX;

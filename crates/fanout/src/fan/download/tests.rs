@@ -1,6 +1,7 @@
 mod without_tar;
 
 use super::*;
+use crate::fan::copy_fixtures::local_launch;
 use crate::fan::{self, Job, Options, Report, Sink, State, Stream, tar};
 use dsau_base::digest::{hex, sha256};
 use dsau_base::hosts::Host;
@@ -40,7 +41,7 @@ fn get_on_path(
 ) -> (Vec<State>, String) {
     let sources = sources.iter().map(|path| source(path)).collect();
     let download = Download::new(sources, place, vec!["h1".into(), "h2".into()], recursive, keep).unwrap();
-    let mut launch = ssh::local(&download.command());
+    let mut launch = local_launch(&download.command());
     launch.env.extend(programs.map(|dir| ("PATH".into(), dir.into())));
     let job = |host: &str| Job {
         host: Host::parse(host).unwrap(),

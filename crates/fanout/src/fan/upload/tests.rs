@@ -3,8 +3,8 @@ mod few;
 mod without_tar;
 
 use super::*;
+use crate::fan::copy_fixtures::local_launch;
 use crate::fan::{self, Job, Options, Report, Sink, State, Stream};
-use crate::ssh;
 use bstr::ByteSlice;
 use dsau_base::hosts::Host;
 use std::ffi::OsString;
@@ -52,7 +52,7 @@ fn deliver_with(files: FileList, options: UploadOptions, programs: Option<&Path>
 /// As [`deliver`], with this search path.
 fn deliver_on_path(files: FileList, options: UploadOptions, path: Option<OsString>) -> Sent {
     let upload = Upload::new(files, options);
-    let mut launch = ssh::local(&upload.command());
+    let mut launch = local_launch(&upload.command());
     launch.env.extend(path.map(|path| ("PATH".into(), path)));
     let job = Job {
         host: Host::parse("here").unwrap(),

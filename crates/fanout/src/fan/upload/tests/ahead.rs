@@ -55,7 +55,7 @@ fn slow_tar_is_not_sent_everything() {
     let file = from.path().join("file");
     fs::write(&file, vec![b'x'; 3_000_000]).unwrap();
     let upload = Upload::new(pack(std::slice::from_ref(&file)), options(to.path()));
-    let mut launch = ssh::local(&upload.command());
+    let mut launch = local_launch(&upload.command());
 
     // It begins late, and says so.
     let tar = from.path().join("tar");
