@@ -1,4 +1,5 @@
-//! What other crates need for the values of a site, see cfvalues(5). It spans several layers, so this crate does not import it.
+//! Re-exports what other crates need for the values of a site; see cfvalues(5). These items come from several layers of this crate, so
+//! no module of this crate imports this one.
 
 pub use crate::lint::audit::{Audit, Changes};
 pub use crate::program::element_set::ElementSet;

@@ -1,4 +1,5 @@
-//! The files that stand for downloads, as cfdownload(5) describes them: where they count, and what they say. Nothing is fetched here.
+//! Parses `.cfdownload` files, see cfdownload(5). Such a file stands for content that the master fetches from a URL or from git. Its
+//! pin is the digest or commit that the content must have. Nothing is fetched here.
 
 use bstr::ByteSlice;
 use serde_json::Value;
@@ -27,8 +28,9 @@ pub fn served_path(path: &[u8]) -> Option<&[u8]> {
     let served = path.strip_suffix(DOWNLOAD_SUFFIX.as_bytes())?;
     let depth = path.find_iter("/").count();
     let name = served.rsplit_str("/").next()?;
-    let is_inside = path.starts_with(b"master_files/") && depth >= 2 || RolePath::of(path).is_some() && depth >= 3;
-    (is_inside && !matches!(name, b"" | b"." | b"..") && installed_name(name) == name).then_some(served)
+    let is_inside = (path.starts_with(b"master_files/") && depth >= 2) || (RolePath::of(path).is_some() && depth >= 3);
+    let is_plain_name = !matches!(name, b"" | b"." | b"..") && installed_name(name) == name;
+    (is_inside && is_plain_name).then_some(served)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +40,7 @@ pub enum Transport {
 }
 
 impl Transport {
-    /// All its keys: that of the address, that of the pin, and the optional ones.
+    /// The keys that a file with this transport may have: first the key of the address, then that of the pin, then the optional ones.
     fn keys(self) -> &'static [&'static str] {
         match self {
             Transport::Url => &["url", "sha256", "take"],
@@ -68,7 +70,7 @@ pub struct Download {
     pub take: Option<Vec<String>>,
     /// The value of `sha256` or `commit` as it is written, which may be a placeholder.
     pin: Option<(String, Pos)>,
-    /// That of the address.
+    /// The position of the address in the file.
     pub pos: Pos,
 }
 
@@ -77,7 +79,7 @@ fn error(pos: &Pos, message: impl Into<String>, hint: impl Into<String>) -> Poli
 }
 
 impl Download {
-    /// `file` is its name in messages. No error quotes the address, which may have a password.
+    /// `file` is the name of the file in messages. No error quotes the address, which may have a password.
     pub fn parse(file: &str, bytes: &[u8]) -> Result<Download, PolicyError> {
         let table = Layer::parse(file, bytes)
             .map_err(|error| PolicyError { excerpt: None, ..error })?
@@ -137,6 +139,7 @@ impl Download {
             return Err(error(&self.pos, format!("the download has no {key}"), hint));
         };
 
+        // A commit is a SHA-1 or a SHA-256 digest.
         let digits = if self.transport == Transport::Git && pin.len() != 64 {
             40
         } else {
@@ -172,7 +175,8 @@ impl Download {
             lines.push(format!("{} = \"{pin}\"", self.transport.pin_key()));
         }
         let new = format.write((lines.join("\n") + "\n").as_bytes()).ok()?;
-        (Download::parse("", &new).ok()?.pin().ok()? == pin).then_some(new)
+        let written_pin = Download::parse("", &new).ok()?.pin().ok()?;
+        (written_pin == pin).then_some(new)
     }
 }
 
@@ -193,7 +197,7 @@ fn check_address(transport: Transport, address: &str, pos: &Pos) -> Result<(), P
         return Err(error(pos, "the address has a password", hint));
     }
 
-    let is_unsafe = |c: char| c.is_control() || transport == Transport::Url && " \"\\".contains(c);
+    let is_unsafe = |c: char| c.is_control() || (transport == Transport::Url && " \"\\".contains(c));
     if address.contains(is_unsafe) {
         return Err(error(
             pos,
@@ -202,7 +206,7 @@ fn check_address(transport: Transport, address: &str, pos: &Pos) -> Result<(), P
         ));
     }
 
-    // `HOST:PATH`, as scp has it. Two colons would name a program.
+    // `HOST:PATH`, as scp has it. With two colons, git would run a remote helper.
     let is_for_ssh = before_path.contains(':') && !before_path.contains("::") && !address.starts_with('-');
     let is_short_form = transport == Transport::Git && url.is_none() && (is_for_ssh || address.starts_with('/'));
     if !is_short_form && !transport.schemes().contains(&scheme) {

@@ -46,21 +46,23 @@ pub struct Ere {
     bytes: Compiled,
     /// Set where a character of several bytes makes a difference.
     characters: Option<Characters>,
-    /// Whether a longer match than that of the crate has to be tried.
+    /// The pattern has alternatives, so a longer match than that of the `regex` crate has to be tried.
     alternatives: bool,
 }
 
 #[derive(Clone, Debug)]
 struct Compiled {
+    /// Matches anywhere in a text.
     part: Regex,
+    /// Matches only a whole text.
     whole: Regex,
 }
 
-/// The expression for texts in UTF-8, compiled when the first one with more than ASCII comes.
+/// The expression for texts in UTF-8. It is compiled for the first text that is not ASCII.
 #[derive(Clone, Debug)]
 struct Characters {
     pattern: BString,
-    /// `None`: it is too big.
+    /// Holds `None` if the expression cannot be compiled for characters, for example because it is too big.
     compiled: OnceLock<Option<Compiled>>,
 }
 
@@ -105,7 +107,7 @@ impl Ere {
         })
     }
 
-    /// For files that are no text: `.` is always a byte.
+    /// For binary files: `.` is always a byte.
     pub fn for_bytes(pattern: impl AsRef<[u8]>) -> Result<Ere, EreError> {
         let pattern = pattern.as_ref();
         let refuse = |why: String| EreError(format!("regular expression \"{}\": {why}", BStr::new(pattern)));
@@ -117,20 +119,18 @@ impl Ere {
         })
     }
 
-    /// The expression for this text, and what it counts in.
+    /// The expression for this text, and whether it matches bytes or characters.
     fn compiled_for(&self, text: &[u8]) -> (&Compiled, Unit) {
-        let characters = self
-            .characters
-            .as_ref()
-            .filter(|_| !text.is_ascii() && text.is_utf8())
-            .and_then(|characters| {
-                let compile = || Compiled::new(&characters.pattern, Unit::Character).ok();
-                characters.compiled.get_or_init(compile).as_ref()
-            });
-        match characters {
-            Some(compiled) => (compiled, Unit::Character),
-            None => (&self.bytes, Unit::Byte),
+        if let Some(characters) = &self.characters
+            && !text.is_ascii()
+            && text.is_utf8()
+        {
+            let compile = || Compiled::new(&characters.pattern, Unit::Character).ok();
+            if let Some(compiled) = characters.compiled.get_or_init(compile) {
+                return (compiled, Unit::Character);
+            }
         }
+        (&self.bytes, Unit::Byte)
     }
 
     /// Whether the whole text matches.
@@ -173,7 +173,7 @@ impl Search<'_> {
     pub fn find(&self, mut from: usize) -> Option<(usize, usize)> {
         let text = self.text;
         let compiled = self.compiled;
-        // After an empty match the caller goes on one byte later.
+        // After an empty match the caller goes on one byte later, which may be within a character: skip its continuation bytes.
         while self.unit == Unit::Character && text.get(from).is_some_and(|byte| (0x80..0xc0).contains(byte)) {
             from += 1;
         }
@@ -195,11 +195,14 @@ fn last_line(text: &str) -> &str {
     text.lines().last().unwrap_or(text).trim_start_matches("error: ").trim()
 }
 
-/// One level of parentheses: where its last atom starts in the output, and whether it is repeated already.
+/// One level of parentheses. Offsets are those in the translated pattern.
 #[derive(Clone, Copy, Default)]
 struct Level {
+    /// The offset of the opening parenthesis.
     open: usize,
+    /// The offset of the last atom, if there is one that can be repeated.
     atom: Option<usize>,
+    /// That atom already has a repetition operator.
     repeated: bool,
 }
 

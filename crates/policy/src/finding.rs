@@ -37,7 +37,7 @@ impl Finding {
         Finding::new(check, Severity::Note, PolicyError::new(pos, message))
     }
 
-    /// Whether it changes no exit status, even that of `--lint` or on a strict site.
+    /// Whether the finding leaves every exit status unchanged, even with `--lint` or on a strict site.
     pub fn is_advisory(&self) -> bool {
         match self.severity {
             Severity::Error => false,
@@ -46,7 +46,7 @@ impl Finding {
         }
     }
 
-    /// Its own suggestion, or else that of its check.
+    /// The suggestion of this finding, or else the general one of its check.
     pub fn hint(&self) -> &str {
         let general = || {
             CHECKS

@@ -139,7 +139,11 @@ fn collect<'a>(node: &'a Node, names: &mut Vec<&'a BStr>) {
         Node::Name(name) if names.contains(&name.as_bstr()) => {}
         Node::Name(name) => names.push(name.as_bstr()),
         Node::Not(inner) => collect(inner, names),
-        Node::And(terms) | Node::Or(terms) => terms.iter().for_each(|term| collect(term, names)),
+        Node::And(terms) | Node::Or(terms) => {
+            for term in terms {
+                collect(term, names);
+            }
+        }
     }
 }
 
@@ -176,7 +180,7 @@ impl Parser<'_> {
             self.at += 1;
             terms.push(self.and(depth)?);
         }
-        Ok(one(terms, Node::Or))
+        Ok(join_terms(terms, Node::Or))
     }
 
     fn and(&mut self, depth: usize) -> Result<Node, ClassExprError> {
@@ -185,7 +189,7 @@ impl Parser<'_> {
             self.at += 1;
             terms.push(self.term(depth)?);
         }
-        Ok(one(terms, Node::And))
+        Ok(join_terms(terms, Node::And))
     }
 
     fn term(&mut self, depth: usize) -> Result<Node, ClassExprError> {
@@ -232,7 +236,8 @@ impl Parser<'_> {
     }
 }
 
-fn one(mut terms: Vec<Node>, many: fn(Vec<Node>) -> Node) -> Node {
+/// A single term stands for itself; several terms are joined by `many`.
+fn join_terms(mut terms: Vec<Node>, many: fn(Vec<Node>) -> Node) -> Node {
     match terms.pop() {
         Some(term) if terms.is_empty() => term,
         Some(term) => {

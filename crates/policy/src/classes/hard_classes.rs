@@ -210,60 +210,57 @@ pub fn is_time_class(name: &BStr) -> bool {
 
 /// Recognizes time classes and misspelled ones.
 fn time(text: &str) -> Option<Shape> {
-    let number = |digits: &str, from: u32, to: u32, two: bool| -> bool {
-        let plain = if two {
-            digits.len() == 2
-        } else {
-            digits.len() == 1 || !digits.starts_with('0')
-        };
-        let value = digits
-            .bytes()
-            .all(|byte| byte.is_ascii_digit())
-            .then(|| digits.parse().ok());
-        plain && value.flatten().is_some_and(|value: u32| (from..=to).contains(&value))
+    let number = |digits: &str, from: u32, to: u32| {
+        digits.bytes().all(|byte| byte.is_ascii_digit())
+            && digits.parse().is_ok_and(|value| (from..=to).contains(&value))
     };
-
-    let judged = |fine: bool, how: &'static str| if fine { Shape::Possible } else { Shape::Never(how) };
+    let padded = |digits: &str, from, to| digits.len() == 2 && number(digits, from, to);
+    let unpadded = |digits: &str, from, to| (digits.len() == 1 || !digits.starts_with('0')) && number(digits, from, to);
+    let shape_if = |is_valid: bool, valid_form: &'static str| {
+        if is_valid {
+            Shape::Possible
+        } else {
+            Shape::Never(valid_form)
+        }
+    };
     let numeric = |rest: &str| rest.starts_with(|c: char| c.is_ascii_digit());
+
     if let Some(rest) = text.strip_prefix("GMT_Hr").filter(|rest| numeric(rest)) {
-        return Some(judged(number(rest, 0, 23, false), "GMT_Hr0 to GMT_Hr23"));
+        return Some(shape_if(unpadded(rest, 0, 23), "GMT_Hr0 to GMT_Hr23"));
     }
     if let Some(rest) = text.strip_prefix("Hr").filter(|rest| numeric(rest)) {
         let (hour, quarter) = rest.split_once("_Q").unwrap_or((rest, "1"));
-        let fine = number(hour, 0, 23, true) && number(quarter, 1, 4, false);
-        return Some(judged(fine, "Hr00 to Hr23, or quarter hours Hr00_Q1 to Hr23_Q4"));
+        let is_valid = padded(hour, 0, 23) && unpadded(quarter, 1, 4);
+        return Some(shape_if(is_valid, "Hr00 to Hr23, or quarter hours Hr00_Q1 to Hr23_Q4"));
     }
 
     if let Some(rest) = text.strip_prefix("Min").filter(|rest| numeric(rest)) {
-        let fine = match rest.split_once('_') {
-            None => number(rest, 0, 59, true),
+        let is_valid = match rest.split_once('_') {
+            None => padded(rest, 0, 59),
             Some((from, to)) => {
-                let both = number(from, 0, 55, true) && number(to, 0, 55, true);
+                let both = padded(from, 0, 55) && padded(to, 0, 55);
                 let ends = (from.parse::<u32>().ok(), to.parse::<u32>().ok());
                 both && matches!(ends, (Some(a), Some(b)) if a % 5 == 0 && b == (a + 5) % 60)
             }
         };
-        return Some(judged(
-            fine,
+        return Some(shape_if(
+            is_valid,
             "Min00 to Min59, or five-minute intervals Min00_05 to Min55_00",
         ));
     }
 
     if let Some(rest) = text.strip_prefix("Day").filter(|rest| numeric(rest)) {
-        return Some(judged(
-            number(rest, 1, 31, false),
-            "Day1 to Day31, without a leading zero",
-        ));
+        return Some(shape_if(unpadded(rest, 1, 31), "Day1 to Day31, without a leading zero"));
     }
     if let Some(rest) = text.strip_prefix("Yr").filter(|rest| numeric(rest)) {
-        return Some(judged(
-            rest.len() == 4 && number(rest, 1970, 9999, false),
+        return Some(shape_if(
+            rest.len() == 4 && unpadded(rest, 1970, 9999),
             "Yr followed by four digits",
         ));
     }
 
     if let Some(rest) = text.strip_prefix('Q').filter(|rest| numeric(rest) && rest.len() == 1) {
-        return Some(judged(number(rest, 1, 4, false), "Q1 to Q4"));
+        return Some(shape_if(unpadded(rest, 1, 4), "Q1 to Q4"));
     }
     None
 }

@@ -8,7 +8,7 @@ use bstr::{BString, ByteSlice};
 pub(crate) enum Range {
     /// Address prefix of 4 or 16 bytes, and its length in bits.
     Prefix(Vec<u8>, u32),
-    /// Lower and upper bound of each part; missing parts match anything. True for 16-bit parts (IPv6).
+    /// The lower and upper bound of each part of an address; missing parts match anything. The Boolean is true for IPv6.
     Parts(Vec<(u32, u32)>, bool),
 }
 
@@ -43,18 +43,18 @@ fn same_bits(a: &[u8], b: &[u8], bits: u32) -> bool {
 }
 
 pub(crate) fn parse(range: &BString) -> Result<Range, String> {
-    let wrong = || format!("'{range}' is not a valid address range");
-    let text = range.trim().to_str().map_err(|_| wrong())?;
+    let invalid = || format!("'{range}' is not a valid address range");
+    let text = range.trim().to_str().map_err(|_| invalid())?;
     if let Some((address, bits)) = text.split_once('/') {
-        let bits: u32 = bits.parse().map_err(|_| wrong())?;
-        let bytes = match address.parse().map_err(|_| wrong())? {
+        let bits: u32 = bits.parse().map_err(|_| invalid())?;
+        let bytes = match address.parse().map_err(|_| invalid())? {
             IpAddr::V4(v4) => v4.octets().to_vec(),
             IpAddr::V6(v6) => v6.octets().to_vec(),
         };
         return if bits as usize <= bytes.len() * 8 {
             Ok(Range::Prefix(bytes, bits))
         } else {
-            Err(wrong())
+            Err(invalid())
         };
     }
 
@@ -62,8 +62,12 @@ pub(crate) fn parse(range: &BString) -> Result<Range, String> {
         return Ok(Range::Prefix(v6.octets().to_vec(), 128));
     }
 
-    let six = text.contains(':');
-    let (separator, radix, most, highest) = if six { (':', 16, 8, 0xffff) } else { ('.', 10, 4, 255) };
+    let is_ipv6 = text.contains(':');
+    let (separator, radix, max_parts, highest) = if is_ipv6 {
+        (':', 16, 8, 0xffff)
+    } else {
+        ('.', 10, 4, 255)
+    };
     let parts: Option<Vec<(u32, u32)>> = text
         .trim_end_matches(separator)
         .split(separator)
@@ -75,21 +79,21 @@ pub(crate) fn parse(range: &BString) -> Result<Range, String> {
         })
         .collect();
     match parts {
-        Some(parts) if parts.len() <= most => Ok(Range::Parts(parts, six)),
-        _ => Err(wrong()),
+        Some(parts) if parts.len() <= max_parts => Ok(Range::Parts(parts, is_ipv6)),
+        _ => Err(invalid()),
     }
 }
 
 /// Whether the short host name is `base` and a number in the range `a-b`.
 pub(crate) fn host_in_range(host: &[u8], base: &[u8], range: &BString) -> Result<bool, String> {
-    let wrong = || format!("HostRange needs a range such as 1-32, not '{range}'");
+    let invalid = || format!("HostRange needs a range such as 1-32, not '{range}'");
     let (low, high) = range
         .to_str()
         .ok()
         .and_then(|text| text.split_once('-'))
-        .ok_or_else(wrong)?;
-    let low: u64 = low.trim().parse().map_err(|_| wrong())?;
-    let high: u64 = high.trim().parse().map_err(|_| wrong())?;
+        .ok_or_else(invalid)?;
+    let low: u64 = low.trim().parse().map_err(|_| invalid())?;
+    let high: u64 = high.trim().parse().map_err(|_| invalid())?;
     let host = host.to_ascii_lowercase();
     let number = host
         .strip_prefix(base.to_ascii_lowercase().as_slice())

@@ -29,12 +29,13 @@ pub(crate) fn possible(wanted: &[(&ClassExpr, bool)]) -> bool {
     }
 
     let rivals: Vec<Option<&str>> = free.iter().map(|name| hard_classes::rivals(name)).collect();
+    // Each bit of `bits` is the value of one name in `free`.
     (0u32..1 << free.len()).any(|bits| {
-        let set = |at: usize| bits & (1 << at) != 0;
+        let is_true = |at: usize| bits & (1 << at) != 0;
         let clash = (0..free.len()).any(|at| {
-            set(at) && rivals[at].is_some() && (0..at).any(|other| set(other) && rivals[other] == rivals[at])
+            is_true(at) && rivals[at].is_some() && (0..at).any(|other| is_true(other) && rivals[other] == rivals[at])
         });
-        let known = |name: &BStr| name == "any" || free.iter().position(|free| *free == name).is_some_and(set);
+        let known = |name: &BStr| name == "any" || free.iter().position(|free| *free == name).is_some_and(is_true);
         !clash && wanted.iter().all(|(expr, value)| expr.eval(&known) == *value)
     })
 }

@@ -25,7 +25,7 @@ impl Context {
     }
 }
 
-/// Escapes a text so that it expands to itself. With `whole` it does not iterate as a list either.
+/// Escapes a text so that it expands to itself. With `whole`, colons are escaped too, so that the text is not split as a list.
 pub fn inert(text: &[u8], whole: bool) -> BString {
     let mut out = Vec::with_capacity(text.len());
     for &byte in text {

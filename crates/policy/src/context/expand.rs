@@ -10,18 +10,17 @@ use crate::Context;
 use crate::keywords::builtin_variables;
 use crate::syntax::lexer::Cursor;
 
-/// Nesting of values in values.
+/// How deep references may be nested in the values of other references.
 const MAX_DEPTH: usize = 32;
-/// Substitutions in one text.
+/// The limit of substitutions in one text.
 const MAX_STEPS: usize = 20_000;
-/// Bytes of one expanded text.
+/// The size limit of one expanded text, in bytes.
 const MAX_LEN: usize = 4 << 20;
-/// Texts that one text may iterate to.
+/// The limit of texts that the lists in one text may produce.
 pub const MAX_PRODUCTS: usize = 100_000;
-
-/// Names that lists inside a variable name may produce.
+/// The limit of names that lists inside a variable name may produce.
 const MAX_NAMES: usize = 1_000;
-/// Bytes of all texts of one iteration.
+/// The size limit of all texts of one iteration, in bytes.
 const MAX_BYTES: usize = 64 << 20;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -34,6 +33,7 @@ enum Mode {
     Split(u8),
 }
 
+/// The substitutions and bytes that one expansion has left.
 struct Budget {
     steps: usize,
     bytes: usize,
@@ -164,38 +164,32 @@ impl Context {
             return bounded(pairs);
         }
 
-        // For each fragment of the right text, the fragment of the left one it advances with.
-        let mut used = vec![false; left.len()];
-        let mut tie: Vec<Option<usize>> = right
-            .iter()
-            .map(|fragment| {
-                let key = fragment.key.as_ref().filter(|_| fragment.choices.len() > 1)?;
-                let at = (0..left.len()).find(|at| !used[*at] && left[*at].key.as_ref() == Some(key))?;
-                used[at] = true;
-                Some(at)
-            })
-            .collect();
-        if tie.iter().all(Option::is_none) && count(&left) == count(&right) {
+        let ties = tie_lists(&left, &right);
+        if ties.iter().all(Option::is_none) && count(&left) == count(&right) {
             return product(&left, MAX_PRODUCTS)
                 .into_iter()
                 .zip(product(&right, MAX_PRODUCTS))
                 .collect();
         }
 
-        tie.resize(right.len(), None);
+        // Each text of the left side comes with the right side, in which the tied lists are reduced to their current element.
         let mut odometer = CartesianProduct::new(&left);
-        let mut more = true;
+        let mut has_more = true;
         let pairs = std::iter::from_fn(|| {
+            if !has_more {
+                return None;
+            }
             let bound: Vec<Fragment> = right
                 .iter()
-                .zip(&tie)
+                .zip(&ties)
                 .map(|(fragment, tie)| match tie {
                     Some(at) => Fragment::one(fragment.choices[odometer.at[*at]].clone()),
                     None => fragment.clone(),
                 })
                 .collect();
             let first = odometer.text(&left);
-            std::mem::replace(&mut more, odometer.step(&left)).then_some((first, bound))
+            has_more = odometer.step(&left);
+            Some((first, bound))
         });
         bounded(pairs.flat_map(|(first, bound)| {
             let seconds = product(&bound, MAX_PRODUCTS);
@@ -253,9 +247,17 @@ impl Context {
         self.cut(text, self.split(), true, 0, &mut Budget::default())
     }
 
-    fn cut(&self, text: &[u8], separator: u8, literals: bool, depth: usize, budget: &mut Budget) -> Vec<Fragment> {
+    /// As [`Context::fragments`]. The text between the references is split only with `splits_literals`.
+    fn cut(
+        &self,
+        text: &[u8],
+        separator: u8,
+        splits_literals: bool,
+        depth: usize,
+        budget: &mut Budget,
+    ) -> Vec<Fragment> {
         let literal = |text: &[u8]| {
-            if literals {
+            if splits_literals {
                 Fragment::split(text, separator)
             } else {
                 Fragment::one(text.into())
@@ -308,6 +310,20 @@ impl Context {
             key: Some(written.into()),
         }
     }
+}
+
+/// For each fragment of `right`, the index of the fragment of `left` that names the same list. No fragment is tied twice.
+fn tie_lists(left: &[Fragment], right: &[Fragment]) -> Vec<Option<usize>> {
+    let mut ties = Vec::with_capacity(right.len());
+    for fragment in right {
+        let tie = if fragment.key.is_some() && fragment.choices.len() > 1 {
+            (0..left.len()).find(|&at| left[at].key == fragment.key && !ties.contains(&Some(at)))
+        } else {
+            None
+        };
+        ties.push(tie);
+    }
+    ties
 }
 
 fn append(bytes: &[u8], budget: &mut Budget, out: &mut Vec<u8>) {
@@ -395,11 +411,11 @@ fn count(fragments: &[Fragment]) -> Option<usize> {
         .try_fold(1usize, |count, fragment| count.checked_mul(fragment.choices.len()))
 }
 
-fn product(fragments: &[Fragment], most: usize) -> Vec<BString> {
+fn product(fragments: &[Fragment], limit: usize) -> Vec<BString> {
     let mut odometer = CartesianProduct::new(fragments);
     let mut texts = Vec::new();
     let mut bytes = 0usize;
-    while texts.len() < most && bytes < MAX_BYTES {
+    while texts.len() < limit && bytes < MAX_BYTES {
         let text = odometer.text(fragments);
         bytes += text.len();
         texts.push(text);
@@ -414,14 +430,16 @@ fn product(fragments: &[Fragment], most: usize) -> Vec<BString> {
 fn bounded(pairs: impl Iterator<Item = (BString, BString)>) -> Vec<(BString, BString)> {
     let mut bytes = 0usize;
     let fits = |(a, b): &(BString, BString)| {
+        let has_room = bytes < MAX_BYTES;
         bytes += a.len() + b.len();
-        bytes - a.len() - b.len() < MAX_BYTES
+        has_room
     };
     pairs.take(MAX_PRODUCTS).take_while(fits).collect()
 }
 
 /// Counts through all combinations, the leftmost slowest.
 struct CartesianProduct {
+    /// The index of the current choice of each fragment.
     at: Vec<usize>,
 }
 
@@ -440,6 +458,7 @@ impl CartesianProduct {
         bstr::concat(parts).into()
     }
 
+    /// Moves to the next combination. Returns false after the last one.
     fn step(&mut self, fragments: &[Fragment]) -> bool {
         for (at, fragment) in self.at.iter_mut().zip(fragments).rev() {
             *at += 1;

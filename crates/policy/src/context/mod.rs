@@ -47,9 +47,10 @@ pub struct Context {
     /// Classes that rules read so far may define.
     installable: HashSet<BString>,
     scope: Scope,
+    /// The user variables, indexed by [`Scope`].
     variables: [HashMap<BString, BString>; 4],
     /// Control and special variables. The key is in lower case.
-    own: HashMap<&'static str, BString>,
+    builtin: HashMap<&'static str, BString>,
     /// Where each scalar control variable was set.
     places: HashMap<&'static str, Pos>,
     /// List control variables.
@@ -65,6 +66,7 @@ pub struct Context {
     pub(crate) parameters: usize,
 }
 
+/// One word of a list control variable.
 #[derive(Clone, Debug)]
 struct Word {
     /// The predicate in force where it was written.
@@ -124,6 +126,7 @@ impl Context {
         all
     }
 
+    /// Records that a rule may define the classes of this list later.
     pub(crate) fn may_set(&mut self, classes: &[u8]) {
         self.installable.extend(class_list(classes));
     }
@@ -213,16 +216,16 @@ impl Context {
     pub fn set(&mut self, name: impl AsRef<[u8]>, value: impl Into<BString>) {
         let (scope, name) = qualified(name.as_ref()).unwrap_or((self.scope, name.as_ref()));
         let value = value.into();
-        if let Some(own) = builtin_variables::own(name) {
-            if builtin_variables::is_list(own) {
+        if let Some(builtin) = builtin_variables::own(name) {
+            if builtin_variables::is_list(builtin) {
                 let word = Word {
                     class: ClassExpr::any(),
                     text: value.clone(),
                     pos: None,
                 };
-                self.lists.insert(own, vec![word]);
+                self.lists.insert(builtin, vec![word]);
             }
-            self.own.insert(own, value);
+            self.builtin.insert(builtin, value);
             return;
         }
         self.variables[scope as usize].insert(name.into(), value);
@@ -232,9 +235,9 @@ impl Context {
     pub fn unset(&mut self, name: impl AsRef<[u8]>) {
         let name = name.as_ref();
         match builtin_variables::own(name) {
-            Some(own) => {
-                self.own.remove(own);
-                self.lists.remove(own);
+            Some(builtin) => {
+                self.builtin.remove(builtin);
+                self.lists.remove(builtin);
             }
             None => {
                 let (scope, bare) = qualified(name).unwrap_or((self.scope, name));
@@ -266,6 +269,7 @@ impl Context {
         self.env.get(name.as_bstr()).map(|value| inert(value, false))
     }
 
+    /// The value that the policy or the machine has set.
     fn known(&self, name: &[u8]) -> Option<&BString> {
         if let Some((scope, bare)) = qualified(name) {
             if let Some(value) = self.variables[scope as usize].get(bare.as_bstr()) {
@@ -273,12 +277,12 @@ impl Context {
             }
             return match (scope, builtin_variables::own(bare)) {
                 (Scope::Global, _) | (_, None) => None,
-                (_, Some(own)) => self.own.get(own),
+                (_, Some(builtin)) => self.builtin.get(builtin),
             };
         }
         let here = &self.variables[self.scope as usize];
         here.get(name.as_bstr())
-            .or_else(|| builtin_variables::own(name).and_then(|own| self.own.get(own)))
+            .or_else(|| builtin_variables::own(name).and_then(|builtin| self.builtin.get(builtin)))
             .or_else(|| self.variables[Scope::Global as usize].get(name.as_bstr()))
     }
 
@@ -290,33 +294,31 @@ impl Context {
 
     /// [`Context::list`] with the position of each word.
     pub fn placed_list(&self, name: impl AsRef<[u8]>) -> Vec<(BString, Option<Pos>)> {
-        let Some(own) = builtin_variables::own(name.as_ref()) else {
-            return self
-                .lookup(name.as_ref())
-                .map(|word| (word, None))
-                .into_iter()
-                .collect();
+        let Some(builtin) = builtin_variables::own(name.as_ref()) else {
+            return match self.lookup(name.as_ref()) {
+                Some(word) => vec![(word, None)],
+                None => Vec::new(),
+            };
         };
 
-        match self.lists.get(own) {
+        match self.lists.get(builtin) {
             Some(words) => words
                 .iter()
                 .filter(|word| word.class.is_any() || self.holds(&word.class))
                 .map(|word| (self.expand(word.text.as_ref()), word.pos.clone()))
                 .collect(),
-            None => self
-                .own
-                .get(own)
-                .map(|v| (self.expand(v.as_ref()), self.places.get(own).cloned()))
-                .into_iter()
-                .collect(),
+            None => match self.builtin.get(builtin) {
+                Some(text) => vec![(self.expand(text.as_ref()), self.places.get(builtin).cloned())],
+                None => Vec::new(),
+            },
         }
     }
 
     /// The words of a list control variable with the predicate of each assignment (`AutoDefine`, `CopyLinks`).
     pub fn bound(&self, name: impl AsRef<[u8]>) -> Vec<(ClassExpr, BString)> {
-        let own = builtin_variables::own(name.as_ref());
-        own.and_then(|own| self.lists.get(own))
+        let builtin = builtin_variables::own(name.as_ref());
+        builtin
+            .and_then(|builtin| self.lists.get(builtin))
             .into_iter()
             .flatten()
             .map(|word| (word.class.clone(), word.text.clone()))
@@ -325,38 +327,38 @@ impl Context {
 
     /// Empties a list control variable, such as the action sequence after the update phase.
     pub fn clear_list(&mut self, name: impl AsRef<[u8]>) {
-        if let Some(own) = builtin_variables::own(name.as_ref()) {
-            self.lists.remove(own);
-            self.own.remove(own);
+        if let Some(builtin) = builtin_variables::own(name.as_ref()) {
+            self.lists.remove(builtin);
+            self.builtin.remove(builtin);
         }
     }
 
     /// Records where a scalar control variable was set.
-    pub(crate) fn place(&mut self, own: &'static str, pos: &Pos) {
-        self.places.insert(own, pos.clone());
+    pub(crate) fn place(&mut self, builtin: &'static str, pos: &Pos) {
+        self.places.insert(builtin, pos.clone());
     }
 
-    pub(crate) fn push_list(&mut self, own: &'static str, class: &ClassExpr, word: BString, pos: &Pos) {
-        let words = self.lists.entry(own).or_default();
+    pub(crate) fn push_list(&mut self, builtin: &'static str, class: &ClassExpr, word: BString, pos: &Pos) {
+        let words = self.lists.entry(builtin).or_default();
         words.push(Word {
             class: class.clone(),
             text: word.clone(),
             pos: Some(pos.clone()),
         });
-        match self.own.get_mut(own) {
+        match self.builtin.get_mut(builtin) {
             Some(text) => {
                 text.push(b' ');
                 text.extend_from_slice(&word);
             }
             None => {
-                self.own.insert(own, word);
+                self.builtin.insert(builtin, word);
             }
         }
     }
 
     /// The list separator: the first byte of `Split`, `:` by default.
     pub fn split(&self) -> u8 {
-        self.own
+        self.builtin
             .get("split")
             .and_then(|text| text.first().copied())
             .unwrap_or(b':')
@@ -368,12 +370,11 @@ impl Context {
         let domain = BString::from(domain.as_ref().to_ascii_lowercase());
         self.undefine("undefined_domain");
         self.undefine("undefined.domain");
-        if let Some(host) = self.own.get("host").cloned() {
-            let mut full = host;
+        if let Some(mut full) = self.builtin.get("host").cloned() {
             full.push(b'.');
             full.extend_from_slice(&domain);
             self.define(&full);
-            self.own.insert("fqhost", full);
+            self.builtin.insert("fqhost", full);
         }
 
         let mut tail = domain.as_bstr();
@@ -384,7 +385,7 @@ impl Context {
                 None => break,
             };
         }
-        self.own.insert("domain", domain);
+        self.builtin.insert("domain", domain);
     }
 
     /// Sets `netmask` and defines the class of the network, such as `10_1_2` for 255.255.255.0.

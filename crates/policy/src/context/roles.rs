@@ -14,7 +14,8 @@ impl Context {
         &self.roles
     }
 
-    /// The value of `$(role)`. The wizard's policy has both variables.
+    /// The value of `$(role)`: the directory of a role on the master. The top of the master's tree is taken from `masterdir`, or else
+    /// from `master_files`. The policy that the wizard writes sets both variables.
     pub(crate) fn role_directory(&self, role: &str) -> BString {
         let value = |name| Some(self.expand(self.get(name)?.as_bstr()));
         let above_golden_files = || Some(value("master_files")?.strip_suffix(b"/master_files")?.into());

@@ -6,7 +6,7 @@ use crate::{Context, SiteRules};
 
 pub const STRICT_SITE: &str = "StrictSite";
 
-/// `None` for a word that is no switch.
+/// Parses a word such as `on` or `no`. Returns `None` for any other word.
 pub(crate) fn switch(word: &[u8]) -> Option<bool> {
     match word.trim().to_ascii_lowercase().as_slice() {
         b"on" | b"true" | b"yes" => Some(true),

@@ -13,6 +13,8 @@ use dsau_base::text::did_you_mean;
 
 /// Limit for all variables together. Values that repeat each other would otherwise fill the memory.
 const MAX_VALUE_BYTES: usize = 64 << 20;
+/// Further variables that look misspelled get no warning.
+const MAX_NEAR_MISSES: usize = 100;
 
 impl Evaluation<'_> {
     pub(super) fn unknown_function(&mut self, call: &Call, section: &str) {
@@ -23,8 +25,10 @@ impl Evaluation<'_> {
 
     pub(super) fn control(&mut self, class: &ClassExpr, name: &BString, values: Vec<Value>, pos: Pos) {
         let own = builtin_variables::own(name);
-        if own.is_some_and(|own| builtin_variables::BOUND.contains(&own)) {
-            return self.bound(class, own.unwrap_or_default(), values);
+        if let Some(own) = own
+            && builtin_variables::BOUND.contains(&own)
+        {
+            return self.extend_bound_list(class, own, values);
         }
         if !self.program.context.holds(class) {
             return;
@@ -33,8 +37,10 @@ impl Evaluation<'_> {
         match own {
             Some("checksumdatabase") if self.phase != Phase::Server => self.deprecated(pos),
             Some(own) if builtin_variables::is_list(own) => self.extend_list(own, values),
-            Some(own) if self.check_redefinition(own, &pos) => {}
             Some(own) => {
+                if self.check_redefinition(own, &pos) {
+                    return;
+                }
                 self.program.context.place(own, &pos);
                 self.assign(Some(own), name, values);
                 match own {
@@ -83,7 +89,7 @@ impl Evaluation<'_> {
         }
     }
 
-    /// Reports a second assignment of a variable that may be set only once.
+    /// Reports a second assignment of a variable that may be set only once, and returns true for it.
     fn check_redefinition(&mut self, own: &'static str, pos: &Pos) -> bool {
         let message = match own {
             "site" => "Multiple declaration of variable faculty/site",
@@ -102,7 +108,7 @@ impl Evaluation<'_> {
 
     /// Remembers a user variable that looks like a misspelled control variable.
     fn note_near_miss(&mut self, name: &BString, pos: &Pos) {
-        if self.program.near_misses.len() < 100
+        if self.program.near_misses.len() < MAX_NEAR_MISSES
             && let Some(own) = builtin_variables::nearly(name)
         {
             let error = self.source.error_at(
@@ -114,7 +120,7 @@ impl Evaluation<'_> {
     }
 
     /// Appends words that stay bound to their predicate.
-    fn bound(&mut self, class: &ClassExpr, own: &'static str, values: Vec<Value>) {
+    fn extend_bound_list(&mut self, class: &ClassExpr, own: &'static str, values: Vec<Value>) {
         for value in values {
             let (word, pos) = match value {
                 Value::Word(text, pos) | Value::Text(text, pos) => (text, pos),
@@ -131,10 +137,8 @@ impl Evaluation<'_> {
                 if let Some((_, suffixes)) = word.split_once_str(".") {
                     self.program.context.may_set(suffixes);
                 }
-                let class = class.clone();
-                let text = word.clone();
-                let pos = pos.clone();
-                self.program.sequence.push(SequenceEntry::new(class, text, pos));
+                let entry = SequenceEntry::new(class.clone(), word.clone(), pos.clone());
+                self.program.sequence.push(entry);
             }
             self.program.context.push_list(own, class, word, &pos);
         }
@@ -143,9 +147,9 @@ impl Evaluation<'_> {
     /// An unknown action ends a run when it is reached. This warning comes earlier.
     fn check_action(&mut self, word: &BStr, pos: &Pos) {
         let action = word.split(|byte| *byte == b'.').next().unwrap_or_default();
-        // The variables in it may still change.
-        let open = word.contains(&b'$') || word.starts_with(b"module:");
-        if open || word.is_empty() || crate::ACTION_WORDS.iter().any(|name| name.as_bytes() == action) {
+        // The variables in the word may still change, and a module may have any name.
+        let is_undecided = word.contains(&b'$') || word.starts_with(b"module:");
+        if is_undecided || word.is_empty() || crate::ACTION_WORDS.iter().any(|name| name.as_bytes() == action) {
             return;
         }
         let message = format!("Undefined action {} in sequence", action.as_bstr());
@@ -158,14 +162,14 @@ impl Evaluation<'_> {
         for value in values {
             let (word, pos) = match value {
                 Value::Word(text, pos) | Value::Text(text, pos) => {
-                    if !self.defined(&text, &pos) {
+                    if !self.check_defined(&text, &pos) {
                         continue;
                     }
                     (self.program.context.expand_value(text.as_ref()), pos)
                 }
                 Value::Call(call) => match self.value_of(&call, &BString::from(own)) {
-                    Some(Some(text)) => (text, call.pos),
-                    _ => continue,
+                    Some(text) => (text, call.pos),
+                    None => continue,
                 },
                 Value::Expression(_) => continue,
             };
@@ -204,53 +208,39 @@ impl Evaluation<'_> {
     fn assign(&mut self, own: Option<&'static str>, name: &BString, values: Vec<Value>) {
         for value in values {
             let (text, pos) = match value {
-                Value::Call(call) => match self.value_of(&call, name) {
-                    Some(Some(text)) => (text, call.pos),
-                    _ => continue,
-                },
+                Value::Call(call) => (self.value_of(&call, name), call.pos),
                 Value::Expression(_) => continue,
-                Value::Text(text, pos) => match text.strip_prefix(b"exec /") {
-                    Some(_) => {
-                        let call = Call {
-                            name: "ExecResult".into(),
-                            negated: false,
-                            whole: text["exec ".len()..].into(),
-                            args: vec![text["exec ".len()..].into()],
-                            pos,
-                        };
-                        match self.value_of(&call, name) {
-                            Some(Some(text)) => (text, call.pos),
-                            _ => continue,
-                        }
-                    }
-                    None => match self.value_text(own, name, &text, &pos) {
-                        Some(text) => (text, pos),
-                        None => continue,
-                    },
-                },
-                Value::Word(text, pos) => match self.value_text(own, name, &text, &pos) {
-                    Some(text) => (text, pos),
-                    None => continue,
-                },
+                // `"exec /command"` is short for `ExecResult(/command)`.
+                Value::Text(text, pos) if text.starts_with(b"exec /") => {
+                    let command = &text["exec ".len()..];
+                    let call = Call {
+                        name: "ExecResult".into(),
+                        negated: false,
+                        whole: command.into(),
+                        args: vec![command.into()],
+                        pos,
+                    };
+                    (self.value_of(&call, name), call.pos)
+                }
+                Value::Word(text, pos) | Value::Text(text, pos) => (self.value_text(own, name, &text, &pos), pos),
             };
-            self.redefinition(own, name, &text, &pos);
-            self.store(own, name, text, pos);
+            if let Some(text) = text {
+                self.warn_of_redefinition(own, name, &text, &pos);
+                self.store(own, name, text, pos);
+            }
         }
     }
 
+    /// Expands the text that is assigned to `name`. Returns `None` after reporting an error.
     fn value_text(&mut self, own: Option<&str>, name: &BString, text: &BString, pos: &Pos) -> Option<BString> {
-        if !self.defined(text, pos) {
+        if !self.check_defined(text, pos) {
             return None;
         }
 
-        let itself = ["$(", "${"].iter().any(|open| {
-            let close = if *open == "$(" { b')' } else { b'}' };
-            let mut reference = BString::from(*open);
-            reference.extend_from_slice(name);
-            reference.push(close);
-            text.contains_str(&reference)
-        });
-        if itself && !self.program.context.is_set(name) && own != Some("split") {
+        let refers_to_itself = [(b"$(", b")"), (b"${", b"}")]
+            .into_iter()
+            .any(|(open, close)| text.contains_str([open, name.as_slice(), close].concat()));
+        if refers_to_itself && !self.program.context.is_set(name) && own != Some("split") {
             let message = format!("the value of '{name}' refers to '{name}' itself, which is not set");
             self.error(pos.clone(), message, None);
             return None;
@@ -258,8 +248,8 @@ impl Evaluation<'_> {
         Some(self.program.context.expand_value(text.as_ref()))
     }
 
-    /// Reports an unset variable that must be set before use.
-    fn defined(&mut self, text: &BString, pos: &Pos) -> bool {
+    /// Returns false after reporting an unset variable that must be set before use.
+    fn check_defined(&mut self, text: &BString, pos: &Pos) -> bool {
         match validate::undefined(&self.program.context, text) {
             Some(message) => {
                 self.error(pos.clone(), message, None);
@@ -269,14 +259,14 @@ impl Evaluation<'_> {
         }
     }
 
-    fn redefinition(&mut self, own: Option<&str>, name: &BString, text: &BString, pos: &Pos) {
+    fn warn_of_redefinition(&mut self, own: Option<&str>, name: &BString, text: &BString, pos: &Pos) {
         // A default that a class overrides is no mistake.
         if own.is_some() || self.program.is_survey || !self.program.context.is_set(name) {
             return;
         }
         let allowed = self.program.context.list("allowredefinitionof");
-        let itself = self.program.context.get(name);
-        if !allowed.contains(name) && itself.as_ref() != Some(text) {
+        let current = self.program.context.get(name);
+        if !allowed.contains(name) && current.as_ref() != Some(text) {
             let message = format!("Redefinition of macro {name}={text} (or perhaps missing quote)");
             self.warn(pos.clone(), message);
         }
@@ -325,7 +315,8 @@ impl Evaluation<'_> {
     }
 
     /// Evaluates a call in `control:`. A class function gives the text `true` or `false` there.
-    fn value_of(&mut self, call: &Call, variable: &BString) -> Option<Option<BString>> {
+    /// Returns `None` after an error, and for a function that gives the variable no value.
+    fn value_of(&mut self, call: &Call, variable: &BString) -> Option<BString> {
         let name = &call.name;
         match functions::find(name) {
             Some(FunctionKind::Value(_)) if call.negated => {
@@ -333,9 +324,10 @@ impl Evaluation<'_> {
                 self.error(call.pos.clone(), message, None);
                 return None;
             }
-            Some(FunctionKind::Value(work)) => return self.call(&call.pos, |env| work(call, variable, env)),
+            Some(FunctionKind::Value(work)) => return self.call(&call.pos, |env| work(call, variable, env)).flatten(),
             Some(FunctionKind::Class(work)) if name.eq_ignore_ascii_case(b"PrepModule") => {
-                return self.call(&call.pos, |env| work(call, env)).map(|_| None);
+                self.call(&call.pos, |env| work(call, env));
+                return None;
             }
             Some(FunctionKind::Class(work)) => {
                 let holds = self.call(&call.pos, |env| work(call, env))? != call.negated;
@@ -343,7 +335,7 @@ impl Evaluation<'_> {
                 let text =
                     format!("{name} in control: sets the variable {variable} to {holds}; it does not define a class");
                 self.warn_with(call.pos.clone(), text, Some(hint));
-                return Some(Some(holds.to_string().into()));
+                return Some(holds.to_string().into());
             }
             _ => {}
         }

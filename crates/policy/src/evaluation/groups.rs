@@ -44,7 +44,7 @@ impl Evaluation<'_> {
             return;
         }
 
-        let mut result = false;
+        let mut is_member = false;
         for (at, value) in values.iter().enumerate() {
             let effects = match value {
                 Value::Call(call) => vec![Effect::of(self.class_call(call), false)],
@@ -82,17 +82,17 @@ impl Evaluation<'_> {
 
             for effect in effects {
                 match effect {
-                    Effect::Defines => result = true,
+                    Effect::Defines => is_member = true,
                     Effect::Nothing => {}
                     Effect::Removes => {
-                        result = false;
+                        is_member = false;
                         self.program.context.undefine(name);
                     }
                 }
             }
         }
 
-        if result {
+        if is_member {
             self.program.context.define(name);
         }
     }
@@ -108,18 +108,18 @@ impl Evaluation<'_> {
         }
 
         // `a | b` means the same as the two members `a` and `b`.
-        let begins = matches!(word.first(), Some(b'.' | b'&'));
-        // A name in full may end in a dot.
-        let ends = match word.last() {
+        let begins_with_operator = matches!(word.first(), Some(b'.' | b'&'));
+        // A fully qualified name may end in a dot.
+        let ends_with_operator = match word.last() {
             Some(b'&' | b'!') => true,
             Some(b'.') => next.is_some() && word.find_byte(b'.') == Some(word.len() - 1),
             _ => false,
         };
-        if begins || ends {
+        if begins_with_operator || ends_with_operator {
             let message = format!("members are separated by spaces, and '{word}' is an incomplete class expression");
             self.error(pos.clone(), message, Some("write it without spaces: 'linux.!debian'"));
         }
-        begins || ends
+        begins_with_operator || ends_with_operator
     }
 
     fn class_call(&mut self, call: &Call) -> bool {
@@ -140,6 +140,7 @@ impl Evaluation<'_> {
         })
     }
 
+    /// As [`Evaluation::member`], and records that a member which holds is a subgroup of `group`.
     fn member_of(&mut self, group: &BString, word: &BStr, pos: &Pos) -> Effect {
         let effect = self.member(word, pos);
         if effect == Effect::Defines {
@@ -151,6 +152,7 @@ impl Evaluation<'_> {
         effect
     }
 
+    /// Evaluates a word: `+netgroup`, `-@netgroup`, `-class`, `/command`, or a host name or class expression.
     fn member(&mut self, word: &BStr, pos: &Pos) -> Effect {
         match word.as_bytes() {
             [b'+', b'@', group @ ..] | [b'+', group @ ..] => Effect::of(self.world.in_netgroup(group.as_bstr()), false),
@@ -173,12 +175,12 @@ impl Evaluation<'_> {
                 })
         };
 
-        let is_told = |name: &str| {
+        let is_listed_name = |name: &str| {
             word.to_str()
                 .is_ok_and(|word| same_host(name, word) || same_host(HostName::new(name).short(), word))
         };
         let facts = self.world.host_facts();
-        if is_host("host") || is_host("fqhost") || facts.identity.iter().flat_map(Identity::names).any(is_told) {
+        if is_host("host") || is_host("fqhost") || facts.identity.iter().flat_map(Identity::names).any(is_listed_name) {
             return true;
         }
 
@@ -189,7 +191,7 @@ impl Evaluation<'_> {
                 self.error(pos.clone(), why.to_string(), None);
                 false
             }
-            // Of a variable that is not set, the reference is left.
+            // A word with `$` has the reference to a variable that is not set, which is not a syntax error.
             Err(_) if word.find_byteset(b"!&|()").is_some() && !word.contains(&b'$') => {
                 let message = format!("'{}' is not a valid class expression", word.as_bstr());
                 self.error(pos.clone(), message, None);

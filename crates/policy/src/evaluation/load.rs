@@ -89,148 +89,207 @@ fn read_files(
     program.context.clear_list("actionsequence");
     program.text = options.keep_text.then(Box::default);
 
-    let mut errors = Vec::new();
-    let mut cache = ClassCache::new();
-    let mut seen: HashSet<PathBuf> = HashSet::new();
-    let mut sum = 0usize;
-    let mut unlikely = 0;
+    let mut loader = Loader {
+        program,
+        phase,
+        options,
+        world,
+        errors: Vec::new(),
+        cache: ClassCache::new(),
+        queue: VecDeque::new(),
+        roles: None,
+        suspects: Vec::new(),
+        unlikely: 0,
+    };
+    loader.read_all(entry);
+    loader.finish()
+}
 
-    // Files that may use unset variables. Kept because that error shows its source line.
-    let mut suspects: Vec<Source> = Vec::new();
-    let mut queue: VecDeque<Import> = VecDeque::new();
-    let mut next: Option<Import> = None;
-    let mut roles: Option<RoleFiles> = None;
-    loop {
-        let name: BString = match &next {
-            None => entry.into(),
-            Some(import) => import.name.clone(),
-        };
-        match world.read_policy(name.as_ref()) {
-            Ok((path, bytes)) => {
-                sum = sum.saturating_add(bytes.len());
-                if bytes.len() > MAX_FILE_SIZE || sum > MAX_TOTAL_SIZE {
-                    errors.push(file_error(
-                        &name,
-                        "the policy is too large (32 MiB per file, 512 MiB in total)",
-                    ));
-                    break;
-                }
+/// The state of reading a policy file and its imports.
+struct Loader<'a> {
+    program: Program,
+    phase: Phase,
+    options: &'a Options,
+    world: &'a mut dyn World,
+    errors: Vec<PolicyError>,
+    cache: ClassCache,
+    /// The imports that are not read yet.
+    queue: VecDeque<Import>,
+    /// `None` until all other imports are read.
+    roles: Option<RoleFiles>,
+    /// Files that may use unset variables. They are kept because that error shows its source line.
+    suspects: Vec<Source>,
+    /// The number of rules whose class cannot become true yet.
+    unlikely: usize,
+}
 
-                if seen.insert(path.clone()) {
-                    let file: Arc<str> = Arc::from(path.to_string_lossy().as_ref());
-                    let (source, odd) = match look_alikes::source(&file, bytes) {
-                        Ok(read) => read,
-                        Err(error) => {
-                            errors.push(error);
-                            break;
-                        }
-                    };
-                    errors.extend(odd);
-                    program.files.push(path);
-
-                    let mut parsed = parse(&source, &mut cache);
-                    if let Some(role) = next.as_ref().and_then(|import| import.role.as_ref()) {
-                        role_scope::confine(&mut parsed, &source, role, &program.context.role_directory(role));
-                        program.context.roles.push(role.clone());
+impl Loader<'_> {
+    /// Reads and evaluates each file once, until none is left or a limit is reached.
+    fn read_all(&mut self, entry: &BStr) {
+        let mut seen: HashSet<PathBuf> = HashSet::new();
+        let mut total_size = 0usize;
+        // `None` for the entry file.
+        let mut import: Option<Import> = None;
+        loop {
+            let name: BString = match &import {
+                None => entry.into(),
+                Some(import) => import.name.clone(),
+            };
+            match self.world.read_policy(name.as_ref()) {
+                Ok((path, bytes)) => {
+                    total_size = total_size.saturating_add(bytes.len());
+                    if bytes.len() > MAX_FILE_SIZE || total_size > MAX_TOTAL_SIZE {
+                        let message = "the policy is too large (32 MiB per file, 512 MiB in total)";
+                        return self.errors.push(file_error(&name, message));
                     }
-                    if let Some(import) = next.as_ref()
-                        && program.is_survey
-                    {
-                        let others = queue.iter().filter(|other| other.name == import.name);
-                        let guard = others.fold(import.class.clone(), |guard, other| guard.or(&other.class));
-                        restrict(&mut parsed.stmts, &guard);
-                    }
-
-                    errors.extend(parsed.errors);
-                    learn_env(&source.bytes, &mut program.context, world);
-                    let mut evaluation = Evaluation::new(&source, phase, options, &mut program, world);
-                    evaluation.run(parsed.stmts);
-                    errors.append(&mut evaluation.errors);
-                    unlikely += evaluation.unlikely;
-                    queue.extend(evaluation.imports);
-
-                    let suspect = validate::undefined(&program.context, &source.bytes).is_some();
-                    match &mut program.text {
-                        Some(text) => {
-                            text.predicates.extend(parsed.predicates);
-                            text.sources.push(source);
-                        }
-                        None if suspect => suspects.push(source),
-                        None => {}
+                    let is_new = seen.insert(path.clone());
+                    if is_new && let Err(error) = self.evaluate(path, bytes, import.as_ref()) {
+                        return self.errors.push(error);
                     }
                 }
+                Err(error) => self.report_unreadable(&name, &error, import.as_ref()),
             }
-            Err(error) => match &next {
-                None if error.kind() == io::ErrorKind::NotFound => {}
-                None => errors.push(file_error(&name, &plain(&format!("Can't open file {name}: {error}")))),
-                Some(import) => errors.push(PolicyError {
-                    message: plain(&format!("Can't open file {name}: {error}")),
-                    hint: Some("imported files are looked up in the inputs directory (CFINPUTS)".into()),
-                    ..import.from.clone()
-                }),
-            },
-        }
 
-        if errors.len() >= MAX_ERRORS || program.files.len() >= MAX_FILES {
-            if program.files.len() >= MAX_FILES {
-                errors.push(file_error(&name, "the policy imports more than 10,000 files"));
+            if self.program.files.len() >= MAX_FILES {
+                return self
+                    .errors
+                    .push(file_error(&name, "the policy imports more than 10,000 files"));
             }
-            break;
+            if self.errors.len() >= MAX_ERRORS {
+                return;
+            }
+            import = self.next_import();
+            if import.is_none() {
+                return;
+            }
         }
+    }
 
-        // The predicate of an import is evaluated after the importing file is read.
-        next = loop {
-            match queue.pop_front() {
-                Some(import) if !program.is_survey && !program.context.holds(&import.class) => continue,
-                None if phase == Phase::Main && roles.is_none() => {
-                    let found = RoleFiles::beside(&program, world).map_err(|error| errors.push(error));
-                    queue.extend(roles.insert(found.unwrap_or_default()).imports());
+    /// Parses and evaluates one file. It fails only if the bytes cannot be read as text; other errors are collected.
+    fn evaluate(&mut self, path: PathBuf, bytes: Vec<u8>, import: Option<&Import>) -> Result<(), PolicyError> {
+        let program = &mut self.program;
+        let file: Arc<str> = Arc::from(path.to_string_lossy().as_ref());
+        let (source, quote_errors) = look_alikes::source(&file, bytes)?;
+        self.errors.extend(quote_errors);
+        program.files.push(path);
+
+        let mut parsed = parse(&source, &mut self.cache);
+        if let Some(import) = import {
+            if let Some(role) = &import.role {
+                role_scope::confine(&mut parsed, &source, role, &program.context.role_directory(role));
+                program.context.roles.push(role.clone());
+            }
+            if program.is_survey {
+                // The file is read only once, so it counts for the classes of all waiting imports of its name.
+                let guard = self
+                    .queue
+                    .iter()
+                    .filter(|other| other.name == import.name)
+                    .fold(import.class.clone(), |guard, other| guard.or(&other.class));
+                restrict(&mut parsed.stmts, &guard);
+            }
+        }
+        self.errors.extend(parsed.errors);
+
+        learn_env(&source.bytes, &mut program.context, self.world);
+        let mut evaluation = Evaluation::new(&source, self.phase, self.options, program, self.world);
+        evaluation.run(parsed.stmts);
+        self.errors.append(&mut evaluation.errors);
+        self.unlikely += evaluation.unlikely;
+        self.queue.extend(evaluation.imports);
+
+        let is_suspect = validate::undefined(&program.context, &source.bytes).is_some();
+        match &mut program.text {
+            Some(text) => {
+                text.predicates.extend(parsed.predicates);
+                text.sources.push(source);
+            }
+            None if is_suspect => self.suspects.push(source),
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// A missing entry file is not an error.
+    fn report_unreadable(&mut self, name: &BString, error: &io::Error, import: Option<&Import>) {
+        let message = plain(&format!("Can't open file {name}: {error}"));
+        match import {
+            None if error.kind() == io::ErrorKind::NotFound => {}
+            None => self.errors.push(file_error(name, &message)),
+            Some(import) => self.errors.push(PolicyError {
+                message,
+                hint: Some("imported files are looked up in the inputs directory (CFINPUTS)".into()),
+                ..import.from.clone()
+            }),
+        }
+    }
+
+    /// The next import whose predicate holds. It is evaluated only here, after the importing file is read. The roles come last.
+    fn next_import(&mut self) -> Option<Import> {
+        loop {
+            match self.queue.pop_front() {
+                Some(import) if !self.program.is_survey && !self.program.context.holds(&import.class) => {}
+                None if self.phase == Phase::Main && self.roles.is_none() => {
+                    let roles = RoleFiles::beside(&self.program, self.world).unwrap_or_else(|error| {
+                        self.errors.push(error);
+                        RoleFiles::default()
+                    });
+                    self.queue.extend(roles.imports());
+                    self.roles = Some(roles);
                 }
-                other => break other,
+                next => return next,
             }
-        };
-        if next.is_none() {
-            break;
         }
     }
 
-    look_alikes::name_in(&mut errors);
-    if phase == Phase::Main && (errors.is_empty() || program.is_survey) {
-        if program.context.site_rules().runs_in_stages {
-            stages::arrange(&mut program);
+    /// The steps that need the whole policy: stages, values, and the checks of variables.
+    fn finish(self) -> (Program, Vec<PolicyError>) {
+        let Loader {
+            mut program,
+            mut errors,
+            phase,
+            world,
+            roles,
+            suspects,
+            unlikely,
+            ..
+        } = self;
+        look_alikes::name_in(&mut errors);
+        if phase == Phase::Main && (errors.is_empty() || program.is_survey) {
+            if program.context.site_rules().runs_in_stages {
+                stages::arrange(&mut program);
+            }
+            if let Err(value_errors) = apply_values(&mut program, &roles.unwrap_or_default(), world) {
+                errors.extend(value_errors);
+            }
         }
-        errors.extend(
-            apply_values(&mut program, &roles.unwrap_or_default(), world)
-                .err()
-                .into_iter()
-                .flatten(),
-        );
-    }
 
-    errors.extend(validate::undefined_in_rules(&program).into_iter().map(|error| {
-        let source = suspects.iter().find(|source| source.holds(&error.pos));
-        match source {
-            Some(source) => source.error_at(error.pos, error.message).with_hint(error.hint),
-            None => program.error_at(&error.pos, error.message).with_hint(error.hint),
+        for error in validate::undefined_in_rules(&program) {
+            let with_excerpt = match suspects.iter().find(|source| source.holds(&error.pos)) {
+                Some(source) => source.error_at(error.pos, error.message),
+                None => program.error_at(&error.pos, error.message),
+            };
+            errors.push(with_excerpt.with_hint(error.hint));
         }
-    }));
 
-    // A variable that is used is a user variable, not a misspelled control variable.
-    for (own, name, warning) in std::mem::take(&mut program.near_misses) {
-        if !program.context.is_asked_for(&name) && !program.context.is_set(own) {
-            let hint = format!("did you mean '{own}'?");
-            program.warnings.push(warning.with_hint(Some(hint)));
+        // A variable that is used is a user variable, not a misspelled control variable.
+        for (own, name, warning) in std::mem::take(&mut program.near_misses) {
+            if !program.context.is_asked_for(&name) && !program.context.is_set(own) {
+                let hint = format!("did you mean '{own}'?");
+                program.warnings.push(warning.with_hint(Some(hint)));
+            }
         }
+        if unlikely > 0 {
+            world.verbose(&format!(
+                "{unlikely} rules are kept even though their classes are not defined yet"
+            ));
+        }
+
+        sort(&mut errors, &program.files);
+        errors.truncate(MAX_ERRORS);
+        program.rules.shrink_to_fit();
+        (program, errors)
     }
-    if unlikely > 0 {
-        world.verbose(&format!(
-            "{unlikely} rules are kept even though their classes are not defined yet"
-        ));
-    }
-    sort(&mut errors, &program.files);
-    errors.truncate(MAX_ERRORS);
-    program.rules.shrink_to_fit();
-    (program, errors)
 }
 
 /// Copies the environment variables that a file refers to.
@@ -259,15 +318,10 @@ fn sort(errors: &mut [PolicyError], files: &[PathBuf]) {
 }
 
 fn file_error(name: &BString, message: &str) -> PolicyError {
-    PolicyError {
-        pos: Pos {
-            file: Arc::from(name.to_str_lossy().as_ref()),
-            line: 1,
-            col: 1,
-        },
-        message: message.into(),
-        hint: None,
-        excerpt: None,
-        kind: None,
-    }
+    let pos = Pos {
+        file: Arc::from(name.to_str_lossy().as_ref()),
+        line: 1,
+        col: 1,
+    };
+    PolicyError::new(&pos, message)
 }

@@ -12,13 +12,14 @@ use dsau_base::text::error_text;
 #[derive(Default)]
 pub(super) struct RoleFiles {
     dir: PathBuf,
-    /// Below `dir`, in order.
+    /// The paths of all files relative to `dir`, sorted.
     names: Vec<BString>,
 }
 
+/// A file with default values of a role.
 pub(super) struct Defaults<'a> {
     pub role: &'a str,
-    /// Below the top of the site.
+    /// The path of the file relative to the top of the site.
     pub name: String,
     pub path: PathBuf,
 }
@@ -38,9 +39,7 @@ impl RoleFiles {
 
     fn error(&self, message: String) -> PolicyError {
         let file = self.dir.to_string_lossy().as_ref().into();
-        let line = 1;
-        let col = 1;
-        PolicyError::new(&Pos { file, line, col }, message)
+        PolicyError::new(&Pos { file, line: 1, col: 1 }, message)
     }
 
     /// The files of one kind, each with its role.
@@ -55,14 +54,10 @@ impl RoleFiles {
     /// Each `role.cf` under the class of its role.
     pub fn imports(&self) -> impl Iterator<Item = Import> {
         self.of_part(RolePart::Rules).filter_map(|(role, name)| {
+            let path = self.dir.join(name.to_path_lossy());
             Some(Import {
                 class: ClassExpr::parse(role).ok()?,
-                name: self
-                    .dir
-                    .join(name.to_path_lossy())
-                    .into_os_string()
-                    .into_encoded_bytes()
-                    .into(),
+                name: path.into_os_string().into_encoded_bytes().into(),
                 from: self.error(String::new()),
                 role: Some(role.into()),
             })
@@ -70,9 +65,8 @@ impl RoleFiles {
     }
 
     pub fn defaults_of<'a>(&'a self, roles: &'a [String]) -> impl Iterator<Item = Defaults<'a>> {
-        let files = self.of_part(RolePart::Defaults);
-        files
-            .filter(|(role, _)| roles.iter().any(|own| own == role))
+        self.of_part(RolePart::Defaults)
+            .filter(|(role, _)| roles.iter().any(|name| name == role))
             .map(|(role, name)| Defaults {
                 role,
                 name: format!("{ROLES}/{name}"),

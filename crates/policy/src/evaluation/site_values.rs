@@ -35,21 +35,24 @@ pub(super) fn apply_values(
     program.context.set_values(values);
 
     let rules = std::mem::take(&mut program.rules);
-    let mut made = instantiate(program, rules, &program.context);
-    made.errors.extend(
-        made.rules
+    let mut instances = instantiate(program, rules, &program.context);
+    instances.errors.extend(
+        instances
+            .rules
             .iter()
             .filter(|rule| program.context.holds(&rule.class))
             .filter_map(|rule| rule.origin.as_ref()?.error.clone()),
     );
-    (program.rules, program.sets) = (made.rules, made.sets);
-    if made.errors.is_empty() {
+    program.rules = instances.rules;
+    program.sets = instances.sets;
+    if instances.errors.is_empty() {
         Ok(())
     } else {
-        Err(made.errors)
+        Err(instances.errors)
     }
 }
 
+/// The files of values, each with the rank and the name of its class.
 type Layers = Vec<(Rank, String, Arc<Layer>)>;
 
 /// The files of a directory whose classes hold, each with its class, and the defaults of the roles.
@@ -61,10 +64,8 @@ fn read_layers(
 ) -> Result<Layers, Vec<PolicyError>> {
     let unreadable = |path: &Path, cause: io::Error| {
         let file = path.to_string_lossy().as_ref().into();
-        let line = 1;
-        let col = 1;
         PolicyError::new(
-            &Pos { file, line, col },
+            &Pos { file, line: 1, col: 1 },
             format!("cannot read values: {}", error_text(&cause)),
         )
     };
@@ -87,7 +88,7 @@ fn read_layers(
                 is_encrypted: true,
                 ..
             } => Ok(Layer::secret(&shown, name, None)),
-            // Not as a file of the policy, which is kept and named in reports.
+            // A secret is not read by `read_policy`, because the files of the policy are kept and named in reports.
             ValueFile::Secret { name, .. } => {
                 let text = world.read_file(bytes, MAX_VALUE_FILE + 1);
                 text.map(|text| Layer::secret(&shown, name, Some(&text)))

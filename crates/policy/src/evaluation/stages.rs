@@ -1,8 +1,10 @@
 //! The action sequence of a strict site. cfagent.conf(5), "Strict sites", has the rules.
+//!
+//! The sequence gets this order: the rules that packages depend on, the packages, missing accounts, and then all other actions.
 
 use bstr::ByteSlice;
 
-use crate::{BEFORE_PACKAGES, ClassExpr, Program, Section, SequenceEntry, Stage, actions_of};
+use crate::{BEFORE_PACKAGES, ClassExpr, Program, Rule, Section, SequenceEntry, Stage, actions_of};
 
 /// Actions that set up the machine for all others. They act even without a rule, so they are added only for the classes of their rules.
 const MACHINE_ACTIONS: [&str; 6] = ["netconfig", "resolve", "unmount", "addmounts", "mountall", "mailcheck"];
@@ -20,11 +22,10 @@ const OTHER_ACTIONS: [&str; 8] = [
 ];
 
 impl SequenceEntry {
-    /// Whether it is of one of these actions and defines no class. An entry with a class has a place that its author chose.
+    /// Whether the entry names one of these actions and defines no class. An entry with a class keeps the place that its author chose.
     fn is_plain(&self, actions: &[&str]) -> bool {
-        let mut suffixes = self.text.split_str(".").skip(1);
-        actions.iter().any(|action| self.is_of(action))
-            && suffixes.all(|suffix| suffix.starts_with(b"IfElapsed") || suffix.starts_with(b"ExpireAfter"))
+        let is_lock_option = |suffix: &[u8]| suffix.starts_with(b"IfElapsed") || suffix.starts_with(b"ExpireAfter");
+        actions.iter().any(|action| self.is_of(action)) && self.text.split_str(".").skip(1).all(is_lock_option)
     }
 
     fn in_stage(&self, stage: Stage) -> SequenceEntry {
@@ -36,6 +37,8 @@ impl SequenceEntry {
 pub(crate) fn arrange(program: &mut Program) {
     add_unnamed(program);
     program.context.may_set(BEFORE_PACKAGES.as_bytes());
+
+    // The entries before the first one for files, packages or accounts keep their place.
     let is_dependent = |entry: &SequenceEntry| entry.is_plain(&FILE_ACTIONS) || entry.is_plain(&["packages", "users"]);
     let start = program.sequence.iter().position(is_dependent).unwrap_or(0);
     let mut rest = program.sequence.split_off(start);
@@ -50,6 +53,8 @@ pub(crate) fn arrange(program: &mut Program) {
     // useradd(8) reads some of the files, and a package must not take a fixed user ID.
     early.sort_by_key(|entry| (!entry.is_plain(&FILE_ACTIONS), !entry.is_of("users")));
     program.sequence.extend(early);
+
+    // Packages move ahead of the remaining entries, and missing accounts are created after them.
     program
         .sequence
         .extend(rest.extract_if(.., |entry| entry.is_plain(&["packages"])));
@@ -59,9 +64,12 @@ pub(crate) fn arrange(program: &mut Program) {
             .map(|entry| entry.in_stage(Stage::Accounts)),
     );
 
-    // Keys, passwords and shells may be golden files.
-    let files_end = rest.iter().rposition(|entry| entry.is_plain(&FILE_ACTIONS));
-    rest[..files_end.map_or(0, |last| last + 1)].sort_by_key(|entry| entry.is_plain(&["users"]));
+    // `users` moves behind the last action for files, because keys, passwords and shells may be golden files.
+    let files_end = rest
+        .iter()
+        .rposition(|entry| entry.is_plain(&FILE_ACTIONS))
+        .map_or(0, |last| last + 1);
+    rest[..files_end].sort_by_key(|entry| entry.is_plain(&["users"]));
     program.sequence.append(&mut rest);
 }
 
@@ -76,8 +84,8 @@ fn add_unnamed(program: &mut Program) {
     let order = [&MACHINE_ACTIONS[..], &FILE_ACTIONS, &OTHER_ACTIONS].concat();
     for (rank, word) in order.iter().enumerate() {
         let mut entries: Vec<SequenceEntry> = Vec::new();
-        let rules = program.rules.iter();
-        for rule in rules.filter(|rule| sections.contains(&rule.section) && actions_of(rule.section).contains(word)) {
+        let needs_action = |rule: &&Rule| sections.contains(&rule.section) && actions_of(rule.section).contains(word);
+        for rule in program.rules.iter().filter(needs_action) {
             let class = if MACHINE_ACTIONS.contains(word) {
                 rule.class.clone()
             } else {

@@ -13,11 +13,14 @@ use crate::{Attrs, Body, ClassExpr, Options, Phase, PolicyError, Pos, Program, R
 
 /// Further warnings are dropped.
 const MAX_WARNINGS: usize = 1000;
+/// Further errors of one file are dropped.
+const MAX_ERRORS: usize = 1000;
 
 /// An import that is not read yet.
 pub(super) struct Import {
     pub class: ClassExpr,
     pub name: BString,
+    /// The position and source line of the import, as an error without a message.
     pub from: PolicyError,
     /// The file has the rules of this role.
     pub role: Option<String>,
@@ -30,7 +33,7 @@ pub(super) struct Evaluation<'a> {
     pub(super) program: &'a mut Program,
     pub(super) world: &'a mut dyn World,
     /// The section belongs to the other kind of file. This is reported once and the section is skipped.
-    foreign: bool,
+    skips_section: bool,
     pub errors: Vec<PolicyError>,
     pub imports: Vec<Import>,
     /// Number of rules whose class cannot become true yet. cfengine 2.2.10 drops them; they are kept here.
@@ -51,7 +54,7 @@ impl<'a> Evaluation<'a> {
             any_section: options.any_section,
             program,
             world,
-            foreign: false,
+            skips_section: false,
             errors: Vec::new(),
             imports: Vec::new(),
             unlikely: 0,
@@ -62,7 +65,7 @@ impl<'a> Evaluation<'a> {
         for stmt in stmts {
             match stmt {
                 Stmt::Section(section, pos) => self.section(section, pos),
-                _ if self.foreign => {}
+                _ if self.skips_section => {}
                 Stmt::Import { class, name, pos } => self.import(class, name, pos),
                 Stmt::Assign(assignment) => self.assignment(assignment),
                 Stmt::Rule(rule, late) => self.rule(rule, late),
@@ -97,7 +100,8 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// On a strict site, a function runs no command that has an unknown name.
+    /// On a strict site, a function runs no command that refers to an unknown name. Reports these names, and returns whether the
+    /// assignment must be skipped. A world that runs no commands only records them.
     fn refuses_command(&mut self, assignment: &Assignment) -> bool {
         let context = &self.program.context;
         let mut found = Vec::new();
@@ -137,7 +141,8 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// With `is_lazy`, a reference that is still unknown is expanded later.
+    /// Records the references of a text as early uses. With `is_lazy`, an unknown reference is expanded only when its variable is used, so
+    /// only references to built-in variables count.
     fn note_early_use(&mut self, text: &BString, pos: &Pos, is_lazy: bool) {
         for reference in uses::references(text) {
             let written = reference.written;
@@ -152,7 +157,7 @@ impl<'a> Evaluation<'a> {
     }
 
     pub(super) fn error(&mut self, pos: Pos, message: impl Into<String>, hint: Option<&str>) {
-        if self.errors.len() < 1000 {
+        if self.errors.len() < MAX_ERRORS {
             self.errors
                 .push(validate::error(self.source, pos, message.into(), hint));
         }
@@ -171,13 +176,13 @@ impl<'a> Evaluation<'a> {
 
     fn section(&mut self, section: Section, pos: Pos) {
         let server = self.phase == Phase::Server;
-        self.foreign = !self.any_section
-            && if server {
-                !section.in_server()
-            } else {
-                section.in_server() && !section.in_both()
-            };
-        if self.foreign {
+        let belongs_elsewhere = if server {
+            !section.in_server()
+        } else {
+            section.in_server() && !section.in_both()
+        };
+        self.skips_section = !self.any_section && belongs_elsewhere;
+        if self.skips_section {
             let (file, what) = if server {
                 ("cfagent.conf", "actions")
             } else {
@@ -233,16 +238,15 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    fn rule(&mut self, rule: Rule, late: Vec<PolicyError>) {
+    /// Checks and stores a rule. `errors` are those that the parser has found in it.
+    fn rule(&mut self, rule: Rule, mut errors: Vec<PolicyError>) {
         let source = self.source;
-        let mut errors = late;
         if errors.is_empty() || rule.section != Section::EditFiles {
             for mut error in validate::rule(&rule, &self.program.context) {
                 error.excerpt = Some(source.line(&error.pos));
                 errors.push(error);
             }
         }
-
         if !errors.is_empty() {
             return self.refuse(&rule.class, errors);
         }
@@ -268,27 +272,34 @@ impl<'a> Evaluation<'a> {
         if !self.program.context.could_hold(&rule.class) {
             self.unlikely += 1;
         }
-        self.remember(&rule);
+        self.record_installable(&rule);
         if let (Section::Strategies, Body::Pairs(pairs)) = (rule.section, &rule.body)
             && self.program.context.holds(&rule.class)
         {
-            let weights: Vec<u64> = pairs
-                .iter()
-                .filter_map(|(_, weight, _)| validate::weight_of(weight))
-                .collect();
-            let total = weights.iter().sum();
-            if total > 0 {
-                let mut drawn = self.world.random(0, total);
-                for ((class, _, _), weight) in pairs.iter().zip(weights) {
-                    if drawn < weight {
-                        self.program.context.define(class);
-                        break;
-                    }
-                    drawn -= weight;
-                }
-            }
+            self.draw_strategy(pairs);
         }
         self.program.rules.push(rule);
+    }
+
+    /// Defines one class of a strategy, chosen at random by its weight.
+    fn draw_strategy(&mut self, pairs: &[(BString, BString, Pos)]) {
+        let weights: Vec<u64> = pairs
+            .iter()
+            .filter_map(|(_, weight, _)| validate::weight_of(weight))
+            .collect();
+        let total = weights.iter().sum();
+        if total == 0 {
+            return;
+        }
+
+        let mut drawn = self.world.random(0, total);
+        for ((class, _, _), weight) in pairs.iter().zip(weights) {
+            if drawn < weight {
+                self.program.context.define(class);
+                break;
+            }
+            drawn -= weight;
+        }
     }
 
     /// Drops a rule with errors. They stop the policy where the rule could run; on other hosts they are warnings, because
@@ -303,7 +314,7 @@ impl<'a> Evaluation<'a> {
     }
 
     /// Records the classes that the rule may define.
-    fn remember(&mut self, rule: &Rule) {
+    fn record_installable(&mut self, rule: &Rule) {
         for attr in &rule.attrs.0 {
             if matches!(attr.name, "define" | "elsedefine" | "failover") {
                 self.program.context.may_set(&attr.value);

@@ -4,7 +4,6 @@
 //! | file | owns |
 //! |---|---|
 //! | `paths` | rules that touch an object, in run order, and which one decides |
-//! | `reach` | whether a rule reaches an object: wildcards, recursion, patterns |
 //! | `words` | classes and variables: where they are set and used |
 
 mod paths;
@@ -23,7 +22,7 @@ pub enum About {
     Path,
     /// A class, or an expression of classes.
     Class,
-    /// `$(x)`, `${x}`, or the name of a variable that is no class.
+    /// `$(x)`, `${x}`, or the name of a variable that is not a class.
     Variable,
 }
 
@@ -93,8 +92,8 @@ pub fn explain(program: &Program, word: &BStr) -> Explained {
 
 /// The sources of copies with `classdirs=`, each with its rule and the destination.
 pub fn class_dirs(program: &Program) -> Vec<(&crate::Rule, BString, BString)> {
-    let rules = program.section(crate::Section::Copy);
-    rules
+    program
+        .section(crate::Section::Copy)
         .filter(|rule| rule.has_class_dirs() && program.context.holds(&rule.class))
         .filter_map(|rule| {
             let dest = rule.destination()?;

@@ -10,6 +10,8 @@ use crate::{Body, EditCommand, Program, Rule, Section};
 
 /// Limit of objects per rule.
 const MAX_OBJECTS: usize = 10_000;
+/// Further commands of an edit are only counted.
+const MAX_SHOWN_COMMANDS: usize = 3;
 
 /// The effect of a rule on an object.
 struct Effect {
@@ -20,9 +22,8 @@ struct Effect {
 }
 
 fn touches(does: String, decides: Vec<&'static str>) -> Option<Effect> {
-    let relation = "touches";
     Some(Effect {
-        relation,
+        relation: "touches",
         does,
         decides,
     })
@@ -61,8 +62,8 @@ pub(super) fn explain(program: &Program, path: &BStr) -> Explained {
     }
 
     // Run order: by entry of the action sequence, `+>` links before `->`, then text order.
-    let single = |rule: &Rule| u8::from(matches!(rule.body, Body::Link { children: false, .. }));
-    found.sort_by_key(|(number, rule, mention)| (mention.turn.unwrap_or(usize::MAX), single(rule), *number));
+    let is_single_link = |rule: &Rule| matches!(rule.body, Body::Link { children: false, .. });
+    found.sort_by_key(|(number, rule, mention)| (mention.turn.unwrap_or(usize::MAX), is_single_link(rule), *number));
     let mut mentions: Vec<Mention> = found.into_iter().map(|(.., mention)| mention).collect();
     let mut facts = last_words(&mut mentions);
     facts.extend(autodefined(program, path));
@@ -118,7 +119,7 @@ fn autodefined(program: &Program, path: &BStr) -> Vec<String> {
         .collect()
 }
 
-/// The first `admit` rule that covers the path; all others for the path of this rule count with it.
+/// Names the first `admit` rule that covers the path. Later rules for the same directory apply together with it.
 fn access(program: &Program, path: &BStr) -> Option<String> {
     let covers = |rule: &&Rule| {
         let paths = program.context.iterate(rule.promiser.as_bstr());
@@ -134,10 +135,10 @@ fn access(program: &Program, path: &BStr) -> Option<String> {
     ))
 }
 
-/// The relevant attributes of a rule, expanded.
-fn attributes(program: &Program, rule: &Rule, leave: &[&str]) -> String {
+/// The expanded attributes of a rule, other than those in `omitted`.
+fn attributes(program: &Program, rule: &Rule, omitted: &[&str]) -> String {
     let mut text = String::new();
-    for attr in rule.attrs.0.iter().filter(|attr| !leave.contains(&attr.name)) {
+    for attr in rule.attrs.0.iter().filter(|attr| !omitted.contains(&attr.name)) {
         let value = program.context.expand(attr.value.as_bstr());
         text.push_str(&format!(" {}={value}", attr.name));
     }
@@ -152,6 +153,23 @@ fn permissions(rule: &Rule) -> Vec<&'static str> {
         .collect()
 }
 
+/// The properties that a rule of `files:` sets. It sets none if its action only warns.
+fn decided_by_files(rule: &Rule) -> Vec<&'static str> {
+    let action = rule
+        .attrs
+        .get("action")
+        .map(|attr| attr.value.to_ascii_lowercase())
+        .unwrap_or_default();
+    let mut decides = permissions(rule);
+    if action == b"touch" || action == b"create" {
+        decides.push("existence");
+    } else if !action.starts_with(b"fix") {
+        decides.clear();
+    }
+    decides
+}
+
+/// What a rule does with the path. `None` if it does not concern the path.
 fn effect(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
     let context = &program.context;
     let text = crate::validate::list_text(rule, context);
@@ -161,22 +179,9 @@ fn effect(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
         Section::Files => {
             let reached =
                 objects().find_map(|object| swept(program, rule, &object, path, recursion_depth(program, rule)))?;
-            let mut decides = permissions(rule);
-            let action = rule
-                .attrs
-                .get("action")
-                .map(|attr| attr.value.to_ascii_lowercase())
-                .unwrap_or_default();
-            if action == b"touch" || action == b"create" {
-                decides.push("existence");
-            }
-            if !action.starts_with(b"fix") && action != b"touch" && action != b"create" {
-                decides.clear();
-            }
-
             touches(
                 format!("checks it{}:{}", reached.description, attributes(program, rule, &[])),
-                decides,
+                decided_by_files(rule),
             )
         }
         Section::Tidy => {
@@ -237,9 +242,10 @@ fn effect(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
         Section::Processes => match &rule.body {
             Body::Restart(command) => {
                 let text = context.expand(command.as_bstr());
-                names_path(&text, path)
-                    .then(|| reads(format!("restarts with {}", uses::shown(&text))))
-                    .flatten()
+                if !names_path(&text, path) {
+                    return None;
+                }
+                reads(format!("restarts with {}", uses::shown(&text)))
             }
             _ => None,
         },
@@ -278,7 +284,7 @@ fn swept(program: &Program, rule: &Rule, object: &BString, path: &BStr, levels: 
     let (description, is_excluded) = match reach(object, path)? {
         Reach::Named => (String::new(), false),
         Reach::Matched => (format!(" by the wildcard {object}"), false),
-        Reach::Below(far) if far <= levels => match exclusion(program, rule, path, far) {
+        Reach::Below(depth) if depth <= levels => match exclusion(program, rule, path, depth) {
             Some(why) => (format!(" in the recursive scan of {object}, but {why}"), true),
             None => (format!(" in the recursive scan of {object}"), false),
         },
@@ -301,7 +307,7 @@ fn copy(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
         .map(|server| format!("{server}:"))
         .unwrap_or_default();
 
-    // Whether it has the file depends on the source: [`super::class_dirs`].
+    // Whether such a copy has the file depends on its source, which the caller gets from `class_dirs`.
     if rule.has_class_dirs() {
         return None;
     }
@@ -322,10 +328,11 @@ fn copy(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
             );
         }
 
-        let local = from
-            .is_empty()
-            .then(|| swept(program, rule, &source, path, levels))
-            .flatten()?;
+        // Only a local copy reads a path of this host.
+        if !from.is_empty() {
+            return None;
+        }
+        let local = swept(program, rule, &source, path, levels)?;
         reads(format!("copies it to {dest}{}:{rest}", local.description))
     })
 }
@@ -342,7 +349,7 @@ fn link(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
             (false, Some(Reach::Named)) => {
                 return touches(format!("makes it a link to {to}:{rest}"), vec!["existence", "content"]);
             }
-            (true, Some(Reach::Below(far))) if far <= recursion_depth(program, rule).saturating_add(1) => {
+            (true, Some(Reach::Below(depth))) if depth <= recursion_depth(program, rule).saturating_add(1) => {
                 return touches(
                     format!("makes it a link to the same name in {to}, if that exists:{rest}"),
                     vec!["existence", "content"],
@@ -379,28 +386,28 @@ fn edit(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
     });
 
     let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
-    let chosen = |what: &str| {
+    let matches_name = |what: &str| {
         commands
             .iter()
             .filter(|command| command.name == what)
             .any(|command| matches_by_name(&command.arg, name))
     };
     match reach(&object, path)? {
-        Reach::Below(far) if far > levels || chosen("Exclude") || chosen("Ignore") => return None,
-        Reach::Below(_) if value("Include").is_some() && !chosen("Include") => return None,
+        Reach::Below(depth) if depth > levels || matches_name("Exclude") || matches_name("Ignore") => return None,
+        Reach::Below(_) if value("Include").is_some() && !matches_name("Include") => return None,
         // A rule for a plain file does not reach below it.
         Reach::Below(_) if value("Include").is_none() && value("Recurse").is_none() => return None,
         _ => {}
     }
 
-    let does = |command: &&EditCommand| {
+    let does = |command: &EditCommand| {
         format!("{} {}", command.name, uses::shown(&command.arg))
             .trim_end()
             .to_string()
     };
-    let mut shown: Vec<String> = commands.iter().take(3).map(|command| does(&command)).collect();
-    if commands.len() > 3 {
-        shown.push(format!("and {} more", commands.len() - 3));
+    let mut shown: Vec<String> = commands.iter().take(MAX_SHOWN_COMMANDS).map(does).collect();
+    if commands.len() > MAX_SHOWN_COMMANDS {
+        shown.push(format!("and {} more", commands.len() - MAX_SHOWN_COMMANDS));
     }
 
     let mut decides = vec!["content"];

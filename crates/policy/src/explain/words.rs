@@ -29,14 +29,17 @@ fn placed<'a>(program: &'a Program, pos: &Pos) -> Option<Placed<'a>> {
         });
     }
 
-    let at = |value: &Value| value.pos() == pos || value.calls().iter().any(|call| call.pos == *pos);
-    let of_assignment = |one: &&Assignment| one.pos == *pos || one.values.iter().any(at);
-    let mut assignments = program.text.iter().flat_map(|text| &text.assignments);
-    if let Some(one) = assignments.find(of_assignment) {
-        let section = if one.groups { Section::Groups } else { Section::Control };
+    let is_at_pos = |value: &Value| value.pos() == pos || value.calls().iter().any(|call| call.pos == *pos);
+    let of_assignment = |assignment: &&Assignment| assignment.pos == *pos || assignment.values.iter().any(is_at_pos);
+    if let Some(assignment) = program.assignments().find(of_assignment) {
+        let section = if assignment.groups {
+            Section::Groups
+        } else {
+            Section::Control
+        };
         return Some(Placed {
             section,
-            class: &one.class,
+            class: &assignment.class,
         });
     }
 
@@ -98,6 +101,7 @@ pub(super) fn class(program: &Program, word: &BStr) -> Explained {
     }
 }
 
+/// Adds the facts and mentions of one class. Returns whether the policy or the machine knows it.
 fn one_class(
     program: &Program,
     name: &BString,
@@ -107,7 +111,7 @@ fn one_class(
 ) -> bool {
     let before = mentions.len();
     let none = Vec::new();
-    let own = definers.by_name.get(name).unwrap_or(&none);
+    let class_definers = definers.by_name.get(name).unwrap_or(&none);
     let negated = program.context.negated().contains(name);
     let state = match program.context.has(name) {
         true => "is set now",
@@ -115,14 +119,14 @@ fn one_class(
         false => "is not set now",
     };
 
-    let reading = own.iter().any(|definer| definer.when() == When::Reading);
+    let reading = class_definers.iter().any(|definer| definer.when() == When::Reading);
     let why = match (
         program.context.has(name),
-        own.is_empty(),
+        class_definers.is_empty(),
         hard_classes::shape(name.as_bstr()),
     ) {
         (true, _, _) if !reading => ": it is a machine or time class, or is given with -D",
-        (false, false, _) if own.iter().all(|definer| definer.when() == When::Running) => {
+        (false, false, _) if class_definers.iter().all(|definer| definer.when() == When::Running) => {
             ": it can be set while the rules run"
         }
         (false, true, Shape::Never(_)) => ": it is not a valid time class",
@@ -132,73 +136,68 @@ fn one_class(
         _ => "",
     };
     facts.push(format!("class {name} {state}{why}"));
-    for definer in own {
+
+    for definer in class_definers {
         mentions.push(mention(program, "defines", &definer.pos, definer.how.clone()));
     }
     for (_, pos) in definers.announced.iter().filter(|(known, _)| known == name) {
         mentions.push(mention(program, "announces", pos, "AddInstallable".into()));
     }
 
-    // Rules under the predicate, then assignments and imports.
-    for assignment in program.text.iter().flat_map(|text| &text.assignments) {
-        if assignment.class.names().contains(&name.as_bstr()) {
-            mentions.push(mention(
-                program,
-                "asks",
-                &assignment.pos,
-                format!("sets {}", assignment.name),
-            ));
-        }
+    add_uses(program, name.as_bstr(), mentions, before);
+    program.context.has(name) || mentions.len() > before || negated
+}
 
-        for value in assignment.values.iter().filter(|_| assignment.groups) {
-            if uses::member(value).is_some_and(|class| class.names().contains(&name.as_bstr())) {
-                mentions.push(mention(
-                    program,
-                    "asks",
-                    value.pos(),
-                    format!("a member of the group {}", assignment.name),
-                ));
+/// Adds the statements that ask for a class: assignments, imports, rules and edit commands. The mentions of this class begin at `first`.
+fn add_uses(program: &Program, name: &BStr, mentions: &mut Vec<Mention>, first: usize) {
+    let names_class = |class: &ClassExpr| class.names().contains(&name);
+    let asks = |pos: &Pos, does: String| mention(program, "asks", pos, does);
+
+    for assignment in program.assignments() {
+        if names_class(&assignment.class) {
+            mentions.push(asks(&assignment.pos, format!("sets {}", assignment.name)));
+        }
+        if !assignment.groups {
+            continue;
+        }
+        for value in &assignment.values {
+            if uses::member(value).is_some_and(|class| names_class(&class)) {
+                mentions.push(asks(value.pos(), format!("a member of the group {}", assignment.name)));
             }
         }
     }
 
     for (class, pos) in program.text.iter().flat_map(|text| &text.imports) {
-        if class.names().contains(&name.as_bstr()) {
-            let mut mention = mention(program, "asks", pos, "an import".into());
-            mention.class = class.clone();
-            mention.section = Section::Import.name();
-            mention.holds = program.context.holds(class);
-            mentions.push(mention);
+        if names_class(class) {
+            mentions.push(Mention {
+                class: class.clone(),
+                section: Section::Import.name(),
+                holds: program.context.holds(class),
+                ..asks(pos, "an import".into())
+            });
         }
     }
 
-    for rule in program
-        .rules
-        .iter()
-        .filter(|rule| rule.class.names().contains(&name.as_bstr()))
-    {
-        mentions.push(mention(
-            program,
-            "asks",
-            &rule.pos,
-            format!("guards {}", uses::shown(&rule.promiser)),
-        ));
+    for rule in program.rules.iter().filter(|rule| names_class(&rule.class)) {
+        mentions.push(asks(&rule.pos, format!("guards {}", uses::shown(&rule.promiser))));
     }
 
+    let is_predicate = |pos: &Pos| {
+        program
+            .text
+            .iter()
+            .flat_map(|text| &text.predicates)
+            .any(|predicate| predicate.pos == *pos)
+    };
     uses::predicates(program, &mut |class, pos, section| {
         if section == Some(Section::EditFiles)
-            && class.names().contains(&name.as_bstr())
-            && mentions[before..].iter().all(|known| known.pos != *pos)
-            && !program
-                .text
-                .iter()
-                .flat_map(|text| &text.predicates)
-                .any(|predicate| predicate.pos == *pos)
+            && names_class(class)
+            && mentions[first..].iter().all(|known| known.pos != *pos)
+            && !is_predicate(pos)
         {
-            mentions.push(mention(program, "asks", pos, "a group of edit commands".into()));
+            mentions.push(asks(pos, "a group of edit commands".into()));
         }
     });
-    program.context.has(name) || mentions.len() > before || negated
 }
 
 /// Explains a variable.
@@ -213,8 +212,7 @@ pub(super) fn variable(program: &Program, name: &BStr) -> Explained {
     let value = program.context.lookup(name);
     if let Some(value) = &value {
         let value = program.context.expand(value.as_bstr());
-        let own = program.context.is_set(name);
-        let from = if own {
+        let from = if program.context.is_set(name) {
             ""
         } else {
             " (built in, or from the environment)"

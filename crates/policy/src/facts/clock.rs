@@ -7,14 +7,14 @@ use jiff::tz::TimeZone;
 
 /// The time zone of this machine, tzfile(5).
 const LOCALTIME: &str = "/etc/localtime";
-/// Bytes that are read of it.
+/// The limit of bytes that are read from that file.
 const MAX_ZONE_FILE: u64 = 64 << 10;
 
 /// The current time in the zone of `TZ` or `/etc/localtime`. The file is read directly, because finding the name of its zone
 /// among all installed ones takes longer than a small run.
 pub fn now() -> Zoned {
-    let given = std::env::var_os("TZ").is_some_and(|zone| !zone.is_empty());
-    match (given, local()) {
+    let has_tz = std::env::var_os("TZ").is_some_and(|zone| !zone.is_empty());
+    match (has_tz, local()) {
         (false, Some(zone)) => jiff::Timestamp::now().to_zoned(zone),
         _ => Zoned::now(),
     }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::canonify;
 
-/// `root`: the directory with the files of the system, usually `/`.
+/// The sorted classes of the distribution. `root` is the directory with the files of the system, usually `/`.
 pub fn classes(root: &Path) -> Vec<String> {
     let text = ["etc/os-release", "usr/lib/os-release"]
         .iter()
@@ -47,8 +47,8 @@ fn from_os_release(get: impl Fn(&str) -> Option<String>) -> Vec<String> {
     let is_redhat = names(&id).contains(&"redhat") || relatives.contains(&"redhat");
     let platform_major = platform.strip_prefix("platform:el");
     // Remixes of Fedora may list rhel too.
-    if platform_major.is_some() || is_redhat && !platform.starts_with("platform:f") {
-        // These are other distributions, not the family.
+    if platform_major.is_some() || (is_redhat && !platform.starts_with("platform:f")) {
+        // `ID_LIKE` lists these too, but their classes mean the distribution itself, not its family.
         relatives.retain(|name| !["centos", "fedora"].contains(name));
         for name in names("rhel") {
             add_versions(&mut out, name, redhat_version(version.as_deref(), platform_major));
@@ -74,7 +74,7 @@ fn major(version: &str) -> &str {
     version.split_once('.').map_or(version, |(major, _)| major)
 }
 
-/// The release of RHEL that a relative follows. Some count their own: Amazon Linux 2 and 2018.03, Alibaba Cloud Linux 3.
+/// The release of RHEL that a relative follows. Some relatives have version numbers of their own: Amazon Linux 2 and 2018.03, Alibaba Cloud Linux 3.
 fn redhat_version<'a>(version: Option<&'a str>, platform_major: Option<&'a str>) -> Option<&'a str> {
     let follows = |version: &&str| match platform_major {
         Some(platform) => major(version) == platform,

@@ -47,7 +47,7 @@ pub struct HostFacts {
     pub distribution: Vec<String>,
     /// Without loopback addresses.
     pub interfaces: Vec<Interface>,
-    /// On a strict site it takes the place of `short` and `full` in classes and variables.
+    /// The names that the master has given this host. On a strict site they take the place of `short` and `full` in classes and variables.
     pub identity: Option<Identity>,
 }
 
@@ -85,13 +85,13 @@ impl HostFacts {
         }
     }
 
-    /// Those of its interfaces, and those by which its master knows it.
+    /// The addresses of the host's interfaces, and those by which its master knows it.
     pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
-        let told = self.identity.iter().flat_map(|identity| &identity.addresses);
+        let listed = self.identity.iter().flat_map(|identity| &identity.addresses);
         self.interfaces
             .iter()
             .map(|interface| interface.address)
-            .chain(told.copied().filter(|address| !address.is_loopback()))
+            .chain(listed.copied().filter(|address| !address.is_loopback()))
     }
 
     /// Records the full name, for the runs in which the resolver does not answer.
@@ -250,15 +250,15 @@ fn full_name(node: &str) -> String {
     if node.contains('.') {
         return node.to_string();
     }
-    let asked = node.to_string();
-    let answer = DetachedCall::start("resolver", move || names::canonical_name(&asked));
+    let name = node.to_string();
+    let answer = DetachedCall::start("resolver", move || names::canonical_name(&name));
     match answer.and_then(|answer| answer.wait(RESOLVER_TIMEOUT)).flatten() {
         Some(name) if HostName::new(&name).short().eq_ignore_ascii_case(node) => name.trim_end_matches('.').to_string(),
         _ => node.to_string(),
     }
 }
 
-/// Installers write `localdomain` where they know no domain.
+/// Whether a name has a real domain. Installers write `localdomain` where they know no domain.
 fn has_domain(name: &str) -> bool {
     HostName::new(name)
         .domain()

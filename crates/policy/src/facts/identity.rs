@@ -1,4 +1,5 @@
-//! Who the master of a strict site says that a host is. It comes with the values, so it follows the revision and needs no master later.
+//! The identity of a host: the names, addresses and roles that the master of a strict site has for it. The file is fetched with the
+//! values, so it follows the revision, and can be read without the master.
 //!
 //! The master makes this file from its registry. The file has names, not groups, so the agent finds its groups by evaluating the same
 //! policy as the master.
@@ -9,12 +10,12 @@ use std::path::{Path, PathBuf};
 use crate::values::directory::values_beside;
 use dsau_base::hosts::HostName;
 
-/// Its name in the directory `values`.
+/// The name of the file in the directory `values`.
 pub const IDENTITY_FILE: &str = ".host";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Identity {
-    /// As `cfrun.hosts` has it; may be an address.
+    /// The name of the host in `cfrun.hosts`, which may be an address.
     pub name: String,
     pub aliases: Vec<String>,
     /// The classes of its aliases, without those that mean something else on this site.
@@ -52,14 +53,15 @@ impl Identity {
                 _ => {}
             }
         }
-        Some(identity).filter(|identity| !identity.name.is_empty())
+        (!identity.name.is_empty()).then_some(identity)
     }
 
     pub fn names(&self) -> impl Iterator<Item = &str> {
         [&self.name].into_iter().chain(&self.aliases).map(String::as_str)
     }
 
-    /// The name for `$(fqhost)`. `own` is that of the machine, which counts only if the master knows no name.
+    /// The name for `$(fqhost)`. `own` is the name that the machine has for itself. It stands in if the master knows no name,
+    /// and otherwise chooses among the aliases of a host that is listed by its address.
     pub(super) fn full_name<'a>(&'a self, own: &'a str) -> &'a str {
         let names = || {
             self.names()

@@ -84,7 +84,7 @@ impl Machine {
         self.library_path = Some(path.into());
     }
 
-    /// The environment variable for it.
+    /// The environment variable that gives commands their library path, if one is set.
     pub fn library_path(&self) -> Option<(OsString, OsString)> {
         let path = self.library_path.clone()?;
         Some(("LD_LIBRARY_PATH".into(), path))
@@ -96,7 +96,7 @@ impl Machine {
     }
 
     /// Provides the content of a policy file in place of what is on the disk. A method runs as its own user, perhaps in a chroot,
-    /// and could not read it; a dry run reads the new policy of the master so.
+    /// and could not read it; a dry run gets the new policy of the master this way.
     pub fn give_policy(&mut self, path: PathBuf, content: Vec<u8>) {
         self.policy_overrides.insert(path, content);
     }
@@ -118,18 +118,21 @@ impl Machine {
 
         let old = before.classes();
         let new = self.host.classes();
-        old.iter()
-            .filter(|class| !new.contains(class))
-            .for_each(|class| context.undefine(class));
-        new.iter()
-            .filter(|class| !old.contains(class))
-            .for_each(|class| context.define(class));
+        for class in old.iter().filter(|class| !new.contains(class)) {
+            context.undefine(class);
+        }
+        for class in new.iter().filter(|class| !old.contains(class)) {
+            context.define(class);
+        }
 
-        let now = self.host.variables();
+        let new_variables = self.host.variables();
         for (name, old) in before.variables() {
             let global = format!("global.{name}");
-            match now.iter().find(|(other, _)| *other == name) {
-                _ if context.get(&name).is_some_and(|set| set != old) => {}
+            let is_set_by_policy = context.get(&name).is_some_and(|value| value != old);
+            if is_set_by_policy {
+                continue;
+            }
+            match new_variables.iter().find(|(other, _)| *other == name) {
                 Some((_, new)) => context.set(global, new.as_str()),
                 None => context.unset(global),
             }
@@ -286,7 +289,7 @@ impl World for Machine {
         let host = host
             .to_str()
             .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "not a host name"))?;
-        let mut last = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
+        let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
         for address in (host, port).to_socket_addrs()? {
             match TcpStream::connect_timeout(&address, TCP_TIMEOUT) {
                 Ok(mut stream) => {
@@ -297,10 +300,10 @@ impl World for Machine {
                     stream.take(limit as u64).read_to_end(&mut text)?;
                     return Ok(text);
                 }
-                Err(error) => last = error,
+                Err(error) => last_error = error,
             }
         }
-        Err(last)
+        Err(last_error)
     }
 
     fn random(&mut self, low: u64, high: u64) -> u64 {
@@ -321,12 +324,14 @@ fn trusted(program: &Path) -> io::Result<()> {
         return Err(io::ErrorKind::InvalidInput.into());
     };
 
-    let own = nix::unistd::geteuid().as_raw();
+    let euid = nix::unistd::geteuid().as_raw();
     let dir = Dir::open(parent)?;
     let file = dir.object(name.as_encoded_bytes().as_bstr())?.meta()?;
     for (what, meta) in [("it", file), ("its directory", dir.self_meta()?)] {
-        let group = meta.mode() & 0o020 != 0 && meta.gid() != 0;
-        if !(meta.uid() == 0 || meta.uid() == own) || group || meta.mode() & 0o002 != 0 {
+        let has_trusted_owner = meta.uid() == 0 || meta.uid() == euid;
+        let is_group_writable = meta.mode() & 0o020 != 0 && meta.gid() != 0;
+        let is_world_writable = meta.mode() & 0o002 != 0;
+        if !has_trusted_owner || is_group_writable || is_world_writable {
             let text = format!(
                 "{} was not run: {what} is owned by another user or writable by others",
                 program.display()

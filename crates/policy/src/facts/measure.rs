@@ -5,9 +5,9 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 
 pub struct Measure {
-    /// In variables: `users` in `value_users`.
+    /// The name in variables: `users` in `value_users`.
     pub name: &'static str,
-    /// In classes: `Users` in `Users_normal`.
+    /// The name in classes: `Users` in `Users_normal`.
     pub class: &'static str,
     /// The smallest deviation that counts, in the unit of the measure.
     pub noise: f64,
@@ -52,14 +52,12 @@ pub fn measure() -> [f64; MEASURES.len()] {
     let mut of_others = 0_u32;
     for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
         let is_process = entry.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit);
-        // Processes may end meanwhile.
-        let Some(uid) = is_process
-            .then(|| entry.metadata().ok())
-            .flatten()
-            .map(|meta| meta.uid())
-        else {
+        if !is_process {
             continue;
-        };
+        }
+        // Processes may end meanwhile.
+        let Ok(meta) = entry.metadata() else { continue };
+        let uid = meta.uid();
 
         users.insert(uid);
         match uid {

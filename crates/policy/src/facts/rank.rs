@@ -1,4 +1,4 @@
-//! The rank that a class has on a host.
+//! The rank that a class has on a host. It decides which class wins where several have the same value or golden file.
 
 use bstr::{BStr, ByteSlice};
 
@@ -26,18 +26,18 @@ impl Rank {
         let is_name = |name: &str| class.eq_ignore_ascii_case(&canonify(name));
         let is_alias = |alias: &String| is_name(alias) || is_name(HostName::new(alias).short());
         let identity = host.identity.as_ref();
-        Some(
-            if host.policy_names().into_iter().any(is_name) || identity.is_some_and(|told| is_name(&told.name)) {
-                Rank::Host
-            } else if !initial_context(host, &now()).has(&class) {
-                Rank::Group
-            } else if identity
-                .is_some_and(|told| told.aliases.iter().any(is_alias) && told.classes.iter().any(|own| *own == class))
-            {
-                Rank::Alias
-            } else {
-                Rank::System
-            },
-        )
+        if host.policy_names().into_iter().any(is_name) || identity.is_some_and(|identity| is_name(&identity.name)) {
+            return Some(Rank::Host);
+        }
+
+        // A class that the host does not have at the start of a run comes from the policy.
+        if !initial_context(host, &now()).has(&class) {
+            return Some(Rank::Group);
+        }
+
+        let is_of_alias = identity.is_some_and(|identity| {
+            identity.aliases.iter().any(is_alias) && identity.classes.iter().any(|listed| *listed == class)
+        });
+        Some(if is_of_alias { Rank::Alias } else { Rank::System })
     }
 }

@@ -16,7 +16,7 @@ use std::path::PathBuf;
 
 use bstr::BString;
 
-use crate::syntax::ast::Text;
+use crate::syntax::ast::{Assignment, Text};
 use crate::{Context, PolicyError, Pos, Rule, Section, SequenceEntry, Stage};
 use element_set::ElementSet;
 
@@ -41,6 +41,7 @@ pub struct Program {
     pub(crate) assigned: Vec<(BString, Pos)>,
     /// References that were evaluated while the policy was read, before the values of the site were known.
     pub(crate) early_uses: Vec<(BString, Pos)>,
+    /// The sources and the statements other than rules. They are kept only with [`crate::Options::keep_text`].
     pub(crate) text: Option<Box<Text>>,
     /// Variables that may be set only once, and where they were set.
     pub(crate) declared: Vec<(&'static str, Pos)>,
@@ -53,6 +54,11 @@ pub struct Program {
 }
 
 impl Program {
+    /// The assignments of `control:` and `groups:` in evaluation order. There are none unless the text was kept.
+    pub(crate) fn assignments(&self) -> impl Iterator<Item = &Assignment> {
+        self.text.iter().flat_map(|text| &text.assignments)
+    }
+
     pub fn section(&self, section: Section) -> impl Iterator<Item = &Rule> {
         self.rules.iter().filter(move |rule| rule.section == section)
     }
@@ -75,16 +81,14 @@ impl Program {
 
     /// An error with its source line, if the text was kept.
     pub(crate) fn error_at(&self, pos: &Pos, message: String) -> PolicyError {
-        let sources = self.text.iter().flat_map(|text| &text.sources);
-        match sources.into_iter().find(|source| source.holds(pos)) {
+        let source = self
+            .text
+            .iter()
+            .flat_map(|text| &text.sources)
+            .find(|source| source.holds(pos));
+        match source {
             Some(source) => source.error_at(pos.clone(), message),
-            None => PolicyError {
-                pos: pos.clone(),
-                message,
-                hint: None,
-                excerpt: None,
-                kind: None,
-            },
+            None => PolicyError::new(pos, message),
         }
     }
 }

@@ -11,21 +11,21 @@ use crate::syntax::ast::Call;
 use crate::{Ere, FileKind};
 use dsau_base::hosts::HostName;
 
-/// An expression that must match the whole text.
+/// Compiles the regular expression in an argument.
 fn regex(pattern: &BString) -> Result<Ere, String> {
     Ere::new(pattern).map_err(|error| error.to_string())
 }
 
 pub(super) fn accessed_before(call: &Call, env: &mut Env) -> Result<bool, String> {
-    times(call, env, |facts| facts.atime)
+    is_older(call, env, |facts| facts.atime)
 }
 
 pub(super) fn changed_before(call: &Call, env: &mut Env) -> Result<bool, String> {
-    times(call, env, |facts| facts.ctime)
+    is_older(call, env, |facts| facts.ctime)
 }
 
 pub(super) fn is_newer_than(call: &Call, env: &mut Env) -> Result<bool, String> {
-    times(call, env, |facts| facts.mtime)
+    is_older(call, env, |facts| facts.mtime)
 }
 
 pub(super) fn file_exists(call: &Call, env: &mut Env) -> Result<bool, String> {
@@ -112,18 +112,19 @@ pub(super) fn returns_zero_shell(call: &Call, env: &mut Env) -> Result<bool, Str
     env.returns_zero(command.as_ref(), true)
 }
 
-fn times(call: &Call, env: &mut Env, which: fn(&FileFacts) -> i128) -> Result<bool, String> {
+/// Whether the first file is older than the second by the time that `time_of` selects. False if either is missing.
+fn is_older(call: &Call, env: &mut Env, time_of: fn(&FileFacts) -> i128) -> Result<bool, String> {
     let args = env.args(call, 2)?;
     let facts = (env.world.lstat(args[0].as_ref()), env.world.lstat(args[1].as_ref()));
     Ok(match facts {
-        (Some(first), Some(second)) => which(&first) < which(&second),
+        (Some(first), Some(second)) => time_of(&first) < time_of(&second),
         _ => false,
     })
 }
 
-fn kind(call: &Call, env: &mut Env, is: fn(FileKind) -> bool) -> Result<bool, String> {
+fn kind(call: &Call, env: &mut Env, accepts: fn(FileKind) -> bool) -> Result<bool, String> {
     let path = env.whole(call)?;
-    Ok(env.world.lstat(path.as_ref()).is_some_and(|facts| is(facts.kind)))
+    Ok(env.world.lstat(path.as_ref()).is_some_and(|facts| accepts(facts.kind)))
 }
 
 fn compare(call: &Call, env: &mut Env, wanted: std::cmp::Ordering) -> Result<bool, String> {

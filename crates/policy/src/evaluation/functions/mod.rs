@@ -84,7 +84,7 @@ pub(crate) fn find(name: &[u8]) -> Option<FunctionKind> {
 pub(crate) struct Env<'a> {
     pub context: &'a mut Context,
     pub world: &'a mut dyn World,
-    /// Problems that are not errors of the policy.
+    /// Problems that are not errors of the policy, such as a command that cannot be started.
     pub warnings: Vec<(String, Option<DiagnosticKind>)>,
 }
 
@@ -97,6 +97,7 @@ impl Env<'_> {
         self.context.expand(text.as_ref())
     }
 
+    /// The expanded arguments of a function that takes exactly `wanted` of them.
     pub(crate) fn args(&self, call: &Call, wanted: usize) -> Result<Vec<BString>, String> {
         if call.args.len() != wanted || call.args.len() > MAX_ARGS {
             let given = call.args.len();

@@ -70,6 +70,7 @@ pub(super) fn partition_neighbours(call: &Call, _: &BString, env: &mut Env) -> V
     Ok(Some(bstr::join([env.context.split()], group.others).into()))
 }
 
+/// The name of an element of an array: `variable[key][key]`.
 fn element(variable: &BString, keys: &[&BString]) -> BString {
     let mut name = variable.clone();
     for key in keys {
@@ -153,6 +154,7 @@ fn lines(text: &BString, comment: &BString) -> Vec<BString> {
         .collect()
 }
 
+/// Fills the array `variable` from a file: with one index for `ReadArray`, and with two for `ReadTable` (`table`).
 fn array(call: &Call, variable: &BString, env: &mut Env, table: bool) -> Result<(), String> {
     let args = env.args(call, 5)?;
     let text_keys = match args[1].to_ascii_lowercase().as_slice() {
@@ -174,15 +176,15 @@ fn array(call: &Call, variable: &BString, env: &mut Env, table: bool) -> Result<
         return Ok(());
     };
 
-    let mut running = 0usize;
+    let mut index = 0usize;
     for (row, line) in lines(&text, &args[3]).into_iter().enumerate() {
         let fields: Vec<BString> = line.split_str(&args[2]).map(|field| field.trim().into()).collect();
         match (table, text_keys) {
             (false, false) => {
                 for field in fields {
-                    running += 1;
+                    index += 1;
                     env.context
-                        .set(element(variable, &[&running.to_string().into()]), inert(&field, false));
+                        .set(element(variable, &[&index.to_string().into()]), inert(&field, false));
                 }
             }
             (false, true) => {
@@ -228,6 +230,7 @@ fn tcp(call: &Call, env: &mut Env) -> Result<BString, String> {
     }
 }
 
+/// One of the groups into which `SelectPartition…` divides a list of hosts.
 struct Group {
     leader: BString,
     others: Vec<BString>,
@@ -247,7 +250,7 @@ fn partition(call: &Call, env: &mut Env) -> Result<Group, String> {
     let limit = BString::from(MAX_BYTES.to_string());
     let text = read(env, &args[0], &limit, "SelectPartition")?.unwrap_or_default();
     let mut hosts = lines(&text, &args[1]);
-    hosts.sort_by_cached_key(|host| (spread(host), host.clone()));
+    hosts.sort_by_cached_key(|host| (name_hash(host), host.clone()));
 
     let host = env.context.get("host").unwrap_or_default();
     let full = env.context.get("fqhost").unwrap_or_default();
@@ -269,7 +272,7 @@ fn partition(call: &Call, env: &mut Env) -> Result<Group, String> {
 }
 
 /// FNV-1a, so that all hosts sort alike.
-fn spread(name: &BString) -> u64 {
+fn name_hash(name: &BString) -> u64 {
     name.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(byte.to_ascii_lowercase())).wrapping_mul(0x0100_0000_01b3)
     })
