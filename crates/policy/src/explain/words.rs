@@ -226,7 +226,7 @@ pub(super) fn variable(program: &Program, name: &BStr) -> Explained {
         facts.push(format!("$({name}) is not currently set and is left unexpanded"));
     }
 
-    for assignment in program.text.iter().flat_map(|text| &text.assignments) {
+    for assignment in program.assignments() {
         let same = assignment.name.as_bstr() == bare
             || (crate::keywords::builtin_variables::own(bare).is_some() && assignment.name.eq_ignore_ascii_case(bare));
         if !assignment.groups && same {

@@ -57,9 +57,10 @@ fn compare(lint: &mut Lint<'_>, name: &BString, first: &AccountRule<'_>, second:
     });
     let a = &first.rule.class;
     let b = &second.rule.class;
-    let Some(why) = why.filter(|_| satisfy::together(a, b)) else {
+    let Some(why) = why else { return };
+    if !satisfy::together(a, b) {
         return;
-    };
+    }
 
     // Otherwise the two predicates may never be true together.
     let severity = if satisfy::implies(a, b) || satisfy::implies(b, a) {

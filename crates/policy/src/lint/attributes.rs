@@ -81,13 +81,12 @@ fn wrong_patterns(lint: &Lint<'_>, found: &mut Vec<(Pos, String, String)>) {
         match &rule.body {
             Body::Edit(commands) => {
                 let takes_pattern = |name: &str| {
-                    name.contains("Matching") && !name.ends_with("FileItems")
+                    (name.contains("Matching") && !name.ends_with("FileItems"))
                         || ["ReplaceAll", "ReplaceFirst"].contains(&name)
                 };
-                commands
-                    .iter()
-                    .filter(|command| takes_pattern(command.name))
-                    .for_each(|command| check(&command.arg, &command.pos));
+                for command in commands.iter().filter(|command| takes_pattern(command.name)) {
+                    check(&command.arg, &command.pos);
+                }
             }
             Body::SetOptionString => {}
             _ if rule.section == Section::Processes => check(&rule.promiser, &rule.pos),

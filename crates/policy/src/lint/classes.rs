@@ -32,17 +32,18 @@ pub(super) fn check(lint: &mut Lint<'_>) {
 fn schedule(lint: &Lint<'_>) -> Vec<(ClassExpr, Pos)> {
     let schedules = lint
         .program
-        .text
-        .iter()
-        .flat_map(|text| &text.assignments)
-        .filter(|one| !one.groups && one.name.eq_ignore_ascii_case(b"schedule"));
+        .assignments()
+        .filter(|assignment| !assignment.groups && assignment.name.eq_ignore_ascii_case(b"schedule"));
     let class = |value: &Value| match value {
         Value::Word(word, pos) | Value::Text(word, pos) if !word.contains(&b'$') => {
             Some((ClassExpr::parse(word).ok()?, pos.clone()))
         }
         _ => None,
     };
-    schedules.flat_map(|one| &one.values).filter_map(class).collect()
+    schedules
+        .flat_map(|assignment| &assignment.values)
+        .filter_map(class)
+        .collect()
 }
 
 fn never_runs(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
@@ -81,15 +82,14 @@ fn never_runs(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
 /// Whether a name is unlikely to be a host name.
 fn is_own_word(name: &BStr) -> bool {
     let upper = name.iter().any(u8::is_ascii_uppercase);
-    let counted = name.last().is_some_and(u8::is_ascii_digit);
-    (name.contains(&b'_') || upper) && !counted
+    let ends_in_digit = name.last().is_some_and(u8::is_ascii_digit);
+    (name.contains(&b'_') || upper) && !ends_in_digit
 }
 
 /// Group members that look like host names: words without operators, other than dots, that name no known class.
 fn hosts(lint: &Lint<'_>) -> BTreeSet<BString> {
     let mut hosts = BTreeSet::new();
-    let text = lint.program.text.iter();
-    for assignment in text.flat_map(|text| &text.assignments).filter(|one| one.groups) {
+    for assignment in lint.program.assignments().filter(|assignment| assignment.groups) {
         for value in &assignment.values {
             let Value::Word(word, _) = value else { continue };
             let word = word.strip_prefix(b"-").unwrap_or(word);
@@ -106,11 +106,11 @@ fn hosts(lint: &Lint<'_>) -> BTreeSet<BString> {
 
 fn unknown(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
     let mut places: BTreeMap<&BStr, (&Pos, usize)> = BTreeMap::new();
-    let members = BTreeSet::from_iter(
-        members::plain(lint.program)
-            .filter(|_| lint.is_closed)
-            .map(|member| member.pos),
-    );
+    // If all hosts are known, `members::check` reports the members of groups.
+    let mut members = BTreeSet::new();
+    if lint.is_closed {
+        members.extend(members::plain(lint.program).map(|member| member.pos));
+    }
     for (class, pos) in asked.iter().filter(|(_, pos)| !members.contains(pos)) {
         for name in class.names() {
             places.entry(name).or_insert((pos, 0)).1 += 1;
@@ -161,16 +161,16 @@ fn unknown(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
     }
 
     // A policy that defines no classes gets them from the command line; one note is enough.
-    let guided = !lint.is_closed && lint.definers.by_name.is_empty();
-    let mut told = false;
+    let defines_no_classes = !lint.is_closed && lint.definers.by_name.is_empty();
+    let mut has_noted = false;
     for (severity, pos, message, hint) in found {
-        if guided && hint.is_none() {
-            if !told {
+        if defines_no_classes && hint.is_none() {
+            if !has_noted {
                 let message = format!("{message}; the policy defines no classes");
                 let hint = "define the classes with -D";
                 lint.say("unknown-class", Severity::Note, pos, message, Some(hint.into()));
             }
-            told = true;
+            has_noted = true;
             continue;
         }
         lint.say("unknown-class", severity, pos, message, hint);
@@ -184,7 +184,7 @@ fn too_late(lint: &mut Lint<'_>) {
         .assignments
         .iter()
         .enumerate()
-        .map(|(at, one)| (&one.pos, at))
+        .map(|(at, assignment)| (&assignment.pos, at))
         .collect();
     let mut asked: Vec<(usize, ClassExpr, &Pos)> = Vec::new();
     for (at, assignment) in text.assignments.iter().enumerate() {
@@ -203,18 +203,16 @@ fn too_late(lint: &mut Lint<'_>) {
         asked.push((usize::MAX, class.clone(), pos));
     }
 
-    let mut said: BTreeSet<(BString, BString)> = BTreeSet::new();
+    let mut reported: BTreeSet<(BString, BString)> = BTreeSet::new();
     let mut found = Vec::new();
     for (at, class, pos) in asked {
         for name in class.names() {
-            let Some(definers) = lint
-                .definers
-                .by_name
-                .get(name)
-                .filter(|_| hard_classes::shape(name) == Shape::Free)
-            else {
+            let Some(definers) = lint.definers.by_name.get(name) else {
                 continue;
             };
+            if hard_classes::shape(name) != Shape::Free {
+                continue;
+            }
 
             let early = definers.iter().any(|definer| {
                 definer.when() == When::Reading && order.get(&definer.pos).is_none_or(|defined| *defined < at)
@@ -222,8 +220,8 @@ fn too_late(lint: &mut Lint<'_>) {
             let own = text
                 .assignments
                 .get(at)
-                .is_some_and(|one| one.groups && one.name == name);
-            if early || own || lint.definers.open || !said.insert((class.text().into(), name.into())) {
+                .is_some_and(|assignment| assignment.groups && assignment.name == name);
+            if early || own || lint.definers.open || !reported.insert((class.text().into(), name.into())) {
                 continue;
             }
 
@@ -254,22 +252,22 @@ fn members_too_late(lint: &mut Lint<'_>) {
     // For each group that is defined so far, the groups that have been derived from it.
     let mut derived: BTreeMap<BString, BTreeMap<&BString, &Pos>> = BTreeMap::new();
     let mut outdated = BTreeMap::new();
-    for one in program
-        .text
-        .iter()
-        .flat_map(|text| &text.assignments)
-        .filter(|one| one.groups)
-    {
-        for class in one.values.iter().filter_map(uses::member).chain([one.class.clone()]) {
-            for name in class.names().into_iter().filter(|name| one.name != **name) {
+    for assignment in program.assignments().filter(|assignment| assignment.groups) {
+        for class in assignment
+            .values
+            .iter()
+            .filter_map(uses::member)
+            .chain([assignment.class.clone()])
+        {
+            for name in class.names().into_iter().filter(|name| assignment.name != **name) {
                 if let Some(groups) = derived.get_mut(name) {
-                    groups.insert(&one.name, &one.pos);
-                    outdated.remove(&(BString::from(name), &one.name));
+                    groups.insert(&assignment.name, &assignment.pos);
+                    outdated.remove(&(BString::from(name), &assignment.name));
                 }
             }
         }
-        for (group, pos) in derived.entry(one.name.clone()).or_default().iter() {
-            outdated.insert((one.name.clone(), *group), (&one.pos, *pos));
+        for (group, pos) in derived.entry(assignment.name.clone()).or_default().iter() {
+            outdated.insert((assignment.name.clone(), *group), (&assignment.pos, *pos));
         }
     }
 
@@ -292,13 +290,9 @@ fn unused(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
     used.extend(uses::named_elsewhere(lint.program));
 
     // The wizard announces the classes of its examples for rules that are yet to be written.
-    used.extend(
-        lint.definers
-            .announced
-            .iter()
-            .filter(|_| lint.program.is_survey)
-            .map(|(name, _)| name.clone()),
-    );
+    if lint.program.is_survey {
+        used.extend(lint.definers.announced.iter().map(|(name, _)| name.clone()));
+    }
 
     let mut found = Vec::new();
     for (name, definers) in &lint.definers.by_name {
@@ -320,7 +314,7 @@ fn unused(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
 
         let is_group = first.kind == DefinerKind::Group;
         // With `classdirs=true` a group may be the name of a directory.
-        if !(elsewhere || first.kind == DefinerKind::AutoDefine || is_group && lint.definers.changed_files) {
+        if !(elsewhere || first.kind == DefinerKind::AutoDefine || (is_group && lint.definers.changed_files)) {
             let message = if is_group {
                 format!("the class '{name}' is defined but never used")
             } else {

@@ -58,13 +58,13 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             _ => {}
         }
 
-        if rule.section == Section::Copy && is(rule, "purge", &["true", "on", "yes"]) {
+        if rule.section == Section::Copy && has_value(rule, "purge", &["true", "on", "yes"]) {
             purge(lint, rule);
         }
     }
 
     let functions = ["execresult", "execshellresult", "returnszero", "returnszeroshell"];
-    for assignment in lint.program.text.iter().flat_map(|text| &text.assignments) {
+    for assignment in lint.program.assignments() {
         for value in &assignment.values {
             let runs = |call: &&Call| {
                 functions
@@ -85,7 +85,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
     }
 }
 
-fn is(rule: &Rule, name: &str, values: &[&str]) -> bool {
+fn has_value(rule: &Rule, name: &str, values: &[&str]) -> bool {
     let value = rule.attrs.get(name).map(|attr| attr.value.to_ascii_lowercase());
     value.is_some_and(|value| values.iter().any(|one| value == one.as_bytes()))
 }
@@ -95,10 +95,10 @@ fn writable(lint: &mut Lint<'_>, rule: &Rule) {
     let context = &lint.program.context;
     let mode = context.expand(attr.value.as_bstr());
     let object = match rule.section {
-        Section::Copy => rule.attrs.get("destination").map(|attr| &attr.value),
-        _ => Some(&rule.promiser),
+        Section::Copy => rule.destination(),
+        _ => Some(rule.promiser.as_bstr()),
     };
-    let object = object.map(|text| context.expand(text.as_bstr())).unwrap_or_default();
+    let object = object.map(|text| context.expand(text)).unwrap_or_default();
     if !open_to_all(&mode) || object.contains_str("/dev/") || object.ends_with(b"/dev") {
         return;
     }
@@ -116,7 +116,7 @@ fn open_to_all(mode: &BString) -> bool {
     let mut open = false;
     let mut sticky = false;
     for part in mode.split(|byte| *byte == b',') {
-        let (digits, takes) = match part.first() {
+        let (digits, removes) = match part.first() {
             Some(b'-') => (&part[1..], true),
             Some(b'+' | b'=') => (&part[1..], false),
             _ => (part, false),
@@ -126,11 +126,11 @@ fn open_to_all(mode: &BString) -> bool {
             .ok()
             .and_then(|digits| u32::from_str_radix(digits, 8).ok())
         {
-            open |= !takes && bits & 0o002 != 0;
-            sticky |= !takes && bits & 0o1000 != 0;
+            open |= !removes && bits & 0o002 != 0;
+            sticky |= !removes && bits & 0o1000 != 0;
         } else if let Some(at) = part.find_byteset(b"+=") {
-            let whose = part[..at].iter().any(|byte| b"oa".contains(byte));
-            open |= whose && part[at..].contains(&b'w');
+            let is_for_others = part[..at].iter().any(|byte| b"oa".contains(byte));
+            open |= is_for_others && part[at..].contains(&b'w');
             sticky |= part[at..].contains(&b't');
         }
     }
@@ -171,7 +171,7 @@ fn is_narrowed(rule: &Rule, by: &[&str]) -> bool {
     by.iter().any(|name| rule.attrs.get(name).is_some())
 }
 
-/// `chmod -R 600 /etc`.
+/// Finds a rule that acts like `chmod -R 600 /etc`.
 fn one_mode(lint: &mut Lint<'_>, rule: &Rule) {
     let Some(mode) = rule.attrs.get("mode") else { return };
     let is_whole = mode.value.first().is_some_and(u8::is_ascii_digit);
@@ -198,7 +198,7 @@ fn tidy(lint: &mut Lint<'_>, rule: &Rule) {
         .chain(rule.attrs.all("include"))
         .any(|attr| attr.value == "*" || attr.value == ".*");
     let narrowed = is_narrowed(rule, &["filter", "exclude", "size"]);
-    if !everything || !is_deep(rule) || narrowed || !is(rule, "age", &["0"]) {
+    if !everything || !is_deep(rule) || narrowed || !has_value(rule, "age", &["0"]) {
         return;
     }
 

@@ -21,11 +21,7 @@ pub(super) struct Member<'p> {
 
 /// The members that could be host names.
 pub(super) fn plain(program: &Program) -> impl Iterator<Item = Member<'_>> {
-    let groups = program
-        .text
-        .iter()
-        .flat_map(|text| &text.assignments)
-        .filter(|one| one.groups);
+    let groups = program.assignments().filter(|one| one.groups);
     let words = groups.flat_map(|group| {
         group.values.iter().filter_map(move |value| match value {
             Value::Word(word, pos)
@@ -91,10 +87,13 @@ pub(super) fn check(lint: &mut Lint<'_>, hosts: &[String]) {
     }
 
     for Member { group, name, pos } in unknown.into_iter().take(super::MAX_FINDINGS) {
-        let has_content = (lint.is_closed || !lint.program.is_survey) && lint.site.needs_members(&group.to_string())
-            || lint.is_closed && lint.site.has_golden_files(&group.to_string());
-        let matters = has_content || asked.contains(group) && populated.contains(group);
-        let similar = near(lint, canonify(name).as_bstr()).or_else(|| matters.then(|| resembling(name)).flatten());
+        let has_content = ((lint.is_closed || !lint.program.is_survey) && lint.site.needs_members(&group.to_string()))
+            || (lint.is_closed && lint.site.has_golden_files(&group.to_string()));
+        let matters = has_content || (asked.contains(group) && populated.contains(group));
+        let mut similar = near(lint, canonify(name).as_bstr());
+        if similar.is_none() && matters {
+            similar = resembling(name);
+        }
         let is_waiting = lint.program.is_survey && similar.is_none() && !populated.contains(group);
         let unlisted = || matters.then(|| format!("list it in cfrun.hosts, or remove it from '{group}'"));
         if let Some(hint) = similar.or_else(unlisted) {

@@ -87,25 +87,11 @@ fn compare(lint: &mut Lint<'_>, object: &BString, first: &DesiredState<'_>, seco
             }
         };
 
-        let octal = |state: &Option<(u32, &'_ Pos)>| state.map(|(bits, _)| format!("{bits:o}"));
-        let mode = |state: &'_ DesiredState<'_>| octal(&state.mode);
-        differ(
-            "mode",
-            mode(second).zip(second.mode.map(|(_, pos)| pos)),
-            mode(first).zip(first.mode.map(|(_, pos)| pos)),
-        );
-
-        let text = |value: &Option<(BString, &'_ Pos)>| value.as_ref().map(|(text, _)| text.to_string());
-        differ(
-            "owner",
-            text(&second.owner).zip(second.owner.as_ref().map(|(_, pos)| *pos)),
-            text(&first.owner).zip(first.owner.as_ref().map(|(_, pos)| *pos)),
-        );
-        differ(
-            "group",
-            text(&second.group).zip(second.group.as_ref().map(|(_, pos)| *pos)),
-            text(&first.group).zip(first.group.as_ref().map(|(_, pos)| *pos)),
-        );
+        let [second_mode, first_mode] =
+            [second, first].map(|state| state.mode.map(|(bits, pos)| (format!("{bits:o}"), pos)));
+        differ("mode", second_mode, first_mode);
+        differ("owner", as_text(&second.owner), as_text(&first.owner));
+        differ("group", as_text(&second.group), as_text(&first.group));
     }
 
     for (one, other, how) in [
@@ -129,7 +115,11 @@ fn compare(lint: &mut Lint<'_>, object: &BString, first: &DesiredState<'_>, seco
     meets(lint, object, second, first, severity);
 }
 
-/// A copy and an edit of one file, or one rule that creates and another that removes it.
+fn as_text<'a>(value: &Option<(BString, &'a Pos)>) -> Option<(String, &'a Pos)> {
+    value.as_ref().map(|(text, pos)| (text.to_string(), *pos))
+}
+
+/// Reports a copy and an edit of one file, or one rule that creates and another that removes it.
 fn meets(lint: &mut Lint<'_>, object: &BString, one: &DesiredState<'_>, other: &DesiredState<'_>, severity: Severity) {
     let a = one.rule;
     let b = other.rule;
@@ -164,7 +154,7 @@ fn meets(lint: &mut Lint<'_>, object: &BString, one: &DesiredState<'_>, other: &
         .attrs
         .get("type")
         .is_some_and(|attr| attr.value.to_ascii_lowercase().starts_with(b"link") != (a.section == Section::Links));
-    let moved_first = b.attrs.get("destination").is_some() || a.section == Section::Links;
+    let moved_first = b.destination().is_some() || a.section == Section::Links;
     if makes && removes && !other_kind && !moved_first {
         let message = format!(
             "{object} is removed here, but created by {} at {}",
@@ -235,7 +225,7 @@ fn desired_states<'a>(lint: &Lint<'_>, rule: &'a Rule) -> Vec<(BString, DesiredS
         // With this setting the first copy of a file wins.
         Section::Copy if context.is_set("SingleCopy") => {}
         Section::Copy => {
-            let dest = rule.attrs.get("destination").map(|attr| attr.value.as_bstr());
+            let dest = rule.destination();
             let server = value("server").map(|(text, _)| text).unwrap_or_default();
             for (source, dest) in context
                 .iterate_tied(promiser, dest.unwrap_or_default())

@@ -27,7 +27,10 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             found.push((used.pos, format!("{{{{{name}}}}}"), name));
         }
 
-        for at in used.text.find_iter("$").filter(|_| used.reader != Reader::Other) {
+        if used.reader == Reader::Other {
+            return;
+        }
+        for at in used.text.find_iter("$") {
             let name = leading_name(&used.text[at + 1..], b"_");
             let before = &used.text[..at];
             let is_quoted = before.find_iter("'").count() % 2 == 1 || before.ends_with(b"\\");
@@ -102,10 +105,10 @@ pub fn stray_text(file: &str, text: &[u8], site: &dyn SiteNames) -> Option<Findi
             rest = &rest[name.len()..];
         }
     };
-    let at = text
-        .find_iter("{{")
-        .find(names_value)
-        .filter(|_| !file.as_bytes().ends_with(TEMPLATE_SUFFIX))?;
+    let at = text.find_iter("{{").find(names_value)?;
+    if file.as_bytes().ends_with(TEMPLATE_SUFFIX) {
+        return None;
+    }
 
     let message = "this tag is not expanded, because the file is not a template".into();
     Some(Finding::warning(

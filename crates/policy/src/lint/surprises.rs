@@ -13,7 +13,7 @@ pub(super) fn check(lint: &mut Lint<'_>, hosts: &[String]) {
 
 /// A host has its name as a class, whether the group of that name lists it or not.
 fn groups_named_as_hosts(lint: &mut Lint<'_>, hosts: &[String]) {
-    let assignments = || lint.program.text.iter().flat_map(|text| &text.assignments);
+    let assignments = || lint.program.assignments();
     let short = |host: &[u8]| canonify(host.split_str(".").next().unwrap_or_default());
     let mut found = Vec::new();
     for group in assignments().filter(|one| one.groups) {

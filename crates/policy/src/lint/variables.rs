@@ -22,7 +22,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
 /// All variables that the policy sets, under any class.
 fn set(lint: &Lint<'_>) -> BTreeMap<BString, Pos> {
     let mut set = BTreeMap::new();
-    for assignment in lint.program.text.iter().flat_map(|text| &text.assignments) {
+    for assignment in lint.program.assignments() {
         if assignment.groups {
             continue;
         }
@@ -60,7 +60,7 @@ fn unset(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
             || reference
                 .scope
                 .is_some_and(|scope| !lint.is_closed && scope != "main" && scope != "update")
-            || program.is_survey && unknown::may_be_in_environment(&name.to_str_lossy(), &program.context)
+            || (program.is_survey && unknown::may_be_in_environment(&name.to_str_lossy(), &program.context))
             || (methods && reference.scope.is_some())
     };
 

@@ -53,7 +53,7 @@ pub struct HostClasses<'a> {
     host: KnownHost<'a>,
     /// The classes that the host has by its name.
     own: HashSet<BString>,
-    /// Those by its aliases. They yield to groups: a service name such as `db` does not make the host a member of `db`.
+    /// The classes that the host has by its aliases. They yield to groups: a service name such as `db` does not make the host a member of `db`.
     by_alias: HashSet<BString>,
     groups: Memberships,
     subgroups: Subgroups,
@@ -135,7 +135,8 @@ impl<'a> HostClasses<'a> {
         }
     }
 
-    /// With `is_indexed`, a plain name that is not one of the host is known to be false.
+    /// Evaluates the lines of groups that `counts` accepts, in order. With `is_indexed`, a plain name that is not a name of the host is
+    /// known to be false, so only the members that the index finds are looked at.
     fn evaluate(mut self, outline: &Outline, counts: impl Fn(&Group) -> bool, is_indexed: bool) -> Self {
         let named: Vec<&(usize, usize)> = self
             .own
@@ -160,7 +161,7 @@ impl<'a> HostClasses<'a> {
                     .copied()
                     .collect()
             } else if self.is_offline {
-                // Any name may be its own, so one stands for all.
+                // The host may have any name, so the first of a series of names stands for all of them.
                 [&group.samples[..], &group.others].concat()
             } else {
                 (0..values.len()).collect()
@@ -168,18 +169,20 @@ impl<'a> HostClasses<'a> {
             members.sort_unstable();
             members.dedup();
 
-            let applies = group
-                .guards
-                .iter()
-                .filter(|_| !members.is_empty())
-                .map(|guard| self.passes(guard))
-                .min();
+            let applies = if members.is_empty() {
+                None
+            } else {
+                group.guards.iter().map(|guard| self.passes(guard)).min()
+            };
             let before = self.groups.values[group.number].unwrap_or(Membership::No);
             let mut now = before;
             if applies != Some(Membership::No) {
                 for value in members.iter().map(|at| &values[*at]) {
                     let (holds, removes) = self.member(value);
-                    if let (Value::Word(word, _), false, true) = (value, removes, holds != Membership::No) {
+                    if let Value::Word(word, _) = value
+                        && !removes
+                        && holds != Membership::No
+                    {
                         let is_group = |class: &BStr| self.groups.get(class).is_some_and(|is| is != Membership::No);
                         self.subgroups.add(group.assignment.name.as_bstr(), word, is_group);
                     }
@@ -213,7 +216,7 @@ impl<'a> HostClasses<'a> {
         &self.subgroups
     }
 
-    /// By the lines of the groups alone.
+    /// The groups of the host according to their lines alone; see also [`HostClasses::memberships`].
     pub fn groups(&self) -> &Memberships {
         &self.groups
     }

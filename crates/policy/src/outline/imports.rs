@@ -67,11 +67,13 @@ struct Import {
 /// The name relative to `inputs`. An absolute name is that of the copy on each host.
 pub fn relative_import(name: &BStr) -> &BStr {
     let is_rooted = matches!(name.as_bytes(), [b'/' | b'$', ..]);
-    let name = name
+    let below_inputs = name
         .split_once_str("/cfengine/inputs/")
-        .or_else(|| name.rsplit_once_str("/inputs/"))
-        .filter(|_| is_rooted)
-        .map_or(name.as_bytes(), |(_, name)| name);
+        .or_else(|| name.rsplit_once_str("/inputs/"));
+    let name = match below_inputs {
+        Some((_, relative)) if is_rooted => relative,
+        _ => name.as_bytes(),
+    };
     name.strip_prefix(b"./").unwrap_or(name).as_bstr()
 }
 
@@ -104,7 +106,7 @@ impl Outline {
             outline.roles = files.roles();
         }
 
-        // They come last, when the groups are known.
+        // The roles come last, when the groups are known.
         let mut roles = outline.roles.clone().into_iter();
         while let Some(import) = queue
             .pop_front()
@@ -132,9 +134,11 @@ impl Outline {
             }
 
             count += 1;
-            let bytes = (count <= MAX_FILES)
-                .then(|| files.read(import.name.as_bstr()))
-                .flatten();
+            let bytes = if count <= MAX_FILES {
+                files.read(import.name.as_bstr())
+            } else {
+                None
+            };
             let Some((source, _)) =
                 bytes.and_then(|bytes| look_alikes::source(&Arc::from(import.name.to_str_lossy()), bytes).ok())
             else {

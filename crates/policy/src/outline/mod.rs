@@ -32,7 +32,7 @@ struct Group {
     /// The predicate of the line, and the conditions of the imports that lead to it.
     guards: Vec<Guard>,
     assignment: Assignment,
-    /// That of its group.
+    /// The number of the group in [`memberships::GroupNames`].
     number: usize,
     /// The positions of the members that are no plain host names.
     others: Vec<usize>,
@@ -60,9 +60,9 @@ pub struct Outline {
     variables: HashMap<BString, Vec<Vec<Guard>>>,
     /// The texts that are assigned to each; `None` for the result of a function.
     texts: HashMap<BString, Vec<Option<BString>>>,
-    /// Those of variables, each with its conditions.
+    /// The assignments of variables, each with its conditions.
     assignments: Vec<(Assignment, Vec<Guard>)>,
-    /// Those of all sections, each with the conditions under which it is read and holds.
+    /// The rules of all sections, each with the conditions under which it is read and holds.
     all_rules: Vec<(Rule, Vec<Guard>)>,
     roles: BTreeSet<String>,
     /// The classes that `classes:` defines in roles. Only the hosts evaluate them.
@@ -201,7 +201,7 @@ impl Outline {
             .any(|guards| guards.iter().all(|guard| host.passes(guard) != Membership::No))
     }
 
-    /// They are strict only if `StrictSite` is on for all hosts.
+    /// The rules of the site. They are strict only if `StrictSite` is on for all hosts.
     pub fn site_rules(&self) -> SiteRules {
         self.constants.site_rules()
     }

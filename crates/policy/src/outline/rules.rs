@@ -39,8 +39,12 @@ impl Outline {
     /// Whether a host may read a file in which a rule has this attribute, whatever the class of that rule.
     pub fn reads_attribute(&self, name: &str, host: &HostClasses<'_>) -> bool {
         self.all_rules.iter().any(|(rule, guards)| {
-            // The class of the rule is its last guard.
-            let imports = &guards[..guards.len() - usize::from(!rule.class.is_any())];
+            // The class of the rule is its last guard, unless it is `any`.
+            let imports = if rule.class.is_any() {
+                guards
+            } else {
+                &guards[..guards.len() - 1]
+            };
             rule.attrs.get(name).is_some() && host.passes_all(imports) != Membership::No
         })
     }

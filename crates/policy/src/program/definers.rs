@@ -70,7 +70,7 @@ impl Definers {
             site_rules: program.context.site_rules(),
             ..Definers::default()
         };
-        for assignment in program.text.iter().flat_map(|text| &text.assignments) {
+        for assignment in program.assignments() {
             all.assignment(program, assignment);
         }
         for rule in &program.rules {
@@ -122,8 +122,11 @@ impl Definers {
     }
 
     fn assignment(&mut self, program: &Program, assignment: &Assignment) {
-        let mut calls = assignment.values.iter().flat_map(Value::calls);
-        self.open |= calls.any(|call| call.name.eq_ignore_ascii_case(b"PrepModule"));
+        self.open |= assignment
+            .values
+            .iter()
+            .flat_map(Value::calls)
+            .any(|call| call.name.eq_ignore_ascii_case(b"PrepModule"));
         if assignment.groups {
             let how = super::uses::written(assignment);
             return self.add(&assignment.name, how, DefinerKind::Group, &assignment.pos);
@@ -158,7 +161,7 @@ impl Definers {
 
     pub fn rule(&mut self, program: &Program, rule: &Rule) {
         let section = rule.section.name();
-        self.changed_files |= rule.attrs.get("classdirs").is_some();
+        self.changed_files |= rule.has_class_dirs();
         for attr in &rule.attrs.0 {
             if matches!(attr.name, "define" | "elsedefine" | "failover") {
                 let how = format!("{}= of {section} {}", attr.name, super::uses::shown(&rule.promiser));

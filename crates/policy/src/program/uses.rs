@@ -27,7 +27,7 @@ pub(crate) struct Used<'a> {
 
 /// Calls `look` for each text of a program that may contain references.
 pub(crate) fn texts<'a>(program: &'a Program, look: &mut dyn FnMut(Used<'a>)) {
-    for assignment in program.text.iter().flat_map(|text| &text.assignments) {
+    for assignment in program.assignments() {
         assignment_texts(assignment, look);
     }
     for entry in &program.sequence {
@@ -45,14 +45,14 @@ pub(crate) fn texts<'a>(program: &'a Program, look: &mut dyn FnMut(Used<'a>)) {
 }
 
 pub(crate) fn assignment_texts<'a>(assignment: &'a Assignment, look: &mut dyn FnMut(Used<'a>)) {
-    let mut say = |text: &'a BString, pos: &'a Pos, is_command: bool| {
+    let mut visit = |text: &'a BString, pos: &'a Pos, is_command: bool| {
         let text = text.as_bstr();
         let reader = if is_command { Reader::Shell } else { Reader::Agent };
         look(Used { text, pos, reader });
     };
     for value in &assignment.values {
         if let Value::Word(text, pos) | Value::Text(text, pos) = value {
-            say(
+            visit(
                 text,
                 pos,
                 text.starts_with_str(if assignment.groups { "/" } else { "exec /" }),
@@ -61,7 +61,7 @@ pub(crate) fn assignment_texts<'a>(assignment: &'a Assignment, look: &mut dyn Fn
 
         for call in value.calls() {
             let name = call.name.to_ascii_lowercase();
-            say(
+            visit(
                 &call.whole,
                 &call.pos,
                 name.starts_with(b"exec") || name.starts_with(b"returnszero"),
@@ -72,7 +72,7 @@ pub(crate) fn assignment_texts<'a>(assignment: &'a Assignment, look: &mut dyn Fn
 
 pub(crate) fn rule_texts<'a>(rule: &'a Rule, look: &mut dyn FnMut(Used<'a>)) {
     let agent = Reader::Agent;
-    let mut say = |text: &'a BString, pos: &'a Pos, reader: Reader| {
+    let mut visit = |text: &'a BString, pos: &'a Pos, reader: Reader| {
         let text = text.as_bstr();
         look(Used { text, pos, reader });
     };
@@ -81,21 +81,21 @@ pub(crate) fn rule_texts<'a>(rule: &'a Rule, look: &mut dyn FnMut(Used<'a>)) {
     } else {
         agent
     };
-    say(&rule.promiser, &rule.pos, promiser);
+    visit(&rule.promiser, &rule.pos, promiser);
     for attr in &rule.attrs.0 {
         let is_command = matches!(attr.name, "unless" | "validate" | "health" | "drain" | "undrain");
-        say(&attr.value, &attr.pos, if is_command { Reader::Shell } else { agent });
+        visit(&attr.value, &attr.pos, if is_command { Reader::Shell } else { agent });
     }
 
     match &rule.body {
-        Body::Link { to, .. } => say(to, &rule.pos, agent),
-        Body::Restart(command) => say(command, &rule.pos, Reader::Shell),
+        Body::Link { to, .. } => visit(to, &rule.pos, agent),
+        Body::Restart(command) => visit(command, &rule.pos, Reader::Shell),
         Body::Edit(commands) => commands
             .iter()
-            .for_each(|command| say(&command.arg, &command.pos, edited(command))),
-        Body::Call(args) => args.iter().for_each(|arg| say(arg, &rule.pos, agent)),
-        Body::Pairs(pairs) => pairs.iter().for_each(|(_, value, pos)| say(value, pos, agent)),
-        Body::Words(words) | Body::Members(words) => words.iter().for_each(|(word, pos)| say(word, pos, agent)),
+            .for_each(|command| visit(&command.arg, &command.pos, edited(command))),
+        Body::Call(args) => args.iter().for_each(|arg| visit(arg, &rule.pos, agent)),
+        Body::Pairs(pairs) => pairs.iter().for_each(|(_, value, pos)| visit(value, pos, agent)),
+        Body::Words(words) | Body::Members(words) => words.iter().for_each(|(word, pos)| visit(word, pos, agent)),
         Body::None | Body::SetOptionString => {}
     }
 }
@@ -208,7 +208,7 @@ pub(crate) fn member(value: &Value) -> Option<ClassExpr> {
     };
     let word = word.strip_prefix(b"-").unwrap_or(word);
     let plain = !word.is_empty() && !word.contains(&b'$') && !b"+@/".contains(&word[0]);
-    plain.then(|| ClassExpr::parse(word).ok()).flatten()
+    if plain { ClassExpr::parse(word).ok() } else { None }
 }
 
 /// An assignment on one line, with shortened values.
@@ -292,10 +292,13 @@ pub(crate) fn shown(text: &BString) -> String {
 /// Variables named without a `$`: in `IsDefined(x)`, `MethodParameters`, `AllowRedefinitionOf`.
 pub(crate) fn asked_by_name(program: &Program) -> Vec<BString> {
     let mut found = Vec::new();
-    for assignment in program.text.iter().flat_map(|text| &text.assignments) {
+    for assignment in program.assignments() {
         for value in &assignment.values {
-            let calls = value.calls().iter();
-            for call in calls.filter(|call| call.name.eq_ignore_ascii_case(b"IsDefined")) {
+            for call in value
+                .calls()
+                .iter()
+                .filter(|call| call.name.eq_ignore_ascii_case(b"IsDefined"))
+            {
                 let name = call.whole.split(|byte| *byte == b'[').next().unwrap_or_default();
                 found.push(name.into());
             }

@@ -36,14 +36,22 @@ pub(super) fn quote(value: &str, syntax: Syntax, before: &[u8], after: &[u8]) ->
         }
         Syntax::Argument => Err("as the argument of a method, which would not quote it"),
         Syntax::Path => path(value, before, after).map(|()| value.into()),
-        Syntax::Regex => Ok(value
-            .chars()
-            .flat_map(|c| r"\.[()*+?{|^$".contains(c).then_some('\\').into_iter().chain([c]))
-            .collect()),
+        Syntax::Regex => Ok(escape_regex(value)),
         Syntax::Shell => shell(value, before),
         Syntax::Words => word(value, before, after),
     };
     quoted.map_err(|why| format!("'{}' cannot be used {why}", visible(value.as_bytes())))
+}
+
+fn escape_regex(value: &str) -> String {
+    let mut escaped = String::new();
+    for c in value.chars() {
+        if r"\.[()*+?{|^$".contains(c) {
+            escaped.push('\\');
+        }
+        escaped.push(c);
+    }
+    escaped
 }
 
 fn path(value: &str, before: &[u8], after: &[u8]) -> Result<(), &'static str> {
@@ -55,7 +63,7 @@ fn path(value: &str, before: &[u8], after: &[u8]) -> Result<(), &'static str> {
         Err("in a path: it gives the component '.' or '..'")
     } else if value.contains(['*', '?', '[']) {
         Err("in a path: it has a wildcard")
-    } else if names.is_empty() || !before.is_empty() && !value.is_empty() && value.trim_matches('/').is_empty() {
+    } else if names.is_empty() || (!before.is_empty() && !value.is_empty() && value.trim_matches('/').is_empty()) {
         Err("in a path: it leaves a name empty")
     } else {
         Ok(())
@@ -80,7 +88,7 @@ fn expects_code(words: &[impl AsRef<[u8]>]) -> bool {
             .any(|name| word.rsplit_str("/").next() == Some(name.as_bytes()))
     };
     if words.clone().any(is_shell) {
-        options.any(|option| !option.starts_with(b"--") && option.contains(&b'c') || introduces_code(option))
+        options.any(|option| (!option.starts_with(b"--") && option.contains(&b'c')) || introduces_code(option))
     } else {
         options.next().is_some_and(introduces_code)
     }
@@ -140,9 +148,9 @@ fn shell(value: &str, before: &[u8]) -> Result<String, &'static str> {
     let open = data_quote(before)?;
     let word = value.replace('\'', r"'\''");
     // A command must begin with a slash.
-    Ok(match word.strip_prefix('/').filter(|_| before.is_empty()) {
-        Some(rest) => format!("/'{rest}'"),
-        None => outside_quotes(&format!("'{word}'"), open),
+    Ok(match word.strip_prefix('/') {
+        Some(rest) if before.is_empty() => format!("/'{rest}'"),
+        _ => outside_quotes(&format!("'{word}'"), open),
     })
 }
 
@@ -156,9 +164,10 @@ pub(super) fn environment_variable(name: &str, before: &[u8]) -> Result<String, 
 
 fn word(value: &str, before: &[u8], after: &[u8]) -> Result<String, &'static str> {
     let split = |middle: &str| process::split(&[before, middle.as_bytes(), after].concat());
+    // A NUL byte marks the place of the value.
     let words = split("\0");
     let is_code = |(at, word): (usize, &BString)| {
-        word.contains(&0) && (word.starts_with(b"--command=") || word != "\0" && expects_code(&words[..at]))
+        word.contains(&0) && (word.starts_with(b"--command=") || (word != "\0" && expects_code(&words[..at])))
     };
     if words.iter().enumerate().any(is_code) {
         return Err(CODE);

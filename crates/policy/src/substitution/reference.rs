@@ -55,10 +55,13 @@ fn segments(name: &[u8]) -> Vec<Segment<'_>> {
     let mut is_index = false;
     while at <= name.len() {
         let byte = name.get(at);
-        if byte.is_none() || byte == Some(&b']') || !is_index && matches!(byte, Some(b'.' | b'[')) {
+        if byte.is_none() || byte == Some(&b']') || (!is_index && matches!(byte, Some(b'.' | b'['))) {
             let text = &name[start..at];
-            all.extend((is_index || !text.is_empty()).then_some(Segment { text, is_index }));
-            (start, is_index) = (at + 1, byte == Some(&b'['));
+            if is_index || !text.is_empty() {
+                all.push(Segment { text, is_index });
+            }
+            start = at + 1;
+            is_index = byte == Some(&b'[');
         }
         at += Cursor::reference_len(&name[at.min(name.len())..]).max(1);
     }
@@ -193,7 +196,8 @@ impl<'v> Resolver<'v, '_> {
     pub fn name(&self, text: &[u8]) -> Result<String, Stop<'v>> {
         let mut name = String::new();
         for (piece, is_reference) in pieces(text) {
-            match is_reference.then(|| self.find(piece)).transpose()?.flatten() {
+            let found = if is_reference { self.find(piece)? } else { None };
+            match found {
                 Some(Found::Text(text)) => name.push_str(&text),
                 Some(Found::Secret(path, _)) => {
                     return Err(format!("the secret {path} cannot be part of a name").into());

@@ -14,6 +14,8 @@ use crate::{Attr, Attrs, Context, PolicyError, Program, Rule, validate};
 
 /// Variables within variables.
 const MAX_DEPTH: usize = 32;
+/// The same limit for [`names_value`]. With [`MAX_DEPTH`], a variable that refers to itself twice would take 2^32 steps.
+const MAX_LOOKUP_DEPTH: usize = 4;
 
 #[derive(Debug, Default)]
 pub struct Instances {
@@ -41,17 +43,18 @@ pub fn instantiate(program: &Program, rules: Vec<Rule>, context: &Context) -> In
         let (made, is_set) = repeater::repeat(&rule, context);
         match made.and_then(|made| checked(made, context)) {
             Ok(made) => {
-                let destination = rule.attrs.get("destination").filter(|_| is_set);
                 let is_common = |attr: &&Attr| {
                     matches!(attr.name, "action" | "define" | "inform" | "syslog")
                         && !names_value(&attr.value, context, 0)
                 };
-                all.sets.extend(destination.map(|attr| ElementSet {
-                    class: rule.class.clone(),
-                    destination: attr.value.clone(),
-                    attrs: Attrs(rule.attrs.0.iter().filter(is_common).cloned().collect()),
-                    pos: rule.pos.clone(),
-                }));
+                if is_set && let Some(destination) = rule.destination() {
+                    all.sets.push(ElementSet {
+                        class: rule.class.clone(),
+                        destination: destination.into(),
+                        attrs: Attrs(rule.attrs.0.iter().filter(is_common).cloned().collect()),
+                        pos: rule.pos.clone(),
+                    });
+                }
                 all.rules.extend(made);
             }
             Err(error) => {
@@ -71,12 +74,11 @@ fn checked(rules: Vec<Rule>, context: &Context) -> Result<Vec<Rule>, PolicyError
     let mut destinations = std::collections::HashSet::new();
     for rule in rules.iter().filter(|rule| rule.attrs.get("recurse").is_none()) {
         let is_set = rule.origin.as_ref().is_some_and(|origin| origin.set.is_some());
-        if let Some(attr) = rule
-            .attrs
-            .get("destination")
-            .filter(|attr| is_set && !destinations.insert(&attr.value))
+        if is_set
+            && let Some(destination) = rule.destination()
+            && !destinations.insert(destination)
         {
-            let path = context.expand(attr.value.as_bstr());
+            let path = context.expand(destination);
             first.get_or_insert_with(|| {
                 PolicyError::new(&rule.pos, format!("two elements have the destination {path}"))
             });
@@ -114,9 +116,12 @@ pub(super) fn names_value(text: &[u8], context: &Context, depth: usize) -> bool 
             || is_behind(name)
             || context.get(name).is_some_and(|text| is_behind(&text))
     };
-    // Two references to itself would otherwise take 2^32 steps.
-    let mut references = pieces(text).into_iter().filter(|(_, is_reference)| *is_reference);
-    depth < 4 && text.contains(&b'$') && references.any(|(reference, _)| is_value(reference))
+    depth < MAX_LOOKUP_DEPTH
+        && text.contains(&b'$')
+        && pieces(text)
+            .into_iter()
+            .filter(|(_, is_reference)| *is_reference)
+            .any(|(reference, _)| is_value(reference))
 }
 
 /// Replaces the variables that refer to values by their texts, and the values in the names of variables.

@@ -182,12 +182,12 @@ impl TemplateInput<'_> {
 
         let mut out = String::new();
         for (piece, is_reference) in pieces(&inline_variables(text, &resolver).map_err(failed)?) {
-            match is_reference
-                .then(|| resolver.find(piece))
-                .transpose()
-                .map_err(failed)?
-                .flatten()
-            {
+            let found = if is_reference {
+                resolver.find(piece).map_err(failed)?
+            } else {
+                None
+            };
+            match found {
                 Some(Found::Text(text)) => out.push_str(&text),
                 Some(Found::Secret(path, _)) => {
                     return Err(format!(

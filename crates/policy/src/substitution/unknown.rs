@@ -48,7 +48,7 @@ impl UnknownReference<'_> {
     /// Whether an agent skips its rule.
     pub fn is_refused(&self, context: &Context) -> bool {
         context.site_rules().refuses_unknown_names
-            || self.is_direct && !self.may_be_foreign && !context.values().is_empty()
+            || (self.is_direct && !self.may_be_foreign && !context.values().is_empty())
     }
 
     pub fn message(&self) -> String {
@@ -80,7 +80,7 @@ pub(crate) fn in_text<'r>(used: &Used<'r>, context: &Context) -> Vec<UnknownRefe
             .split(|c: char| !c.is_alphanumeric() && c != '_')
             .next()
             .unwrap_or_default();
-        let is_own = context.values().has(word) || context.is_set(word) && !uses::is_special(word.as_bytes());
+        let is_own = context.values().has(word) || (context.is_set(word) && !uses::is_special(word.as_bytes()));
         is_own && !looks_foreign(b"", word, used.text)
     };
     let unknown = |written: BString| {
@@ -141,5 +141,5 @@ pub(crate) fn shell_sets(text: &BStr, name: &str) -> bool {
 /// For checks: whether the agent may find this name in its environment. That differs between a push, cron and a terminal, so a strict
 /// site counts only on `PATH`.
 pub fn may_be_in_environment(name: &str, context: &Context) -> bool {
-    name == "PATH" || !context.site_rules().refuses_unknown_names && !name.contains(|c: char| c.is_ascii_lowercase())
+    name == "PATH" || (!context.site_rules().refuses_unknown_names && !name.contains(|c: char| c.is_ascii_lowercase()))
 }

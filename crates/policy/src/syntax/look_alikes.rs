@@ -107,7 +107,9 @@ impl Cleaner {
             Kind::Blank => {
                 self.pad();
                 let end = self.out.len() + found.len;
-                self.out.extend((text::line_break(rest) > 0).then_some(b'\n'));
+                if text::line_break(rest) > 0 {
+                    self.out.push(b'\n');
+                }
                 self.out.resize(end, b' ');
             }
             Kind::Invisible => self.removed += found.len,

@@ -207,8 +207,8 @@ pub(crate) fn warn_about_rule(rule: &Rule, context: &Context, report: &mut dyn F
         );
     }
 
-    let copies = rule.attrs.get("rotate").filter(|_| rule.section == Section::Disable);
-    if let Some(attr) = copies
+    if rule.section == Section::Disable
+        && let Some(attr) = rule.attrs.get("rotate")
         && let Some(value) = known(context, attr.value.as_ref())
         && attributes::number(&value).is_some_and(|count| count == 0 || count >= MAX_SENSIBLE_ROTATE)
     {
@@ -219,7 +219,10 @@ pub(crate) fn warn_about_rule(rule: &Rule, context: &Context, report: &mut dyn F
 
 /// A mode such as `rw`, whose letters do not name user, group or others.
 fn odd_mode(rule: &Rule, context: &Context) -> Option<Pos> {
-    let attr = rule.attrs.get("mode").filter(|_| rule.section != Section::MiscMounts)?;
+    if rule.section == Section::MiscMounts {
+        return None;
+    }
+    let attr = rule.attrs.get("mode")?;
     let value = known(context, attr.value.as_ref())?;
     let whose = |part: &[u8]| part.first().is_none_or(|byte| b"ugoa".contains(byte));
     let letters = |part: &[u8]| part.last().is_some_and(|byte| b"rwxst".contains(byte));
@@ -322,9 +325,10 @@ fn lists_in_groups(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, S
             separator = command.arg.first().copied();
         }
 
-        let Some(separator) = separator.filter(|_| command.arg.contains(&b'$')) else {
+        let Some(separator) = separator else { continue };
+        if !command.arg.contains(&b'$') {
             continue;
-        };
+        }
 
         let what = match command.name {
             name if name.starts_with("BeginGroup") => "BeginGroup*",

@@ -272,7 +272,7 @@ fn too_deep(pos: &Pos) -> PolicyError {
 
 struct Parser {
     start: Pos,
-    /// The offset of each.
+    /// The offset at which each line begins.
     lines: Vec<usize>,
 }
 
@@ -350,7 +350,7 @@ pub(crate) fn top_key(name: &str) -> &str {
     name.split_once('.').map_or(name, |(top, _)| top)
 }
 
-/// A key may contain dots itself.
+/// Finds a dotted name, and returns the keys on the way with its node. A key may contain dots itself.
 pub(crate) fn find<'a>(table: &'a Table, name: &str) -> Option<(Vec<&'a str>, &'a Node)> {
     table
         .iter()

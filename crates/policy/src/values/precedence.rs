@@ -129,11 +129,11 @@ impl<'a> Precedence<'a> {
             return Vec::new();
         };
         let (rank, winner) = class_of(last);
-        let can_tie = rank == Rank::Group || self.site_rules.subgroups_win && rank != Rank::Possible;
+        let can_tie = rank == Rank::Group || (self.site_rules.subgroups_win && rank != Rank::Possible);
         let is_rival = |other: &&T| {
             let other = class_of(other);
             other.0 == rank
-                && (other.1 == winner || can_tie && !items.iter().any(|any| self.overrides(class_of(any), other)))
+                && (other.1 == winner || (can_tie && !items.iter().any(|any| self.overrides(class_of(any), other))))
         };
         others.iter().filter(is_rival).collect()
     }

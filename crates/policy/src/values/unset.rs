@@ -18,7 +18,10 @@ pub(super) fn apply<'l>(
     let overrides = |one: usize, other: usize| precedence.overrides(ranked(one), ranked(other));
     // The most specific class comes first, because it settles the ties of the others.
     for (at, (rank, class, layer)) in layers.iter().enumerate().rev() {
-        for (name, pos) in layer.unset.iter().filter(|_| *rank != Rank::Possible) {
+        if *rank == Rank::Possible {
+            continue;
+        }
+        for (name, pos) in &layer.unset {
             let mut others = Vec::from_iter((0..layers.len()).filter(|other| layers[*other].1 != *class));
             others.retain(|other| find(&tables[*other], name).is_some());
             let is_settled = others.iter().any(|other| overrides(*other, at));

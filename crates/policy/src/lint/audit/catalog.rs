@@ -12,14 +12,15 @@ pub(super) const ELEMENT: &str = "\0";
 
 #[derive(Default)]
 pub(super) struct Key<'l> {
-    /// Dotted, from the top.
+    /// The full dotted name, such as `db.port`.
     pub name: String,
-    /// One for each file or element that has it.
+    /// The value of the key in each file or element that has it.
     pub nodes: Vec<&'l Node>,
     pub children: BTreeMap<&'l str, Key<'l>>,
     pub is_used: Cell<bool>,
+    /// A template uses the value as a whole, so all keys below it count as used.
     pub is_wholly_used: Cell<bool>,
-    /// The names that were looked up in it.
+    /// The names that were looked up below this key.
     pub asked: RefCell<BTreeSet<String>>,
 }
 
@@ -63,13 +64,15 @@ impl<'l> Key<'l> {
     }
 
     fn child(&self, word: &str) -> Option<&Key<'l>> {
-        let element = || self.children.get(ELEMENT).filter(|_| word.parse::<usize>().is_ok());
-        self.children.get(word).or_else(element)
+        match self.children.get(word) {
+            None if word.parse::<usize>().is_ok() => self.children.get(ELEMENT),
+            child => child,
+        }
     }
 }
 
 impl Layer {
-    /// Those of its keys at all levels.
+    /// The dotted names of the keys at all levels.
     pub fn dotted_names(&self) -> Vec<String> {
         let mut root = Key::default();
         root.add_table(&self.table);
@@ -93,7 +96,7 @@ pub(super) fn resolve_in_role<'k, 'l>(
     resolve_with(start, path, |before| matches!(before.last(), Some(Step::Key(_))))
 }
 
-/// `may_be_list` gets the steps before a key.
+/// `may_be_list` gets the steps before a key, and says whether that key may also be a field of the elements of a list.
 fn resolve_with<'k, 'l>(
     start: &[&'k Key<'l>],
     path: &[Step],
@@ -128,7 +131,9 @@ fn resolve_with<'k, 'l>(
                 found
             }
         };
-        keys.iter().for_each(|key| key.is_used.set(true));
+        for key in &keys {
+            key.is_used.set(true);
+        }
     }
     Ok(keys)
 }

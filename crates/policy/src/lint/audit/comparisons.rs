@@ -43,9 +43,9 @@ fn misspelled_literal(comparison: &Comparison, side: usize, values: &BTreeSet<Sa
     }
 
     let is_host = comparison.operands[1 - side] == [Operand::Name(vec![Step::Key("host".into())])];
-    let meant = values
-        .iter()
-        .find(|value| is_word && is_typo(text, &value.text) || is_host && HostName::new(text).short() == value.text)?;
+    let meant = values.iter().find(|value| {
+        (is_word && is_typo(text, &value.text)) || (is_host && HostName::new(text).short() == value.text)
+    })?;
     let message = format!("no host has the value '{text}' here");
     let hint = format!("did you mean '{}'?", meant.text);
     Some(Finding::warning("unknown-name", &comparison.pos, message, Some(hint)))
@@ -82,11 +82,13 @@ fn text_order(Comparison { helper, pos, .. }: &Comparison, sides: &[BTreeSet<Sam
     };
 
     let is_ambiguous = |(one, other): &(&Sample, &Sample)| {
-        let orders = number(one)
-            .zip(number(other))
-            .map(|(one, other)| one.total_cmp(&other))
-            .zip(versions::compare(&one.text, &other.text));
-        !(one.is_quantity && other.is_quantity) && orders.is_some_and(|(numbers, versions)| numbers != versions)
+        if one.is_quantity && other.is_quantity {
+            return false;
+        }
+        match (number(one), number(other), versions::compare(&one.text, &other.text)) {
+            (Some(one), Some(other), Some(version_order)) => one.total_cmp(&other) != version_order,
+            _ => false,
+        }
     };
     let message = if let Some(sample) = sides.iter().flatten().find(is_text) {
         format!("'{helper}' orders {} as text, where 10 comes before 9", sample.text)

@@ -56,18 +56,17 @@ impl<'l> Audit<'l> {
         }
     }
 
-    /// The check of each host finds the references of a policy that have no value.
+    /// Marks the values that a policy uses, and checks the order of their keys. References without a value are left to the check of
+    /// each host.
     pub fn policy(&self, program: &Program) -> Vec<Finding> {
         let mut found = Vec::new();
         uses::texts(program, &mut |used| {
             for mut path in all_references(used.text).map(steps) {
                 let keys = resolve(&[&self.root], &path).unwrap_or_default();
-                found.extend(
-                    keys.iter()
-                        .filter(|_| used.reader != Reader::Agent)
-                        .find_map(|key| key_order(key, used.pos)),
-                );
-                // A table stands for its keys.
+                if used.reader != Reader::Agent {
+                    found.extend(keys.iter().find_map(|key| key_order(key, used.pos)));
+                }
+                // A reference to a table stands for its keys, and resolving them marks them as used.
                 path.push(Step::Element);
                 drop(resolve(&[&self.root], &path));
             }
@@ -80,13 +79,12 @@ impl<'l> Audit<'l> {
         let mut start = vec![&self.root];
         if !lists.is_empty() {
             for (word, key) in self.root.descendants() {
-                start.extend(key.children.values().filter(|_| lists.contains(word)));
-                start.extend(
-                    lists
-                        .iter()
-                        .any(|list| key.children.contains_key(list.as_str()))
-                        .then_some(key),
-                );
+                if lists.contains(word) {
+                    start.extend(key.children.values());
+                }
+                if lists.iter().any(|list| key.children.contains_key(list.as_str())) {
+                    start.push(key);
+                }
             }
         }
 
@@ -219,7 +217,7 @@ impl<'l> Audit<'l> {
 
         if missing.is_first {
             let stem = word.trim_end_matches(|c: char| c.is_ascii_digit() || c == '_');
-            let class = || others().find(|name| is_typo(word, name) || is_typo(stem, name) && name.len() > 4);
+            let class = || others().find(|name| is_typo(word, name) || (is_typo(stem, name) && name.len() > 4));
             let moved = || self.root.descendants().into_iter().find(|(name, _)| *name == word);
             let of_role = || self.root.children.get(self.role_of(pos)?)?.children.get(word);
 

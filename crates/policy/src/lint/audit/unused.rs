@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::catalog::{ELEMENT, Key};
 use crate::Finding;
-use crate::values::layer::{UNSET, top_key};
+use crate::values::layer::{Node, UNSET, top_key};
 use dsau_base::text::is_typo;
 
 /// Elements of a table with which each other one is compared, and unused keys for which a name is looked for.
@@ -13,9 +13,9 @@ const MAX_COMPARED: usize = 1000;
 /// What a push knows about the dotted names of values.
 #[derive(Default)]
 pub struct Changes<'a> {
-    /// Those of the previous revision.
+    /// The names that the previous revision had.
     pub former: BTreeSet<&'a str>,
-    /// Those that have gone from one of their files.
+    /// The names that have gone from one of their files.
     pub lost: BTreeSet<&'a str>,
 }
 
@@ -31,9 +31,14 @@ pub(super) fn find(
     let mut unused = Vec::new();
     let mut read = Vec::new();
     while let Some(table) = tables.pop() {
-        for (word, key) in table.children.iter().filter(|_| !table.is_wholly_used.get()) {
+        if table.is_wholly_used.get() {
+            continue;
+        }
+        for (word, key) in &table.children {
             if key.is_used.get() || *word == ELEMENT {
-                read.extend((table.asked.borrow().contains(*word) || !key.children.is_empty()).then_some(key));
+                if table.asked.borrow().contains(*word) || !key.children.is_empty() {
+                    read.push(key);
+                }
                 tables.push(key);
             } else if roles.get(top_key(&key.name)) != Some(&false) {
                 unused.push((table, *word, key));
@@ -58,7 +63,7 @@ pub(super) fn find(
             missing
                 .iter()
                 .map(String::as_str)
-                .find(|name| shares_words(word, name) || is_new && changes.former.contains(name))
+                .find(|name| shares_words(word, name) || (is_new && changes.former.contains(name)))
         };
 
         // The site has left out the name of the role whose value is missing.
@@ -91,36 +96,39 @@ pub(super) fn find(
                 format!("the role {role} knows these keys here: {}", known.join(", "))
             })
         };
-        let hint = (at < MAX_COMPARED)
-            .then(|| meant(table, word, key))
-            .flatten()
-            .or_else(stale)
-            .or_else(of_role);
+        let similar = if at < MAX_COMPARED {
+            meant(table, word, key)
+        } else {
+            None
+        };
+        let hint = similar.or_else(stale).or_else(of_role);
 
-        let effective: BTreeSet<_> = table
-            .children
-            .values()
-            .take(MAX_COMPARED)
-            .filter(|key| key.is_used.get())
-            .filter(|_| !table.nodes.is_empty())
-            .flat_map(|key| files(key))
-            .collect();
+        // The files that set a used key of this table. Any other file was probably meant to override one of these keys.
+        let effective: BTreeSet<_> = if table.nodes.is_empty() {
+            BTreeSet::new()
+        } else {
+            table
+                .children
+                .values()
+                .take(MAX_COMPARED)
+                .filter(|key| key.is_used.get())
+                .flat_map(|key| files(key))
+                .collect()
+        };
+        let is_effective = |node: &Node| effective.contains(&*node.pos.file);
         for node in &key.nodes {
-            let overridden = table
-                .nodes
-                .iter()
-                .find(|other| effective.contains(&*other.pos.file))
-                .filter(|_| !effective.contains(&*node.pos.file));
+            let mut hint = hint.clone();
+            if hint.is_none()
+                && !is_effective(node)
+                && let Some(overridden) = table.nodes.iter().find(|other| is_effective(other))
+            {
+                hint = Some(format!("it overrides no key of the table in {}", overridden.place()));
+            }
             let message = format!("no rule or template uses {}", key.name);
-            found.push(
-                match hint
-                    .clone()
-                    .or_else(|| Some(format!("it overrides no key of the table in {}", overridden?.place())))
-                {
-                    Some(hint) => Finding::warning("unused-value", &node.pos, message, Some(hint)),
-                    None => Finding::note("unused-value", &node.pos, message),
-                },
-            );
+            found.push(match hint {
+                Some(hint) => Finding::warning("unused-value", &node.pos, message, Some(hint)),
+                None => Finding::note("unused-value", &node.pos, message),
+            });
         }
     }
     found

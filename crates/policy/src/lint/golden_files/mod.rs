@@ -165,8 +165,8 @@ impl Check<'_> {
                 {
                     program.context.expand(rule.promiser.as_bstr())
                 }
-                Section::Copy if rule.attrs.get("classdirs").is_none() => match rule.attrs.get("destination") {
-                    Some(attr) => program.context.expand(attr.value.as_bstr()),
+                Section::Copy if !rule.has_class_dirs() => match rule.destination() {
+                    Some(destination) => program.context.expand(destination),
                     None => continue,
                 },
                 _ => continue,

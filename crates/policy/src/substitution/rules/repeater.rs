@@ -81,10 +81,10 @@ impl<'v> Repeater<'v> {
         let written = self.rule;
         let mut rule = written.clone();
         self.secrets.clear();
-        let destination = written
-            .attrs
-            .get("destination")
-            .filter(|_| written.section == Section::Copy);
+        let destination = match written.section {
+            Section::Copy => written.attrs.get("destination"),
+            _ => None,
+        };
         if let Some(attr) = destination {
             self.is_set |= matches!(self.attribute(attr, choices), Err(Stop::Choose(_)));
         }
@@ -106,7 +106,7 @@ impl<'v> Repeater<'v> {
         let mut attrs = Vec::new();
         for (attr, from) in rule.attrs.0.into_iter().zip(&written.attrs.0) {
             if REPEATABLE.contains(&attr.name) {
-                // An empty list must not take the groups beside it along.
+                // Each part of `groups=` is repeated by itself, so that an empty list does not remove the groups beside it.
                 let parts = if attr.name == "groups" { usize::MAX } else { 1 };
                 for part in from.value.splitn_str(parts, ",") {
                     attrs.extend(self.each(choices, &mut |this, choices| this.attribute_with(from, part, choices))?);
@@ -126,7 +126,10 @@ impl<'v> Repeater<'v> {
         };
         rule.origin = Some(Arc::new(Origin {
             elements: choices.iter().map(element).collect(),
-            set: destination.filter(|_| self.is_set).map(|attr| attr.value.clone()),
+            set: match destination {
+                Some(attr) if self.is_set => Some(attr.value.clone()),
+                _ => None,
+            },
             secrets: std::mem::take(&mut self.secrets),
             error: None,
         }));
@@ -277,7 +280,8 @@ impl<'v> Repeater<'v> {
         let mut at = 0;
         for (piece, is_reference) in pieces(&text) {
             at += piece.len();
-            let Some(found) = is_reference.then(|| resolver.find(piece)).transpose()?.flatten() else {
+            let found = if is_reference { resolver.find(piece)? } else { None };
+            let Some(found) = found else {
                 out.extend_from_slice(piece);
                 continue;
             };

@@ -132,7 +132,12 @@ impl<'a> Parser<'a> {
                 self.cursor.at += 1;
                 continue;
             }
-            match groups.then(|| member::expression(&mut self.cursor)).flatten() {
+            let expression = if groups {
+                member::expression(&mut self.cursor)
+            } else {
+                None
+            };
+            match expression {
                 Some(Ok(expression)) => {
                     values.push(expression);
                     continue;

@@ -223,7 +223,9 @@ impl Parser<'_> {
             }
             Some(word.into())
         };
-        if let (Some(name), true) = (name, self.class_valid) {
+        if let Some(name) = name
+            && self.class_valid
+        {
             let class = self.class.clone();
             self.out.stmts.push(Stmt::Import { class, name, pos });
         }
@@ -240,9 +242,10 @@ impl Parser<'_> {
             self.cursor.at += word.len();
             Some(Access::Word(word.into(), false, pos))
         };
-        let (Some(part), true) = (part, self.class_valid) else {
+        let Some(part) = part else { return };
+        if !self.class_valid {
             return;
-        };
+        }
 
         match self.out.stmts.last_mut() {
             Some(Stmt::Access {

@@ -18,7 +18,9 @@ pub(super) fn expression(cursor: &mut Cursor) -> Option<Result<Value, String>> {
     let start = cursor.at;
     let pos = cursor.source.pos(start);
     let removes = cursor.peek() == Some(b'-');
-    cursor.at += usize::from(removes);
+    if removes {
+        cursor.at += 1;
+    }
     let mut terms = Vec::new();
     let mut calls = Vec::new();
     let mut depth = 0usize;
