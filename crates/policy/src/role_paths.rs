@@ -88,6 +88,7 @@ pub fn policy_file_in_site(name: &str) -> String {
 
 /// The shortest name that tells a policy file from the others, wherever its site lies: `cf.main`, or `roles/nginx/role.cf`.
 pub fn short_policy_name(file: &str) -> &str {
+    // The end of the path that has this many names.
     let last = |names: usize| &file[file.rmatch_indices('/').nth(names - 1).map_or(0, |(at, _)| at + 1)..];
     if RolePath::of(last(3).as_bytes()).is_some() {
         last(3)
@@ -107,7 +108,7 @@ pub(crate) fn role_of_file(file: &str) -> Option<&str> {
     in_site.split('/').skip_while(|part| *part != ROLES).nth(1)
 }
 
-/// The name outside of its role, of a variable or class that this file uses.
+/// The name by which the rest of the policy knows a variable or class of this file. `None` if the file does not belong to a role.
 pub fn local_name_in(file: &str, name: &str) -> Option<String> {
     Some(local_name(role_of_file(file)?, name))
 }

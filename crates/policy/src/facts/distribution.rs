@@ -74,7 +74,8 @@ fn major(version: &str) -> &str {
     version.split_once('.').map_or(version, |(major, _)| major)
 }
 
-/// The release of RHEL that a relative follows. Some relatives have version numbers of their own: Amazon Linux 2 and 2018.03, Alibaba Cloud Linux 3.
+/// The release of RHEL that a relative follows. Some relatives have version numbers of their own:
+/// Amazon Linux 2 and 2018.03, Alibaba Cloud Linux 3.
 fn redhat_version<'a>(version: Option<&'a str>, platform_major: Option<&'a str>) -> Option<&'a str> {
     let follows = |version: &&str| match platform_major {
         Some(platform) => major(version) == platform,

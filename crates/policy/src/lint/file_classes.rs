@@ -18,7 +18,10 @@ pub fn value_classes(program: &Program, files: &[(&str, Pos)], hosts: &[String],
     let definers = Definers::of(program);
     let classes = Classes::new(program, &definers, hosts, site);
     let finding = |(name, pos): &(&str, Pos)| {
-        let class = Some(canonify(name)).filter(|class| classes.lack(class))?;
+        let class = canonify(name);
+        if !classes.lack(&class) {
+            return None;
+        }
         let message = format!("no host has the class {class}, so none uses this file");
         Some(Finding::warning(
             "values-class",
@@ -61,6 +64,7 @@ impl<'a> Classes<'a> {
         }
     }
 
+    /// Whether no host has this class. While not all classes are known, that is assumed only for a name that looks misspelled.
     pub(super) fn lack(&self, class: &BString) -> bool {
         let is_hard = match hard_classes::shape(class.as_bstr()) {
             Shape::Free => false,

@@ -32,8 +32,9 @@ pub(super) fn near(lint: &Lint<'_>, name: &BStr) -> Option<String> {
         .chain(hard_classes::well_known().map(|word| -> &str { word }))
         .collect();
     let alike = |known: &&str| {
-        let numbered = letters(known.as_bytes()) == letters(name);
-        let last = |text: &[u8]| {
+        let differs_only_in_digits = letters(known.as_bytes()) == letters(name);
+        // Names such as `zone_a` and `zone_b` are alike on purpose.
+        let has_short_suffix = |text: &[u8]| {
             text.rsplit(|byte| *byte == b'_')
                 .next()
                 .is_some_and(|part| part.len() < 2)
@@ -43,7 +44,7 @@ pub(super) fn near(lint: &Lint<'_>, name: &BStr) -> Option<String> {
         } else {
             close(known, name)
         };
-        !numbered && !last(known.as_bytes()) && !last(name) && is_close
+        !differs_only_in_digits && !has_short_suffix(known.as_bytes()) && !has_short_suffix(name) && is_close
     };
     known
         .into_iter()

@@ -42,7 +42,8 @@ pub(super) fn plain(program: &Program) -> impl Iterator<Item = Member<'_>> {
     })
 }
 
-/// A group none of whose members resembles a host is taken to wait for its hosts.
+/// Reports the members that name neither a host nor a class. If no member of a group exists or resembles a known name, the hosts of the
+/// group are probably not listed yet, and the finding is `empty-group`.
 pub(super) fn check(lint: &mut Lint<'_>, hosts: &[String]) {
     if hosts.is_empty() {
         return;

@@ -38,6 +38,15 @@ fn set(lint: &Lint<'_>) -> BTreeMap<BString, Pos> {
     set
 }
 
+/// A variable that nothing sets, with its first use.
+struct UnsetVariable {
+    pos: Pos,
+    written: BString,
+    /// The hint at a similar name.
+    near: Option<String>,
+    count: usize,
+}
+
 fn unset(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
     let program = lint.program;
     let modules = lint.definers.open;
@@ -65,31 +74,41 @@ fn unset(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
     };
 
     let whole = lint.whole && !modules;
-    let mut found: BTreeMap<BString, (Pos, Severity, BString, Option<String>, usize)> = BTreeMap::new();
+    let mut found: BTreeMap<BString, UnsetVariable> = BTreeMap::new();
     uses::texts(program, &mut |used| {
         for reference in references(used.text) {
             if known(&reference) {
                 continue;
             }
-            if let Some((.., count)) = found.get_mut(reference.name) {
-                *count += 1;
+            if let Some(variable) = found.get_mut(reference.name) {
+                variable.count += 1;
                 continue;
             }
 
             let near = near(set, reference.name);
-            if near.is_none() && (!whole || !meant(&reference, used.text, used.reader, program.context.site_rules())) {
+            if near.is_none()
+                && (!whole || !is_for_agent(&reference, used.text, used.reader, program.context.site_rules()))
+            {
                 continue;
             }
 
-            let pos = used.pos.clone();
-            found.insert(
-                reference.name.into(),
-                (pos, Severity::Warning, reference.written.into(), near, 1),
-            );
+            let variable = UnsetVariable {
+                pos: used.pos.clone(),
+                written: reference.written.into(),
+                near,
+                count: 1,
+            };
+            found.insert(reference.name.into(), variable);
         }
     });
 
-    for (name, (pos, severity, written, near, count)) in found {
+    for (name, variable) in found {
+        let UnsetVariable {
+            pos,
+            written,
+            near,
+            count,
+        } = variable;
         let times = if count > 1 {
             format!(", {count} times")
         } else {
@@ -98,13 +117,13 @@ fn unset(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
         let message = format!("{written} is used{times}, but nothing sets '{name}'");
         let hint =
             near.or_else(|| Some("set it in control: or in the environment; otherwise it is left unexpanded".into()));
-        lint.say("unset-variable", severity, &pos, message, hint);
+        lint.say("unset-variable", Severity::Warning, &pos, message, hint);
     }
 }
 
 /// Whether the agent should have expanded the reference. Shells and programs that read an edited file have their own
 /// variables.
-fn meant(reference: &Reference<'_>, text: &BStr, reader: Reader, site_rules: SiteRules) -> bool {
+fn is_for_agent(reference: &Reference<'_>, text: &BStr, reader: Reader, site_rules: SiteRules) -> bool {
     match reader {
         Reader::Agent => true,
         Reader::Shell => {

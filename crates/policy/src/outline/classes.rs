@@ -53,7 +53,8 @@ pub struct HostClasses<'a> {
     host: KnownHost<'a>,
     /// The classes that the host has by its name.
     own: HashSet<BString>,
-    /// The classes that the host has by its aliases. They yield to groups: a service name such as `db` does not make the host a member of `db`.
+    /// The classes that the host has by its aliases. They yield to groups:
+    /// a service name such as `db` does not make the host a member of `db`.
     by_alias: HashSet<BString>,
     groups: Memberships,
     subgroups: Subgroups,
@@ -67,7 +68,7 @@ fn classes_of_name(name: &str) -> impl Iterator<Item = BString> {
     HostName::new(name).classes().into_iter().map(BString::from)
 }
 
-/// Whether `other` has no opinion on a name that nothing has.
+/// Whether `other` leaves arbitrary names undecided, so that the names of other hosts are false. The empty name serves as the probe.
 fn leaves_names(other: OtherClasses<'_>) -> bool {
     other("".into()).is_none()
 }
@@ -116,8 +117,10 @@ impl Outline {
         other: OtherClasses<'a>,
     ) -> Option<HostClasses<'a>> {
         let certain = |group: &Group| !group.has_variable_import();
-        let differs = self.has_variable_imports && self.groups.iter().any(Group::has_variable_import);
-        differs.then(|| HostClasses::new(self, host, other).evaluate(self, certain, leaves_names(other)))
+        if !self.has_variable_imports || !self.groups.iter().any(Group::has_variable_import) {
+            return None;
+        }
+        Some(HostClasses::new(self, host, other).evaluate(self, certain, leaves_names(other)))
     }
 }
 
@@ -138,6 +141,7 @@ impl<'a> HostClasses<'a> {
     /// Evaluates the lines of groups that `counts` accepts, in order. With `is_indexed`, a plain name that is not a name of the host is
     /// known to be false, so only the members that the index finds are looked at.
     fn evaluate(mut self, outline: &Outline, counts: impl Fn(&Group) -> bool, is_indexed: bool) -> Self {
+        // The members that may name this host, each as its line and its position in that line.
         let named: Vec<&(usize, usize)> = self
             .own
             .iter()
@@ -169,6 +173,7 @@ impl<'a> HostClasses<'a> {
             members.sort_unstable();
             members.dedup();
 
+            // Whether the host reads this line and has its predicate. `None` if there is no condition or no member to look at.
             let applies = if members.is_empty() {
                 None
             } else {

@@ -20,6 +20,7 @@ pub(super) struct MemberIndex {
     pub by_name: HashMap<BString, Vec<(usize, usize)>>,
 }
 
+/// The key of a host name in the index: its first label as a class, in lower case.
 pub(super) fn first_class(name: &[u8]) -> BString {
     canonify(name.split_str(".").next().unwrap_or_default().to_ascii_lowercase())
 }
@@ -68,14 +69,15 @@ impl Outline {
 
         self.index.groups = Arc::new(names);
         for (line, group) in self.groups.iter_mut().enumerate() {
+            // Whether the previous member removes a host. `None` if that member is not a host name.
             let mut removes_last = None;
             for (at, value) in group.assignment.values.iter().enumerate() {
-                let (name, removes) = match value {
-                    Value::Word(word, _) => word
-                        .strip_prefix(b"-")
-                        .map_or((word.as_slice(), false), |name| (name, true)),
-                    _ => (&[][..], false),
+                let word = match value {
+                    Value::Word(word, _) => word.as_slice(),
+                    _ => b"",
                 };
+                let removes = word.starts_with(b"-");
+                let name = word.strip_prefix(b"-").unwrap_or(word);
                 let is_name = self.index.is_host_name(name);
                 if is_name {
                     self.index
@@ -118,6 +120,8 @@ impl Outline {
         // A final dot may be an error.
         let is_plain = |member: &[u8]| self.index.is_host_name(member) && !member.ends_with(b".");
         let is_name = |value: &Value| matches!(value, Value::Word(word, _) if members_of(word).all(is_plain));
+
+        // For each line of the file, from 0, the columns of the names that can be dropped. The first member of an assignment stays.
         let mut spare = HashMap::<usize, Vec<std::ops::Range<usize>>>::new();
         for stmt in &parsed.stmts {
             if let Stmt::Assign(line) = stmt

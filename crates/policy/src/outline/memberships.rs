@@ -32,14 +32,15 @@ impl Membership {
             return Membership::Unknown;
         }
 
-        let with = |bits: u32| {
+        // Each bit of `bits` is the value of one unknown class.
+        let holds_with = |bits: u32| {
             class.eval(&|name| match unknown.iter().position(|other| *other == name) {
-                Some(at) => bits >> at & 1 == 1,
+                Some(at) => (bits >> at) & 1 == 1,
                 None => value(name) == Membership::Yes,
             })
         };
-        let first = with(0);
-        if (1..1 << unknown.len()).all(|bits| with(bits) == first) {
+        let first = holds_with(0);
+        if (1..1 << unknown.len()).all(|bits| holds_with(bits) == first) {
             Membership::of(first)
         } else {
             Membership::Unknown

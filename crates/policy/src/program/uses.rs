@@ -90,18 +90,32 @@ pub(crate) fn rule_texts<'a>(rule: &'a Rule, look: &mut dyn FnMut(Used<'a>)) {
     match &rule.body {
         Body::Link { to, .. } => visit(to, &rule.pos, agent),
         Body::Restart(command) => visit(command, &rule.pos, Reader::Shell),
-        Body::Edit(commands) => commands
-            .iter()
-            .for_each(|command| visit(&command.arg, &command.pos, edited(command))),
-        Body::Call(args) => args.iter().for_each(|arg| visit(arg, &rule.pos, agent)),
-        Body::Pairs(pairs) => pairs.iter().for_each(|(_, value, pos)| visit(value, pos, agent)),
-        Body::Words(words) | Body::Members(words) => words.iter().for_each(|(word, pos)| visit(word, pos, agent)),
+        Body::Edit(commands) => {
+            for command in commands {
+                visit(&command.arg, &command.pos, reader_of_argument(command));
+            }
+        }
+        Body::Call(args) => {
+            for arg in args {
+                visit(arg, &rule.pos, agent);
+            }
+        }
+        Body::Pairs(pairs) => {
+            for (_, value, pos) in pairs {
+                visit(value, pos, agent);
+            }
+        }
+        Body::Words(words) | Body::Members(words) => {
+            for (word, pos) in words {
+                visit(word, pos, agent);
+            }
+        }
         Body::None | Body::SetOptionString => {}
     }
 }
 
 /// The reader of an edit command's argument: text that goes into the file is for the readers of the file.
-fn edited(command: &EditCommand) -> Reader {
+fn reader_of_argument(command: &EditCommand) -> Reader {
     let ours = [
         "File",
         "Class",

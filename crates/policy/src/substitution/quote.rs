@@ -80,14 +80,14 @@ fn introduces_code(word: &[u8]) -> bool {
 
 /// Whether the word after these is code. For a shell, further options may follow `-c`, as in `-ce` and `-c -e`.
 fn expects_code(words: &[impl AsRef<[u8]>]) -> bool {
-    let words = words.iter().rev().map(AsRef::as_ref);
-    let mut options = words.clone().take_while(|word| word.starts_with(b"-"));
+    let backwards = words.iter().rev().map(AsRef::as_ref);
+    let mut options = backwards.clone().take_while(|word| word.starts_with(b"-"));
     let is_shell = |word: &[u8]| {
         SHELLS
             .iter()
             .any(|name| word.rsplit_str("/").next() == Some(name.as_bytes()))
     };
-    if words.clone().any(is_shell) {
+    if backwards.clone().any(is_shell) {
         options.any(|option| (!option.starts_with(b"--") && option.contains(&b'c')) || introduces_code(option))
     } else {
         options.next().is_some_and(introduces_code)

@@ -15,18 +15,20 @@ use dsau_base::text::did_you_mean;
 /// A list or table, and the element that it stands for.
 #[derive(Clone)]
 pub(crate) struct Choice<'v> {
-    /// The last part of its name.
+    /// The last part of the name of the list or table.
     pub name: String,
+    /// The list or table itself.
     pub of: &'v Node,
+    /// The key of the element; `None` in a list.
     pub key: Option<&'v str>,
     pub element: &'v Node,
 }
 
 /// Why a reference has no text.
 pub(crate) enum Stop<'v> {
-    /// One of these must be chosen first.
+    /// The reference passes through a list or table, one of whose elements must be chosen first.
     Choose(Vec<Choice<'v>>),
-    /// With a hint.
+    /// A message and a hint.
     Error(String, Option<String>),
 }
 
@@ -38,7 +40,7 @@ impl From<String> for Stop<'_> {
 
 pub(crate) enum Found<'v> {
     Text(String),
-    /// With its dotted name.
+    /// The dotted name of a secret, and its text unless it is still encrypted.
     Secret(String, Option<&'v Secret>),
 }
 
@@ -168,17 +170,22 @@ impl<'v> Resolver<'v, '_> {
             name = if segment.is_index { name } else { key };
         }
 
+        self.text_of(node, &name, path).map(Some)
+    }
+
+    /// The text of the node at the end of a reference. A table stands for its chosen key, and a list for its chosen element.
+    fn text_of(&self, mut node: &'v Node, name: &str, path: String) -> Result<Found<'v>, Stop<'v>> {
         loop {
             match &node.kind {
-                Kind::Single(Value::String(text)) | Kind::Decimal(text) => return Ok(Some(Found::Text(text.clone()))),
-                Kind::Single(value) => return Ok(Some(Found::Text(value.to_string()))),
-                Kind::Secret(text) => return Ok(Some(Found::Secret(path, text.as_ref()))),
+                Kind::Single(Value::String(text)) | Kind::Decimal(text) => return Ok(Found::Text(text.clone())),
+                Kind::Single(value) => return Ok(Found::Text(value.to_string())),
+                Kind::Secret(text) => return Ok(Found::Secret(path, text.as_ref())),
                 Kind::Table(_) | Kind::List(_) => {}
             }
 
-            let choice = self.chosen(node, &name)?;
+            let choice = self.chosen(node, name)?;
             match (choice.key, &choice.element.kind) {
-                (Some(key), _) => return Ok(Some(Found::Text(key.into()))),
+                (Some(key), _) => return Ok(Found::Text(key.into())),
                 (None, Kind::Table(table)) => {
                     let message = format!("{path} is a list of tables ({}), which have no text", node.place());
                     let hint = table
@@ -208,6 +215,7 @@ impl<'v> Resolver<'v, '_> {
         Ok(name)
     }
 
+    /// The element that is chosen for a list or table. If there is none yet, the error offers all its elements.
     fn chosen(&self, of: &'v Node, name: &str) -> Result<Choice<'v>, Stop<'v>> {
         if let Some(choice) = self.choices.iter().find(|choice| std::ptr::eq(choice.of, of)) {
             return Ok(choice.clone());

@@ -12,17 +12,17 @@ use crate::program::uses;
 use crate::values::origin::Origin;
 use crate::{Attr, Attrs, Context, PolicyError, Program, Rule, validate};
 
-/// Variables within variables.
+/// How deep variables may be nested in the texts of other variables.
 const MAX_DEPTH: usize = 32;
 /// The same limit for [`names_value`]. With [`MAX_DEPTH`], a variable that refers to itself twice would take 2^32 steps.
 const MAX_LOOKUP_DEPTH: usize = 4;
 
 #[derive(Debug, Default)]
 pub struct Instances {
-    /// In the place of those of the program.
+    /// They replace the rules of the program.
     pub rules: Vec<Rule>,
     pub sets: Vec<ElementSet>,
-    /// Those that do not depend on the class of a rule.
+    /// The errors that do not depend on the class of a rule.
     pub errors: Vec<PolicyError>,
 }
 
@@ -40,9 +40,9 @@ pub fn instantiate(program: &Program, rules: Vec<Rule>, context: &Context) -> In
             continue;
         }
 
-        let (made, is_set) = repeater::repeat(&rule, context);
-        match made.and_then(|made| checked(made, context)) {
-            Ok(made) => {
+        let (instances, is_set) = repeater::repeat(&rule, context);
+        match instances.and_then(|instances| checked(instances, context)) {
+            Ok(instances) => {
                 let is_common = |attr: &&Attr| {
                     matches!(attr.name, "action" | "define" | "inform" | "syslog")
                         && !names_value(&attr.value, context, 0)
@@ -55,7 +55,7 @@ pub fn instantiate(program: &Program, rules: Vec<Rule>, context: &Context) -> In
                         pos: rule.pos.clone(),
                     });
                 }
-                all.rules.extend(made);
+                all.rules.extend(instances);
             }
             Err(error) => {
                 let origin = Some(Arc::new(Origin {
@@ -69,8 +69,9 @@ pub fn instantiate(program: &Program, rules: Vec<Rule>, context: &Context) -> In
     all
 }
 
+/// Validates the instances of a rule, and refuses two elements with the same destination.
 fn checked(rules: Vec<Rule>, context: &Context) -> Result<Vec<Rule>, PolicyError> {
-    let mut first = rules.iter().flat_map(|rule| validate::rule(rule, context)).next();
+    let mut first_error = rules.iter().flat_map(|rule| validate::rule(rule, context)).next();
     let mut destinations = std::collections::HashSet::new();
     for rule in rules.iter().filter(|rule| rule.attrs.get("recurse").is_none()) {
         let is_set = rule.origin.as_ref().is_some_and(|origin| origin.set.is_some());
@@ -79,15 +80,16 @@ fn checked(rules: Vec<Rule>, context: &Context) -> Result<Vec<Rule>, PolicyError
             && !destinations.insert(destination)
         {
             let path = context.expand(destination);
-            first.get_or_insert_with(|| {
+            first_error.get_or_insert_with(|| {
                 PolicyError::new(&rule.pos, format!("two elements have the destination {path}"))
             });
         }
     }
-    first.map_or(Ok(rules), Err)
+    first_error.map_or(Ok(rules), Err)
 }
 
-/// The classes of a host choose its values, so these exist only once the policy is read.
+/// Finds variables with the name of a value, and values that are used too early. The classes of a host choose its values, so values
+/// exist only once the policy is read.
 fn misuses(program: &Program, context: &Context) -> Vec<PolicyError> {
     let root = &context.values().root;
     let assigned = program.assigned.iter().filter_map(|(name, pos)| {

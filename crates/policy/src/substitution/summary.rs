@@ -22,7 +22,7 @@ pub enum Likeness {
 /// The digests for one template.
 #[derive(Default)]
 pub struct ValueDigests {
-    /// By the address of a list or table, which is kept so that no other gets that address.
+    /// The digests of long lists and tables by their address. Each entry keeps its list or table alive, so that no other gets the address.
     known: HashMap<(usize, Likeness), (Kind, [u8; 32])>,
 }
 
@@ -69,15 +69,16 @@ impl ValueDigests {
             Kind::Secret(Some(secret)) => write_text(b's', &secret.0, out),
             Kind::List(list) => {
                 out.push(b'[');
-                list.iter()
-                    .for_each(|element| self.write(element, examined, likeness, out));
+                for element in list.iter() {
+                    self.write(element, examined, likeness, out);
+                }
                 out.push(b']');
             }
             Kind::Table(table) => {
                 out.push(b'{');
-                table
-                    .iter()
-                    .for_each(|(key, field)| self.write_entry(key, field, examined, likeness, out));
+                for (key, field) in table.iter() {
+                    self.write_entry(key, field, examined, likeness, out);
+                }
                 out.push(b'}');
             }
         }

@@ -1,4 +1,4 @@
-//! The names of a template are values, variables and classes, in this order.
+//! Collects the data that a template sees on a host. A name in a template is looked up as a value, a variable and a class, in this order.
 
 use bstr::{BStr, ByteSlice};
 use serde_json::Value;
@@ -46,7 +46,8 @@ impl TemplateInput<'_> {
         let render = |data: &Data| template.render(data);
         let data = self.data(template)?;
         let content = render(&data)?;
-        // A table may have a secret that the template does not use.
+
+        // A table may have a secret that the template does not use. So the content counts as secret only if other secrets change it.
         let other = self
             .data_with(template, &|secret| {
                 format!("{}-", secret.map_or("", |secret| &secret.0))

@@ -38,7 +38,7 @@ pub struct UnknownReference<'r> {
     pub pos: &'r Pos,
     /// A shell reads the text, or whoever reads an edited file.
     pub may_be_foreign: bool,
-    /// It has a form that is common there, as `$(hostname)` and `${HOME}` have.
+    /// The reference has a form that is common in a shell, as `$(hostname)` and `${HOME}` have.
     pub looks_foreign: bool,
     /// It is a reference of the text itself, not of a variable in it.
     pub is_direct: bool,

@@ -59,6 +59,7 @@ pub(crate) struct Text {
 /// A word or attribute of `admit:` or `deny:`.
 #[derive(Debug)]
 pub(crate) enum Access {
+    /// The Boolean says whether the word is quoted.
     Word(BString, bool, Pos),
     Attr(Attr),
 }

@@ -42,13 +42,13 @@ fn inside_len(cursor: &Cursor) -> Option<usize> {
     let lead = leading_quoted(text);
     let line_end = text[lead..].find_byte(b'\n').map_or(text.len(), |at| lead + at);
     let mut depth = 0usize;
-    let mut first = None;
-    let mut fresh = false;
+    let mut first_close = None;
+    let mut at_argument_start = false;
     let mut at = lead;
     while at < text.len() {
         // A quoted argument after a comma; brackets in it do not count.
-        if fresh && !is_blank(text[at]) {
-            fresh = false;
+        if at_argument_start && !is_blank(text[at]) {
+            at_argument_start = false;
             if let Some(end) = quoted_argument(text, at) {
                 at = end;
                 continue;
@@ -62,10 +62,10 @@ fn inside_len(cursor: &Cursor) -> Option<usize> {
         }
         match text[at] {
             b'\\' => at += 1,
-            b',' if depth == 0 => fresh = true,
+            b',' if depth == 0 => at_argument_start = true,
             b'(' => depth += 1,
             b')' => {
-                first.get_or_insert(at);
+                first_close.get_or_insert(at);
                 if depth == 0 {
                     return Some(at);
                 }
@@ -75,12 +75,12 @@ fn inside_len(cursor: &Cursor) -> Option<usize> {
         }
 
         // The brackets do not balance on the line: the first closing one ends the call, as in cfengine 2.
-        if at >= line_end && first.is_some() && depth > 0 {
-            return first;
+        if at >= line_end && first_close.is_some() && depth > 0 {
+            return first_close;
         }
         at += 1;
     }
-    first.or_else(|| text[lead..line_end].find_byte(b')').map(|at| lead + at))
+    first_close.or_else(|| text[lead..line_end].find_byte(b')').map(|at| lead + at))
 }
 
 /// Length of the quoted arguments at the start, where brackets do not count.
@@ -128,11 +128,11 @@ fn split(text: &[u8]) -> Vec<BString> {
     let mut start = 0;
     let mut at = 0;
     let mut depth = 0usize;
-    let mut fresh = true;
+    let mut at_argument_start = true;
     while at < text.len() {
         let byte = text[at];
-        if fresh && !is_blank(byte) {
-            fresh = false;
+        if at_argument_start && !is_blank(byte) {
+            at_argument_start = false;
             if let Some(end) = quoted_end(text, at) {
                 at = end;
                 continue;
@@ -145,7 +145,7 @@ fn split(text: &[u8]) -> Vec<BString> {
             b',' if depth == 0 => {
                 args.push(argument(&text[start..at]));
                 start = at + 1;
-                fresh = true;
+                at_argument_start = true;
             }
             _ => {}
         }

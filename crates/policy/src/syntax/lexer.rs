@@ -183,8 +183,8 @@ impl<'a> Cursor<'a> {
         Quoted::Open
     }
 
-    /// The name of a function call `name(` at the cursor, and its length with `!` and bracket. `!(` begins a class
-    /// expression, not a call.
+    /// For a function call `name(` at the cursor: its name, whether `!` negates it, and its length up to and including the bracket.
+    /// `!(` begins a class expression, not a call.
     pub fn call_name(&self) -> Option<(&'a [u8], bool, usize)> {
         let rest = self.rest();
         let bangs = rest.iter().take_while(|byte| **byte == b'!').count();

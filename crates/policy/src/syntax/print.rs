@@ -60,7 +60,7 @@ fn entry(rule: &Rule, out: &mut Vec<u8>) -> Option<()> {
             put(out, &[b"  SetOptionString ", &quoted(&rule.promiser), b"\n"]);
         }
         (Section::Alerts | Section::Methods, Body::Call(args)) => {
-            let args = args.iter().map(|arg| quoted(arg)).collect::<Vec<_>>().join(&b',');
+            let args = bstr::join(",", args.iter().map(|arg| quoted(arg)));
             if args.len() >= call::MAX_LEN {
                 return None;
             }
@@ -117,7 +117,7 @@ fn braces(rule: &Rule, out: &mut Vec<u8>) -> Option<()> {
     }
 
     // A bare name that ends in `}` is read correctly only if the closing brace of an empty group follows.
-    if !rule.quoted && sticks(&name) {
+    if !rule.quoted && closes_group(&name) {
         if out.len() > body + 1 {
             return None;
         }
@@ -130,7 +130,7 @@ fn braces(rule: &Rule, out: &mut Vec<u8>) -> Option<()> {
 }
 
 /// Whether the last character of a word would close the group.
-fn sticks(word: &[u8]) -> bool {
+fn closes_group(word: &[u8]) -> bool {
     let count = |brace: u8| word.iter().filter(|byte| **byte == brace).count();
     word.ends_with(b"}") && count(b'{') < count(b'}')
 }

@@ -16,7 +16,7 @@ use crate::{Attr, Body, ClassExpr, PolicyError, Rule, Section};
 /// The ways to write the directory of the role on the master.
 const ROLE_REFERENCES: [&str; 2] = ["$(role)", "${role}"];
 
-/// Besides the control variables.
+/// The variables that a role may not set, besides the control variables.
 const SITE_VARIABLES: [&str; 8] = [
     "policyhost",
     "masterdir",
@@ -145,7 +145,7 @@ fn is_in_role(path: &[u8]) -> bool {
         .any(|reference| path.starts_with(reference.as_bytes()))
 }
 
-/// This is the one control variable that changes nothing for the rest of the site.
+/// Whether the assignment is to `AddInstallable`, the one control variable that changes nothing for the rest of the site.
 fn announces_classes(assignment: &Assignment) -> bool {
     !assignment.groups && is_among(&assignment.name, &["AddInstallable"])
 }
@@ -302,7 +302,9 @@ impl RoleScope<'_> {
                 Value::Expression(expression) => {
                     self.rename_in_predicate(&mut expression.class);
                     self.rename_in_predicate(&mut expression.asked);
-                    expression.calls.iter_mut().for_each(|call| self.rename_in_call(call));
+                    for call in &mut expression.calls {
+                        self.rename_in_call(call);
+                    }
                 }
             }
         }

@@ -22,7 +22,7 @@ pub struct Rule {
     pub attrs: Attrs,
     pub body: Body,
     pub pos: Pos,
-    /// Of a rule that named values, which its texts now have in place of the references.
+    /// Set for a rule that refers to values of the site. Its texts have these values in place of the references.
     pub origin: Option<Arc<Origin>>,
 }
 
@@ -36,12 +36,26 @@ impl Rule {
             col: 1,
         };
         match &mut self.body {
-            Body::Edit(commands) => commands.iter_mut().for_each(|one| one.pos = nowhere.clone()),
-            Body::Pairs(pairs) => pairs.iter_mut().for_each(|one| one.2 = nowhere.clone()),
-            Body::Words(words) | Body::Members(words) => words.iter_mut().for_each(|one| one.1 = nowhere.clone()),
+            Body::Edit(commands) => {
+                for command in commands {
+                    command.pos = nowhere.clone();
+                }
+            }
+            Body::Pairs(pairs) => {
+                for (_, _, pos) in pairs {
+                    *pos = nowhere.clone();
+                }
+            }
+            Body::Words(words) | Body::Members(words) => {
+                for (_, pos) in words {
+                    *pos = nowhere.clone();
+                }
+            }
             Body::None | Body::Link { .. } | Body::Restart(_) | Body::SetOptionString | Body::Call(_) => {}
         }
-        self.attrs.0.iter_mut().for_each(|attr| attr.pos = nowhere.clone());
+        for attr in &mut self.attrs.0 {
+            attr.pos = nowhere.clone();
+        }
         self.pos = nowhere;
         self
     }

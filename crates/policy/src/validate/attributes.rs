@@ -102,17 +102,16 @@ pub(super) fn attribute(section: Section, attr: &Attr, value: &BStr) -> Result<(
                 .map_or_else(|| size(&lower), |percent| number(percent).is_some()),
             format!("invalid size in freespace={value} (N, or N with b, k, m or %)"),
         ),
-        "matches" => check(
-            number(
-                lower
-                    .strip_prefix(b"<")
-                    .or(lower.strip_prefix(b">"))
-                    .or(lower.strip_prefix(b"="))
-                    .unwrap_or(&lower),
+        "matches" => {
+            let count = match lower.as_slice() {
+                [b'<' | b'>' | b'=', count @ ..] => count,
+                count => count,
+            };
+            check(
+                number(count).is_some(),
+                format!("matches attribute {value} is not a number"),
             )
-            .is_some(),
-            format!("matches attribute {value} is not a number"),
-        ),
+        }
         "rotate" if number(value).is_some() => Ok(()),
         "rotate" => one_of(value, &["empty", "truncate"], || {
             format!("disable/rotate value {value} is neither a number nor 'empty'")
@@ -279,14 +278,14 @@ fn mode(value: &BStr) -> Result<(), String> {
 
 /// Whether a value has the form `$ID$...` of crypt(5). This keeps a plain password out of shadow(5).
 pub fn is_password_hash(value: &[u8]) -> bool {
-    let last = value.rsplit_str("$").next().unwrap_or_default().len();
+    let hash_len = value.rsplit_str("$").next().unwrap_or_default().len();
     // A hash that was cut off matches no password.
     let is_whole = match value.split_str("$").nth(1).unwrap_or_default() {
-        b"1" => last == 22,
-        b"2a" | b"2b" | b"2y" => last == 53,
-        b"5" | b"7" | b"y" | b"gy" => last == 43,
-        b"6" => last == 86,
-        _ => last > 0,
+        b"1" => hash_len == 22,
+        b"2a" | b"2b" | b"2y" => hash_len == 53,
+        b"5" | b"7" | b"y" | b"gy" => hash_len == 43,
+        b"6" => hash_len == 86,
+        _ => hash_len > 0,
     };
     value.starts_with(b"$")
         && value.split_str("$").count() >= 4

@@ -46,7 +46,7 @@ fn whole_rule(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String
         );
         report(rule.pos.clone(), text, None);
     }
-    cut_in_two(rule, context, report);
+    unintended_list(rule, context, report);
 
     let missing = |name: &str| rule.attrs.get(name).is_none();
     match rule.section {
@@ -153,7 +153,7 @@ pub(crate) fn list_text(rule: &Rule, context: &Context) -> BString {
 
 /// Reports a list separator in a path or command if one of the parts is not a path: then the text was not meant as a list, and
 /// its other parts would name objects that nobody intended.
-fn cut_in_two(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String, Option<&str>)) {
+fn unintended_list(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String, Option<&str>)) {
     let acts_on_paths = matches!(
         rule.section,
         Section::ShellCommands
@@ -224,13 +224,13 @@ fn odd_mode(rule: &Rule, context: &Context) -> Option<Pos> {
     }
     let attr = rule.attrs.get("mode")?;
     let value = known(context, attr.value.as_ref())?;
-    let whose = |part: &[u8]| part.first().is_none_or(|byte| b"ugoa".contains(byte));
-    let letters = |part: &[u8]| part.last().is_some_and(|byte| b"rwxst".contains(byte));
+    let names_users = |part: &[u8]| part.first().is_none_or(|byte| b"ugoa".contains(byte));
+    let has_permissions = |part: &[u8]| part.last().is_some_and(|byte| b"rwxst".contains(byte));
     // There is one sticky bit for all.
     let sticky = |part: &[u8]| part.trim_start_with(|c| matches!(c, '+' | '-')) == b"t";
     let odd = value
         .split(|byte| *byte == b',')
-        .any(|part| letters(part) && !whose(part) && !sticky(part));
+        .any(|part| has_permissions(part) && !names_users(part) && !sticky(part));
     odd.then(|| attr.pos.clone())
 }
 

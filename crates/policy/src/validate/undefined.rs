@@ -57,7 +57,11 @@ pub(crate) fn undefined_in_rules(program: &Program) -> Vec<PolicyError> {
         }
         match &rule.body {
             Body::Link { to, .. } | Body::Restart(to) => look(to, &rule.pos),
-            Body::Edit(commands) => commands.iter().for_each(|command| look(&command.arg, &command.pos)),
+            Body::Edit(commands) => {
+                for command in commands {
+                    look(&command.arg, &command.pos);
+                }
+            }
             _ => {}
         }
 

@@ -14,7 +14,7 @@ use dsau_base::text;
 
 /// The largest file of values, and the largest secret value, in bytes.
 pub const MAX_VALUE_FILE: usize = 4 << 20;
-/// Lists and tables within each other.
+/// How deep lists and tables may be nested.
 const MAX_DEPTH: usize = 16;
 
 /// The key that lists the inherited values which a class does not get.
@@ -219,7 +219,7 @@ impl Layer {
         self.table.keys().map(String::as_str)
     }
 
-    /// The names at its top that it sets or unsets, each with a text that changes with the value.
+    /// The top-level names that the file sets or unsets, each with a text that changes with the value.
     pub fn descriptions(&self) -> Vec<(String, String)> {
         let set = self
             .table

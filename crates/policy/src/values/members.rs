@@ -51,7 +51,7 @@ pub fn looks_up_members(text: &[u8], is_template: bool) -> bool {
 }
 
 impl Layer {
-    /// The strings at and below a name at its top.
+    /// The strings at and below a top-level name.
     pub fn texts_below(&self, name: &str) -> Vec<String> {
         let mut texts = Vec::new();
         let mut pending = Vec::from_iter(self.table.get(name));

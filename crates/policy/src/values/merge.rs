@@ -11,7 +11,7 @@ use crate::{Finding, PolicyError, Pos};
 #[derive(Clone, Debug, Default)]
 pub struct Values {
     pub(crate) root: Table,
-    /// The least specific first.
+    /// The files of values, each with the rank and name of its class. The least specific comes first.
     pub(crate) layers: Vec<(Rank, String, Arc<Layer>)>,
 }
 

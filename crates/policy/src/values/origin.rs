@@ -10,11 +10,11 @@ use crate::PolicyError;
 pub struct Origin {
     /// For the template of a copy: the name of each list, the key of its element, and that element.
     pub(crate) elements: Vec<(String, Option<String>, Node)>,
-    /// Of a copy with a file for each element: [`crate::program::element_set::ElementSet::destination`].
+    /// Set for a copy with a file for each element; see [`crate::program::element_set::ElementSet::destination`].
     pub set: Option<BString>,
     /// The environment variables by which a command gets its secrets.
     pub secrets: Vec<(String, Option<Secret>)>,
-    /// The values do not fit. The rule is as it was written, and fails if its class comes to hold.
+    /// Why the values do not fit the rule. The rule is as it was written, and fails if its class comes to hold.
     pub error: Option<PolicyError>,
 }
 

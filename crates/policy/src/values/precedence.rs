@@ -35,7 +35,7 @@ const FAMILIES: [&[&str]; 3] = [
     &["suse", "sles", "sled", "opensuse"],
 ];
 
-/// The groups of one host that it has through another class: each group with that member.
+/// The groups that a host has through another class, as pairs of the group and that class.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Subgroups(BTreeSet<(BString, BString)>);
 
@@ -84,14 +84,17 @@ impl<'a> Precedence<'a> {
         self.site_rules
     }
 
+    /// Whether `one` wins over `other`. Within one rank, only a strict site has winners: a subgroup, or a narrower class.
     pub(super) fn overrides(&self, one: Ranked<'_>, other: Ranked<'_>) -> bool {
-        if !self.site_rules.subgroups_win || one.0 != other.0 {
-            return one.0 > other.0;
+        let (rank, name) = one;
+        let (other_rank, other_name) = other;
+        if !self.site_rules.subgroups_win || rank != other_rank {
+            return rank > other_rank;
         }
 
-        let names = [one.1, other.1];
+        let names = [name, other_name];
         let [class, other] = names.map(canonify);
-        match one.0 {
+        match rank {
             Rank::Group => self.subgroups.is_below(&class, &other) && !self.subgroups.is_below(&other, &class),
             Rank::System | Rank::Alias | Rank::Host => {
                 is_narrower(&class.to_ascii_lowercase(), &other.to_ascii_lowercase())

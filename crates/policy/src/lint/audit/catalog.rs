@@ -27,16 +27,19 @@ pub(super) struct Key<'l> {
 /// A part of a name that no file has.
 pub(super) struct Missing<'k, 'l> {
     pub word: String,
+    /// The word is the first part of the name.
     pub is_first: bool,
-    /// It stands alone in a loop.
+    /// The word is looked up directly in the element of a loop.
     pub is_bare_field: bool,
-    /// Where it was looked for.
+    /// The tables in which the word was looked for.
     pub tables: Vec<&'k Key<'l>>,
 }
 
 impl<'l> Key<'l> {
     pub fn add_table(&mut self, table: &'l Table) {
-        table.iter().for_each(|(word, node)| self.add(word, node));
+        for (word, node) in table {
+            self.add(word, node);
+        }
     }
 
     fn add(&mut self, word: &'l str, node: &'l Node) {
@@ -50,7 +53,11 @@ impl<'l> Key<'l> {
         child.nodes.push(node);
         match &node.kind {
             Kind::Table(table) => child.add_table(table),
-            Kind::List(list) => list.iter().for_each(|element| child.add(ELEMENT, element)),
+            Kind::List(list) => {
+                for element in list.iter() {
+                    child.add(ELEMENT, element);
+                }
+            }
             _ => {}
         }
     }

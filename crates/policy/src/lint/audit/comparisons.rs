@@ -18,6 +18,7 @@ pub(super) struct Sample {
     pub is_quantity: bool,
 }
 
+/// `sides` has the values that each of the two operands may have.
 pub(super) fn check(comparison: &Comparison, sides: &[BTreeSet<Sample>; 2]) -> Option<Finding> {
     if matches!(comparison.helper.as_str(), "eq" | "ne") {
         (0..2).find_map(|side| {
@@ -28,6 +29,7 @@ pub(super) fn check(comparison: &Comparison, sides: &[BTreeSet<Sample>; 2]) -> O
     }
 }
 
+/// Finds a literal that no host has as its value, but that resembles such a value.
 /// Short words and those with a short suffix, such as `zone_a`, are often alike on purpose.
 fn misspelled_literal(comparison: &Comparison, side: usize, values: &BTreeSet<Sample>) -> Option<Finding> {
     let [Operand::Literal { text, .. }] = comparison.operands[side].as_slice() else {
@@ -71,6 +73,7 @@ fn missing_quotes(comparison: &Comparison, side: usize, sides: &[BTreeSet<Sample
     })
 }
 
+/// Finds a comparison that orders versions as text or as decimal numbers.
 fn text_order(Comparison { helper, pos, .. }: &Comparison, sides: &[BTreeSet<Sample>; 2]) -> Option<Finding> {
     let number = |sample: &Sample| sample.text.trim().parse::<serde_json::Number>().ok()?.as_f64();
     let is_text = |sample: &&Sample| {

@@ -32,7 +32,7 @@ pub struct Audit<'l> {
     /// The classes and variables of the site.
     other_names: BTreeSet<String>,
     hosts: &'l [String],
-    /// The dotted names that templates ask for in vain.
+    /// The dotted names that templates ask for, but that no file sets.
     missing: RefCell<BTreeSet<String>>,
 }
 
@@ -44,7 +44,9 @@ impl<'l> Audit<'l> {
         hosts: &'l [String],
     ) -> Self {
         let mut root = Key::default();
-        layers.iter().for_each(|layer| root.add_table(&layer.table));
+        for layer in &layers {
+            root.add_table(&layer.table);
+        }
         classes.extend(outline.variable_names().map(ToString::to_string));
         Audit {
             layers,
@@ -97,7 +99,11 @@ impl<'l> Audit<'l> {
             match (keys, access) {
                 (Err(missing), _) => found.extend(self.unknown_name(&missing, pos)),
                 (Ok(keys), Access::Ordered) => found.extend(keys.iter().find_map(|key| key_order(key, pos))),
-                (Ok(keys), Access::Whole) => keys.iter().for_each(|key| key.is_wholly_used.set(true)),
+                (Ok(keys), Access::Whole) => {
+                    for key in keys {
+                        key.is_wholly_used.set(true);
+                    }
+                }
                 (Ok(_), Access::Single) => {}
             }
         }
@@ -113,6 +119,7 @@ impl<'l> Audit<'l> {
         found
     }
 
+    /// The role whose file has this position, if the site uses that role.
     fn role_of<'p>(&self, pos: &'p Pos) -> Option<&'p str> {
         Some(RolePath::of(pos.file.as_bytes())?.role).filter(|role| self.outline.uses_role(role))
     }
@@ -195,12 +202,29 @@ impl<'l> Audit<'l> {
             .map(|table| format!("{}.{word}", table.name).trim_start_matches('.').to_string());
         self.missing.borrow_mut().extend(names);
 
-        // These two are also common names of optional fields.
+        // `default` and `json` are helpers, but also common names of optional fields.
         if is_helper(word) && !["default", "json"].contains(&word) {
             let message = format!("the helper '{word}' is taken for the name of a value");
             return Some(Finding::warning("helper-arguments", pos, message, None));
         }
 
+        let hint = self.hint_for(missing, pos);
+        let message = format!("nothing sets '{word}'");
+        let mut finding = match hint {
+            Some(_) => Finding::warning("unknown-name", pos, message, hint),
+            // A role has optional fields that this site does not use.
+            None if self.role_of(pos).is_some() => {
+                return None;
+            }
+            None => Finding::note("unknown-name", pos, message),
+        };
+        finding.what.kind = Some(Box::new(DiagnosticKind::UnsetName(word.into())));
+        Some(finding)
+    }
+
+    /// Suggests what a name that nothing sets was meant to be.
+    fn hint_for(&self, missing: &Missing<'_, 'l>, pos: &Pos) -> Option<String> {
+        let word = missing.word.as_str();
         let suggest = |key: &Key<'_>| Some(format!("did you mean '{}' ({})?", key.name, key.nodes.first()?.place()));
         let mut hint = missing
             .tables
@@ -261,18 +285,7 @@ impl<'l> Audit<'l> {
             )));
         }
 
-        let hint = hint.or_else(|| is_typo(word, "this").then(|| "did you mean 'this'?".into()));
-        let message = format!("nothing sets '{word}'");
-        let mut finding = match hint {
-            Some(_) => Finding::warning("unknown-name", pos, message, hint),
-            // A role has optional fields that this site does not use.
-            None if self.role_of(pos).is_some() => {
-                return None;
-            }
-            None => Finding::note("unknown-name", pos, message),
-        };
-        finding.what.kind = Some(Box::new(DiagnosticKind::UnsetName(word.into())));
-        Some(finding)
+        hint.or_else(|| is_typo(word, "this").then(|| "did you mean 'this'?".into()))
     }
 
     /// The findings in the files of values. Call it after all policies and templates.
@@ -321,6 +334,7 @@ impl<'l> Audit<'l> {
         found
     }
 
+    /// The first tag or reference in the text of a value that was probably meant to be expanded.
     fn reference_in(&self, text: &[u8]) -> Option<String> {
         // Jinja is usually written with blanks, and the `{{instance}}` of Grafana without.
         let tag = template_tags(text)

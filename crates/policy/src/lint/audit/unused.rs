@@ -7,7 +7,7 @@ use crate::Finding;
 use crate::values::layer::{Node, UNSET, top_key};
 use dsau_base::text::is_typo;
 
-/// Elements of a table with which each other one is compared, and unused keys for which a name is looked for.
+/// Limits the quadratic searches: the elements of a table that are compared, and the unused keys for which a similar name is sought.
 const MAX_COMPARED: usize = 1000;
 
 /// What a push knows about the dotted names of values.
@@ -19,8 +19,10 @@ pub struct Changes<'a> {
     pub lost: BTreeSet<&'a str>,
 }
 
-/// `missing` are the dotted names that templates ask for in vain. `roles` says of each whether it has hosts. If so, an unused key
-/// below its name is always a mistake; otherwise nothing shows which keys it uses.
+/// Reports the unused keys. `missing` are the dotted names that templates ask for, but that no file sets.
+///
+/// `roles` says of each role whether it has hosts. An unused key of a role with hosts is always a mistake. The keys of a role without
+/// hosts are not reported, because nothing shows which of them it uses.
 pub(super) fn find(
     root: &Key<'_>,
     missing: &BTreeSet<String>,
@@ -46,6 +48,7 @@ pub(super) fn find(
         }
     }
 
+    // The name that an unused key was probably meant to have.
     let meant = |table: &Key<'_>, word: &str, key: &Key<'_>| {
         let asked = table.asked.borrow();
         let is_new = !changes.former.contains(key.name.as_str());

@@ -15,7 +15,7 @@ pub fn may_have_finding(text: &[u8]) -> bool {
     may_have_stray_text(text) || Flaw::of(b"", text).is_some() || has_private_key(text)
 }
 
-/// The same for the checks of tags, tokens and conflicts alone.
+/// As [`may_have_finding`], for the checks of tags, tokens and conflicts alone.
 pub fn may_have_stray_text(text: &[u8]) -> bool {
     let has_mark = text.contains_str("{{") || text.contains_str("<<<<<<< ");
     !text.contains(&0) && (has_mark || text.lines().any(|line| tokens::token(line.as_bstr()).is_some()))

@@ -33,18 +33,8 @@ pub fn uncopied_golden_files(program: &Program, dir: &str) -> Option<Finding> {
 /// Whether a rule copies from this name at the top of the tree, as from `master_files/etc`: then it is not meant as a class.
 pub(super) fn is_source_of_rule(program: &Program, dir: &str, name: &[u8]) -> bool {
     // The policy may reach the tree by another path, such as a link to the disk of a cluster.
-    let top = [
-        b"/",
-        dir.trim_end_matches('/')
-            .rsplit('/')
-            .next()
-            .unwrap_or_default()
-            .as_bytes(),
-        b"/",
-        name,
-        b"/",
-    ]
-    .concat();
+    let tree_name = dir.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+    let top = [b"/", tree_name.as_bytes(), b"/", name, b"/"].concat();
     program
         .section(Section::Copy)
         .flat_map(|rule| program.context.iterate(rule.promiser.as_bstr()))

@@ -12,7 +12,7 @@ use crate::values::layer::Secret;
 use crate::values::origin::Origin;
 use crate::{Attr, Body, Context, EditCommand, PolicyError, Pos, Rule, Section, validate};
 
-/// Rules, attributes and commands that one rule may become.
+/// The limit of rules, attributes and commands that one rule may become.
 const MAX_REPEATS: usize = 100_000;
 const REPEATABLE: &[&str] = &[
     "exclude",
@@ -28,7 +28,7 @@ const REPEATABLE: &[&str] = &[
 /// Without any of these a rule would apply to all files.
 const SELECTING: &[&str] = &["filter", "include"];
 
-/// The rules that one becomes, and whether a list in the destination of a copy has repeated it.
+/// The rules that `rule` becomes, and whether a list in the destination of a copy has repeated it.
 pub(super) fn repeat(rule: &Rule, context: &Context) -> (Result<Vec<Rule>, PolicyError>, bool) {
     let mut repeater = Repeater {
         context,
@@ -49,7 +49,7 @@ struct Repeater<'v> {
     context: &'v Context,
     rule: &'v Rule,
     count: usize,
-    /// Of the part that is being replaced.
+    /// The position of the part that is being replaced, for errors.
     pos: &'v Pos,
     secrets: Vec<(String, Option<Secret>)>,
     /// A list in the destination of a copy has repeated the rule.
@@ -76,7 +76,7 @@ impl<'v> Repeater<'v> {
         Ok(all)
     }
 
-    /// `None` if it would select nothing.
+    /// The rule for one combination of elements. `None` if an empty list leaves it without its `filter=` or `include=`.
     fn instance(&mut self, choices: &[Choice<'v>]) -> Result<Option<Rule>, Stop<'v>> {
         let written = self.rule;
         let mut rule = written.clone();
@@ -138,7 +138,7 @@ impl<'v> Repeater<'v> {
         Ok((!selects_nothing).then_some(rule))
     }
 
-    /// That of a command whose rule has this `useshell`.
+    /// The syntax of a command whose rule has this value for `useshell`.
     fn command_syntax(&self, switch: Option<&BString>) -> Syntax {
         let word = switch.map(|word| self.context.expand(word.as_bstr()));
         match word {
@@ -264,6 +264,7 @@ impl<'v> Repeater<'v> {
         Ok(EditCommand { arg, ..command.clone() })
     }
 
+    /// Replaces the references to values in a text, quoting each value for `syntax`.
     fn text(
         &mut self,
         text: &[u8],
@@ -309,6 +310,7 @@ impl<'v> Repeater<'v> {
         Ok(out)
     }
 
+    /// Records a secret of the rule, and returns the name of the environment variable that passes it to the command.
     fn variable_for(&mut self, path: &str, secret: Option<&Secret>) -> String {
         let plain = path.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
         let mut name = format!("SECRET_{plain}");

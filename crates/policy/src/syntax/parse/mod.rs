@@ -73,7 +73,7 @@ pub(crate) struct Parser<'a> {
     pub late: Vec<PolicyError>,
     /// Number of errors that were moved to `late`.
     moved: usize,
-    /// The line of the last one.
+    /// The line of the last error that was moved.
     moved_line: Option<u32>,
     /// The last promiser was invalid, so its attributes are not checked.
     pub muted: bool,
@@ -95,7 +95,7 @@ impl<'a> Parser<'a> {
         self.out.errors.len() + self.moved >= MAX_ERRORS
     }
 
-    /// Leaves it to the class of the rule whether the errors after the first `known` ones stop the policy.
+    /// Moves the errors after the first `known` ones to `late`, so that they stop the policy only if the current rule can run.
     pub fn hold_back(&mut self, known: usize) {
         if self.rule.is_some() && self.class_valid {
             let errors = self.out.errors.drain(known.min(self.out.errors.len())..);
@@ -134,7 +134,7 @@ impl<'a> Parser<'a> {
             if self.cursor.peek().is_none() {
                 break;
             }
-            if self.keyword() || self.skip_unjudged() || self.predicate() {
+            if self.keyword() || self.skip_in_invalid_section() || self.predicate() {
                 continue;
             }
 
@@ -168,7 +168,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// A section keyword, or a word that looks like one.
+    /// Reads a section keyword, or reports a word that looks like one. Returns whether it has consumed a word.
     fn keyword(&mut self) -> bool {
         let Some(word) = self.cursor.keyword() else {
             return false;
@@ -200,7 +200,7 @@ impl<'a> Parser<'a> {
         true
     }
 
-    fn skip_unjudged(&mut self) -> bool {
+    fn skip_in_invalid_section(&mut self) -> bool {
         if !self.skipping {
             return false;
         }
@@ -209,8 +209,8 @@ impl<'a> Parser<'a> {
         true
     }
 
-    /// The words on this line before the cursor, if the predicate that begins there continues a class expression: its parts would be
-    /// objects, and the rules below would hold elsewhere.
+    /// Detects a predicate with blanks in it, such as `linux. !debian::`, and returns the text of the line before the cursor.
+    /// Otherwise its first parts would be read as objects, and the rules below it would get the wrong class.
     fn torn_predicate(&self) -> Option<&'a [u8]> {
         let line = self.cursor.source.line_start(self.cursor.at);
         let before = self.cursor.bytes()[line..self.cursor.at].trim_with(|c| c.is_ascii_whitespace());
