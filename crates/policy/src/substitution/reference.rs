@@ -15,18 +15,20 @@ use dsau_base::text::did_you_mean;
 /// A list or table, and the element that it stands for.
 #[derive(Clone)]
 pub(crate) struct Choice<'v> {
-    /// The last part of its name.
+    /// The last part of the name of the list or table.
     pub name: String,
+    /// The list or table itself.
     pub of: &'v Node,
+    /// The key of the element; `None` in a list.
     pub key: Option<&'v str>,
     pub element: &'v Node,
 }
 
 /// Why a reference has no text.
 pub(crate) enum Stop<'v> {
-    /// One of these must be chosen first.
+    /// The reference passes through a list or table, one of whose elements must be chosen first.
     Choose(Vec<Choice<'v>>),
-    /// With a hint.
+    /// A message and a hint.
     Error(String, Option<String>),
 }
 
@@ -38,7 +40,7 @@ impl From<String> for Stop<'_> {
 
 pub(crate) enum Found<'v> {
     Text(String),
-    /// With its dotted name.
+    /// The dotted name of a secret, and its text unless it is still encrypted.
     Secret(String, Option<&'v Secret>),
 }
 
@@ -55,10 +57,13 @@ fn segments(name: &[u8]) -> Vec<Segment<'_>> {
     let mut is_index = false;
     while at <= name.len() {
         let byte = name.get(at);
-        if byte.is_none() || byte == Some(&b']') || !is_index && matches!(byte, Some(b'.' | b'[')) {
+        if byte.is_none() || byte == Some(&b']') || (!is_index && matches!(byte, Some(b'.' | b'['))) {
             let text = &name[start..at];
-            all.extend((is_index || !text.is_empty()).then_some(Segment { text, is_index }));
-            (start, is_index) = (at + 1, byte == Some(&b'['));
+            if is_index || !text.is_empty() {
+                all.push(Segment { text, is_index });
+            }
+            start = at + 1;
+            is_index = byte == Some(&b'[');
         }
         at += Cursor::reference_len(&name[at.min(name.len())..]).max(1);
     }
@@ -165,17 +170,22 @@ impl<'v> Resolver<'v, '_> {
             name = if segment.is_index { name } else { key };
         }
 
+        self.text_of(node, &name, path).map(Some)
+    }
+
+    /// The text of the node at the end of a reference. A table stands for its chosen key, and a list for its chosen element.
+    fn text_of(&self, mut node: &'v Node, name: &str, path: String) -> Result<Found<'v>, Stop<'v>> {
         loop {
             match &node.kind {
-                Kind::Single(Value::String(text)) | Kind::Decimal(text) => return Ok(Some(Found::Text(text.clone()))),
-                Kind::Single(value) => return Ok(Some(Found::Text(value.to_string()))),
-                Kind::Secret(text) => return Ok(Some(Found::Secret(path, text.as_ref()))),
+                Kind::Single(Value::String(text)) | Kind::Decimal(text) => return Ok(Found::Text(text.clone())),
+                Kind::Single(value) => return Ok(Found::Text(value.to_string())),
+                Kind::Secret(text) => return Ok(Found::Secret(path, text.as_ref())),
                 Kind::Table(_) | Kind::List(_) => {}
             }
 
-            let choice = self.chosen(node, &name)?;
+            let choice = self.chosen(node, name)?;
             match (choice.key, &choice.element.kind) {
-                (Some(key), _) => return Ok(Some(Found::Text(key.into()))),
+                (Some(key), _) => return Ok(Found::Text(key.into())),
                 (None, Kind::Table(table)) => {
                     let message = format!("{path} is a list of tables ({}), which have no text", node.place());
                     let hint = table
@@ -193,7 +203,8 @@ impl<'v> Resolver<'v, '_> {
     pub fn name(&self, text: &[u8]) -> Result<String, Stop<'v>> {
         let mut name = String::new();
         for (piece, is_reference) in pieces(text) {
-            match is_reference.then(|| self.find(piece)).transpose()?.flatten() {
+            let found = if is_reference { self.find(piece)? } else { None };
+            match found {
                 Some(Found::Text(text)) => name.push_str(&text),
                 Some(Found::Secret(path, _)) => {
                     return Err(format!("the secret {path} cannot be part of a name").into());
@@ -204,6 +215,7 @@ impl<'v> Resolver<'v, '_> {
         Ok(name)
     }
 
+    /// The element that is chosen for a list or table. If there is none yet, the error offers all its elements.
     fn chosen(&self, of: &'v Node, name: &str) -> Result<Choice<'v>, Stop<'v>> {
         if let Some(choice) = self.choices.iter().find(|choice| std::ptr::eq(choice.of, of)) {
             return Ok(choice.clone());

@@ -1,4 +1,4 @@
-//! The names of a template are values, variables and classes, in this order.
+//! Collects the data that a template sees on a host. A name in a template is looked up as a value, a variable and a class, in this order.
 
 use bstr::{BStr, ByteSlice};
 use serde_json::Value;
@@ -46,7 +46,8 @@ impl TemplateInput<'_> {
         let render = |data: &Data| template.render(data);
         let data = self.data(template)?;
         let content = render(&data)?;
-        // A table may have a secret that the template does not use.
+
+        // A table may have a secret that the template does not use. So the content counts as secret only if other secrets change it.
         let other = self
             .data_with(template, &|secret| {
                 format!("{}-", secret.map_or("", |secret| &secret.0))
@@ -182,12 +183,12 @@ impl TemplateInput<'_> {
 
         let mut out = String::new();
         for (piece, is_reference) in pieces(&inline_variables(text, &resolver).map_err(failed)?) {
-            match is_reference
-                .then(|| resolver.find(piece))
-                .transpose()
-                .map_err(failed)?
-                .flatten()
-            {
+            let found = if is_reference {
+                resolver.find(piece).map_err(failed)?
+            } else {
+                None
+            };
+            match found {
                 Some(Found::Text(text)) => out.push_str(&text),
                 Some(Found::Secret(path, _)) => {
                     return Err(format!(

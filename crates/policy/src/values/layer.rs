@@ -14,7 +14,7 @@ use dsau_base::text;
 
 /// The largest file of values, and the largest secret value, in bytes.
 pub const MAX_VALUE_FILE: usize = 4 << 20;
-/// Lists and tables within each other.
+/// How deep lists and tables may be nested.
 const MAX_DEPTH: usize = 16;
 
 /// The key that lists the inherited values which a class does not get.
@@ -219,7 +219,7 @@ impl Layer {
         self.table.keys().map(String::as_str)
     }
 
-    /// The names at its top that it sets or unsets, each with a text that changes with the value.
+    /// The top-level names that the file sets or unsets, each with a text that changes with the value.
     pub fn descriptions(&self) -> Vec<(String, String)> {
         let set = self
             .table
@@ -272,7 +272,7 @@ fn too_deep(pos: &Pos) -> PolicyError {
 
 struct Parser {
     start: Pos,
-    /// The offset of each.
+    /// The offset at which each line begins.
     lines: Vec<usize>,
 }
 
@@ -350,7 +350,7 @@ pub(crate) fn top_key(name: &str) -> &str {
     name.split_once('.').map_or(name, |(top, _)| top)
 }
 
-/// A key may contain dots itself.
+/// Finds a dotted name, and returns the keys on the way with its node. A key may contain dots itself.
 pub(crate) fn find<'a>(table: &'a Table, name: &str) -> Option<(Vec<&'a str>, &'a Node)> {
     table
         .iter()

@@ -18,6 +18,7 @@ pub(super) struct Sample {
     pub is_quantity: bool,
 }
 
+/// `sides` has the values that each of the two operands may have.
 pub(super) fn check(comparison: &Comparison, sides: &[BTreeSet<Sample>; 2]) -> Option<Finding> {
     if matches!(comparison.helper.as_str(), "eq" | "ne") {
         (0..2).find_map(|side| {
@@ -28,6 +29,7 @@ pub(super) fn check(comparison: &Comparison, sides: &[BTreeSet<Sample>; 2]) -> O
     }
 }
 
+/// Finds a literal that no host has as its value, but that resembles such a value.
 /// Short words and those with a short suffix, such as `zone_a`, are often alike on purpose.
 fn misspelled_literal(comparison: &Comparison, side: usize, values: &BTreeSet<Sample>) -> Option<Finding> {
     let [Operand::Literal { text, .. }] = comparison.operands[side].as_slice() else {
@@ -43,9 +45,9 @@ fn misspelled_literal(comparison: &Comparison, side: usize, values: &BTreeSet<Sa
     }
 
     let is_host = comparison.operands[1 - side] == [Operand::Name(vec![Step::Key("host".into())])];
-    let meant = values
-        .iter()
-        .find(|value| is_word && is_typo(text, &value.text) || is_host && HostName::new(text).short() == value.text)?;
+    let meant = values.iter().find(|value| {
+        (is_word && is_typo(text, &value.text)) || (is_host && HostName::new(text).short() == value.text)
+    })?;
     let message = format!("no host has the value '{text}' here");
     let hint = format!("did you mean '{}'?", meant.text);
     Some(Finding::warning("unknown-name", &comparison.pos, message, Some(hint)))
@@ -71,6 +73,7 @@ fn missing_quotes(comparison: &Comparison, side: usize, sides: &[BTreeSet<Sample
     })
 }
 
+/// Finds a comparison that orders versions as text or as decimal numbers.
 fn text_order(Comparison { helper, pos, .. }: &Comparison, sides: &[BTreeSet<Sample>; 2]) -> Option<Finding> {
     let number = |sample: &Sample| sample.text.trim().parse::<serde_json::Number>().ok()?.as_f64();
     let is_text = |sample: &&Sample| {
@@ -82,11 +85,13 @@ fn text_order(Comparison { helper, pos, .. }: &Comparison, sides: &[BTreeSet<Sam
     };
 
     let is_ambiguous = |(one, other): &(&Sample, &Sample)| {
-        let orders = number(one)
-            .zip(number(other))
-            .map(|(one, other)| one.total_cmp(&other))
-            .zip(versions::compare(&one.text, &other.text));
-        !(one.is_quantity && other.is_quantity) && orders.is_some_and(|(numbers, versions)| numbers != versions)
+        if one.is_quantity && other.is_quantity {
+            return false;
+        }
+        match (number(one), number(other), versions::compare(&one.text, &other.text)) {
+            (Some(one), Some(other), Some(version_order)) => one.total_cmp(&other) != version_order,
+            _ => false,
+        }
     };
     let message = if let Some(sample) = sides.iter().flatten().find(is_text) {
         format!("'{helper}' orders {} as text, where 10 comes before 9", sample.text)

@@ -12,7 +12,7 @@ use crate::values::layer::Secret;
 use crate::values::origin::Origin;
 use crate::{Attr, Body, Context, EditCommand, PolicyError, Pos, Rule, Section, validate};
 
-/// Rules, attributes and commands that one rule may become.
+/// The limit of rules, attributes and commands that one rule may become.
 const MAX_REPEATS: usize = 100_000;
 const REPEATABLE: &[&str] = &[
     "exclude",
@@ -28,7 +28,7 @@ const REPEATABLE: &[&str] = &[
 /// Without any of these a rule would apply to all files.
 const SELECTING: &[&str] = &["filter", "include"];
 
-/// The rules that one becomes, and whether a list in the destination of a copy has repeated it.
+/// The rules that `rule` becomes, and whether a list in the destination of a copy has repeated it.
 pub(super) fn repeat(rule: &Rule, context: &Context) -> (Result<Vec<Rule>, PolicyError>, bool) {
     let mut repeater = Repeater {
         context,
@@ -49,7 +49,7 @@ struct Repeater<'v> {
     context: &'v Context,
     rule: &'v Rule,
     count: usize,
-    /// Of the part that is being replaced.
+    /// The position of the part that is being replaced, for errors.
     pos: &'v Pos,
     secrets: Vec<(String, Option<Secret>)>,
     /// A list in the destination of a copy has repeated the rule.
@@ -76,15 +76,15 @@ impl<'v> Repeater<'v> {
         Ok(all)
     }
 
-    /// `None` if it would select nothing.
+    /// The rule for one combination of elements. `None` if an empty list leaves it without its `filter=` or `include=`.
     fn instance(&mut self, choices: &[Choice<'v>]) -> Result<Option<Rule>, Stop<'v>> {
         let written = self.rule;
         let mut rule = written.clone();
         self.secrets.clear();
-        let destination = written
-            .attrs
-            .get("destination")
-            .filter(|_| written.section == Section::Copy);
+        let destination = match written.section {
+            Section::Copy => written.attrs.get("destination"),
+            _ => None,
+        };
         if let Some(attr) = destination {
             self.is_set |= matches!(self.attribute(attr, choices), Err(Stop::Choose(_)));
         }
@@ -106,7 +106,7 @@ impl<'v> Repeater<'v> {
         let mut attrs = Vec::new();
         for (attr, from) in rule.attrs.0.into_iter().zip(&written.attrs.0) {
             if REPEATABLE.contains(&attr.name) {
-                // An empty list must not take the groups beside it along.
+                // Each part of `groups=` is repeated by itself, so that an empty list does not remove the groups beside it.
                 let parts = if attr.name == "groups" { usize::MAX } else { 1 };
                 for part in from.value.splitn_str(parts, ",") {
                     attrs.extend(self.each(choices, &mut |this, choices| this.attribute_with(from, part, choices))?);
@@ -126,7 +126,10 @@ impl<'v> Repeater<'v> {
         };
         rule.origin = Some(Arc::new(Origin {
             elements: choices.iter().map(element).collect(),
-            set: destination.filter(|_| self.is_set).map(|attr| attr.value.clone()),
+            set: match destination {
+                Some(attr) if self.is_set => Some(attr.value.clone()),
+                _ => None,
+            },
             secrets: std::mem::take(&mut self.secrets),
             error: None,
         }));
@@ -135,7 +138,7 @@ impl<'v> Repeater<'v> {
         Ok((!selects_nothing).then_some(rule))
     }
 
-    /// That of a command whose rule has this `useshell`.
+    /// The syntax of a command whose rule has this value for `useshell`.
     fn command_syntax(&self, switch: Option<&BString>) -> Syntax {
         let word = switch.map(|word| self.context.expand(word.as_bstr()));
         match word {
@@ -261,6 +264,7 @@ impl<'v> Repeater<'v> {
         Ok(EditCommand { arg, ..command.clone() })
     }
 
+    /// Replaces the references to values in a text, quoting each value for `syntax`.
     fn text(
         &mut self,
         text: &[u8],
@@ -277,7 +281,8 @@ impl<'v> Repeater<'v> {
         let mut at = 0;
         for (piece, is_reference) in pieces(&text) {
             at += piece.len();
-            let Some(found) = is_reference.then(|| resolver.find(piece)).transpose()?.flatten() else {
+            let found = if is_reference { resolver.find(piece)? } else { None };
+            let Some(found) = found else {
                 out.extend_from_slice(piece);
                 continue;
             };
@@ -305,6 +310,7 @@ impl<'v> Repeater<'v> {
         Ok(out)
     }
 
+    /// Records a secret of the rule, and returns the name of the environment variable that passes it to the command.
     fn variable_for(&mut self, path: &str, secret: Option<&Secret>) -> String {
         let plain = path.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
         let mut name = format!("SECRET_{plain}");
