@@ -1,5 +1,5 @@
-//! The alerts that do not depend on a running master: that there is none, that it is back, and each failover. Every node checks for
-//! them, and [`Alerted`] lets only one deliver.
+//! Alerts about a master that runs as a cluster package: that no node runs it, that it is back, and each failover. They cannot depend
+//! on a running master, so every node checks for them. The record of past alerts ([`Alerted`]) ensures that only one node delivers.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use dsau_master::fleet::Alert;
 /// How long a check waits for a failover that may be under way, before it reports that there is no master.
 const FAILOVER_TIME: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_secs(3);
-/// The latest events that explain why there is no master.
+/// How many of the latest events are shown to explain why there is no master.
 const MAX_EVENTS: usize = 5;
 
 /// Calls `deliver` if there is news that no node has delivered. On a machine outside of a cluster it does nothing.
@@ -33,15 +33,14 @@ pub fn send_alert(paths: &Paths, deliver: impl FnOnce(&Alert) -> Result<(), Fail
 
     let site = Site::open(None)?;
 
-    // As long as all is well, this takes no login.
-    let own = Alerted::read(paths);
-    let is_settled = |look: &Result<Look, Fail>| {
-        !look
-            .as_ref()
-            .is_ok_and(|look| look.news(&own).master == Some(MasterState::Down))
+    // As long as all is well, the check needs no login on another node.
+    let local_record = Alerted::read(paths);
+    let is_settled = |snapshot: &Result<Snapshot, Fail>| match snapshot {
+        Ok(snapshot) => snapshot.news(&local_record).master != Some(MasterState::Down),
+        Err(_) => true,
     };
-    let look = wait::poll(FAILOVER_TIME, POLL, || Look::take(&site), is_settled)?;
-    if look.news(&own).is_empty() {
+    let snapshot = wait::poll(FAILOVER_TIME, POLL, || Snapshot::take(&site), is_settled)?;
+    if snapshot.news(&local_record).is_empty() {
         return Ok(());
     }
 
@@ -51,11 +50,11 @@ pub fn send_alert(paths: &Paths, deliver: impl FnOnce(&Alert) -> Result<(), Fail
     };
 
     // Another node may have reported a later state meanwhile.
-    let look = Look::take(&site)?;
-    let news = look.news(&alerted);
+    let snapshot = Snapshot::take(&site)?;
+    let news = snapshot.news(&alerted);
     if !news.is_empty() {
-        deliver(&compose(&site, &nodes, &news, &look.events))?;
-        alerted.add(&news, look.time);
+        deliver(&compose(&site, &nodes, &news, &snapshot.events))?;
+        alerted.add(&news, snapshot.time);
     }
 
     // One copy is enough, because the next sender merges all.
@@ -67,8 +66,8 @@ pub fn send_alert(paths: &Paths, deliver: impl FnOnce(&Alert) -> Result<(), Fail
     }
 }
 
-/// Locks the nodes in the order of the cluster file, and returns their merged record. A node with an older version takes no part.
-/// `None`: another node is still delivering.
+/// Locks the record of past alerts on each node, in the order of the cluster file. Returns the merged record and the locked nodes, or
+/// `None` if another node is still delivering. A node with an older version takes no part.
 fn lock(nodes: &ClusterNodes) -> Option<(Alerted, Vec<&Member>)> {
     let mut merged = Alerted::default();
     let mut holders = Vec::new();
@@ -82,15 +81,15 @@ fn lock(nodes: &ClusterNodes) -> Option<(Alerted, Vec<&Member>)> {
 }
 
 /// The cluster at one time.
-struct Look {
+struct Snapshot {
     /// Milliseconds since 1970.
     time: u64,
     master: MasterState,
     events: Vec<Event>,
 }
 
-impl Look {
-    fn take(site: &Site) -> Result<Look, Fail> {
+impl Snapshot {
+    fn take(site: &Site) -> Result<Snapshot, Fail> {
         let time = clock::milliseconds().unsigned_abs();
         let owner = owner(site);
         let events = cmviewcl::events(site)?;
@@ -101,7 +100,7 @@ impl Look {
             None if PlannedHalts::at(&events, time).packages.contains(CSYNC) => MasterState::Expected,
             None => MasterState::Down,
         };
-        Ok(Look { time, master, events })
+        Ok(Snapshot { time, master, events })
     }
 
     fn news(&self, alerted: &Alerted) -> News<'_> {
@@ -136,12 +135,19 @@ fn owner(site: &Site) -> Option<String> {
     })
 }
 
-/// Pacemaker still lists a package on a lost node that it has not fenced, and on one that has left it unmanaged.
+/// The node on which Pacemaker runs the master. Pacemaker also lists a package on a lost node that is not fenced yet, and on a node
+/// that has left the package unmanaged; these do not count.
 fn started_on(state: &EngineState) -> Option<String> {
     state
         .instances(CSYNC)
-        .filter(|one| one.role == "Started" && one.managed && !one.failed && !one.is_starting() && !one.is_stopping())
-        .flat_map(|one| &one.nodes)
+        .filter(|instance| {
+            instance.role == "Started"
+                && instance.managed
+                && !instance.failed
+                && !instance.is_starting()
+                && !instance.is_stopping()
+        })
+        .flat_map(|instance| &instance.nodes)
         .find(|name| state.node(name).is_some_and(|node| node.online && !node.unclean))
         .cloned()
 }

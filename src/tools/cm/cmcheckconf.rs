@@ -14,6 +14,7 @@ use dsau_base::sys::Paths;
 use dsau_cluster::control::{ChangeRequest, Packages, Proposal};
 use dsau_cluster::engine::{NodeEvent, Simulation};
 use dsau_cluster::status::{DegradationKind, Summary};
+use dsau_cluster::troubles::Trouble;
 
 pub static TOOL: Tool = Tool {
     name: "cmcheckconf",
@@ -72,14 +73,13 @@ fn reset(node: &str, force: bool) -> Result<Exit, Fail> {
 /// Prints why the cluster is degraded, except for the causes that the check of the files has `printed`.
 fn print_reasons(printed: &[String]) -> Result<(), Fail> {
     let mut view = View::of(&Site::open(None)?, true)?;
-    view.troubles.retain(
-        |trouble| match (&trouble.package, &trouble.node, trouble.what.split_once(": ")) {
-            (Some(package), Some(node), Some((_, why))) => {
-                !printed.contains(&format!("package {package}: node {node}: {why}"))
-            }
-            _ => true,
-        },
-    );
+    let is_printed = |trouble: &Trouble| match (&trouble.package, &trouble.node, trouble.what.split_once(": ")) {
+        (Some(package), Some(node), Some((_, why))) => {
+            printed.contains(&format!("package {package}: node {node}: {why}"))
+        }
+        _ => false,
+    };
+    view.troubles.retain(|trouble| !is_printed(trouble));
 
     for reason in Summary::of(&view.status, &view.details, &view.troubles).reasons() {
         let label = if reason.kind == DegradationKind::Configured {
@@ -107,7 +107,8 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         packages: options.files.packages()?,
         ..ChangeRequest::default()
     };
-    let applied = request.cluster.is_none() && request.packages.is_empty();
+    // Without files, the command checks the configuration that is in force.
+    let checks_applied = request.cluster.is_none() && request.packages.is_empty();
     let warnings = Mutex::new(Vec::new());
     let warn = |text: &str| {
         super::warner(&TOOL)(text);
@@ -119,31 +120,23 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let proposal = Proposal::make(&request, &paths, &warn).map_err(|error| super::refused(&TOOL, error))?;
 
     if options.verbose {
-        let nodes = proposal
-            .nodes
-            .members
-            .iter()
-            .map(|member| format!("node {}", member.name));
-        let packages = proposal
-            .change
-            .after
-            .1
-            .packages
-            .iter()
-            .map(|package| format!("package {}", package.name));
-        nodes
-            .chain(packages)
-            .for_each(|object| stderr_line(&format!("{}: checked {object}", TOOL.name)));
+        for member in &proposal.nodes.members {
+            stderr_line(&format!("{}: checked node {}", TOOL.name, member.name));
+        }
+        let (_, configuration) = &proposal.change.after;
+        for package in &configuration.packages {
+            stderr_line(&format!("{}: checked package {}", TOOL.name, package.name));
+        }
     }
 
     super::warn_unfenced(&TOOL, &proposal);
-    if applied {
+    if checks_applied {
         print_reasons(&warnings.into_inner().unwrap_or_default())?;
     } else {
         super::preview::announce(&TOOL, &proposal, &paths);
     }
     super::print("cmcheckconf: Verification completed with no errors found.");
-    if !applied {
+    if !checks_applied {
         super::print("Use the cmapplyconf command to apply the configuration.");
     }
     Ok(Exit::Done)

@@ -85,7 +85,7 @@ fn delete_cluster(mut site: Site, force: bool) -> Result<Exit, Fail> {
         super::confirm(&format!("Delete the cluster {} from all its nodes", site.cluster.name))?;
     }
     distribution::lock(&nodes).map_err(ControlError::from)?;
-    // It may have been started during the question.
+    // The cluster may have been started while the user was asked.
     require_halted()?;
     nodes.tell_all(&Request::Forget).map_err(ControlError::from)?;
     super::print("cmdeleteconf: Completed the cluster deletion.");

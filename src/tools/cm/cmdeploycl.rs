@@ -40,6 +40,7 @@ struct Options {
     test: bool,
 }
 
+/// Runs another tool in this process.
 fn call(tool: &'static Tool, args: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Exit, Fail> {
     let args = std::iter::once(tool.name.into()).chain(args.into_iter().map(Into::into));
     (tool.main)(&args.collect::<Vec<OsString>>())
@@ -73,9 +74,9 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         call(&cmapplyconf::TOOL, ["-f", "-C", &path])
     };
     if options.test || applied.is_err() {
-        // It would make the next call fail.
+        // A leftover file would make the next cmdeploycl fail.
         let _ = std::fs::remove_file(&file);
         return applied;
     }
-    call(&cmruncl::TOOL, [""; 0])
+    call(&cmruncl::TOOL, Vec::<OsString>::new())
 }

@@ -31,12 +31,13 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let mut failed = Vec::new();
     for node in site.nodes_or_all(&options.nodes)? {
         super::print(&format!("## Executing on node {node}:"));
-        let status = options.command.run(&site, node);
-        if !status
-            .inspect_err(|fail| fail.report(TOOL.name))
-            .is_ok_and(|status| status == 0)
-        {
-            failed.push(node);
+        match options.command.run(&site, node) {
+            Ok(0) => {}
+            Ok(_) => failed.push(node),
+            Err(fail) => {
+                fail.report(TOOL.name);
+                failed.push(node);
+            }
         }
     }
 

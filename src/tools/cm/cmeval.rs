@@ -40,6 +40,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     options.fail.iter().try_for_each(|node| site.check_node(node))?;
     let member = site.running_member()?;
     let view = super::view::View::of(&site, true)?;
+
     let mut changes: Vec<Assumption> = options.fail.into_iter().map(Assumption::NodeFails).collect();
     if let Some(path) = &options.file {
         let failed = |error| Fail::new(Exit::Failed, error);
@@ -58,9 +59,9 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     }
 
     if options.verbose {
-        changes
-            .iter()
-            .for_each(|change| stderr_line(&format!("{}: assuming that {change}", TOOL.name)));
+        for change in &changes {
+            stderr_line(&format!("{}: assuming that {change}", TOOL.name));
+        }
     }
 
     let votes = view

@@ -13,6 +13,9 @@ use dsau_base::hosts::Host;
 use dsau_base::sys::child;
 use dsau_cluster::node::root_ssh;
 
+/// The exit status for a command that a signal has ended.
+const KILLED_BY_SIGNAL: u8 = 255;
+
 pub static TOOL: Tool = Tool {
     name: "cmexec",
     about: "Run a command on a node of the cluster",
@@ -42,7 +45,7 @@ pub(super) struct RemoteCommand {
 }
 
 impl RemoteCommand {
-    /// Runs it with the input and output of this process, and returns its exit status.
+    /// Runs the command on `node` with the input and output of this process, and returns its exit status.
     pub fn run(&self, site: &Site, node: &str) -> Result<u8, Fail> {
         let launch = if node == site.here {
             dsau_fanout::ssh::local(&self.words)
@@ -60,7 +63,10 @@ impl RemoteCommand {
                 Exit::Failed,
                 format!("the command on {node} timed out after {seconds} s"),
             )),
-            status => Ok(status.map_err(failed)?.code().map_or(255, |code| code as u8)),
+            status => Ok(status
+                .map_err(failed)?
+                .code()
+                .map_or(KILLED_BY_SIGNAL, |code| code as u8)),
         }
     }
 }

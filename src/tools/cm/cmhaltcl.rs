@@ -54,7 +54,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         })
     };
     if options.preview.test {
-        let survey = Survey::of(&site.connect(&site.node_names()).0)?;
+        let survey = site.survey()?;
         return predict(&site, &survey, &site.running_member()?)?.print(&TOOL);
     }
 
@@ -77,7 +77,9 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         halt_cluster(&nodes, &survey, force, &say)
     };
     if let Err(ControlError::Unreachable(_)) = halted {
-        failed.iter().for_each(|why| super::warner(&TOOL)(&why.to_string()));
+        for error in &failed {
+            super::warner(&TOOL)(&error.to_string());
+        }
     }
     halted?;
     confirm_halted(&survey, &site.cluster, &site.paths)?;

@@ -23,7 +23,7 @@ pub static TOOL: Tool = Tool {
 };
 
 /// How long the command waits for the start of the packages on other nodes.
-const START: Duration = Duration::from_secs(120);
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(clap::Args)]
 struct Options {
@@ -60,10 +60,9 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         let (member, state) = nodes.running().ok_or(EngineError::NotRunning)?;
         Prediction::of(&site, member, |_, copy| {
             let halt = |node: &&str| -> Result<(), ControlError> {
-                state
-                    .node(node)
-                    .filter(|node| node.online)
-                    .ok_or(EngineError::NotRunning)?;
+                if !state.node(node).is_some_and(|node| node.online) {
+                    return Err(EngineError::NotRunning.into());
+                }
                 empty_node(&copy.engine, node, options.force, &|_| {}).map(drop)
             };
             errors([chosen.iter().try_for_each(halt)])
@@ -109,9 +108,9 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         }
     }
 
-    match before.running.filter(|_| is_attended && !options.detach) {
-        Some(before) => report_packages(&site, &chosen, &before),
-        None => Ok(Exit::Done),
+    match before.running {
+        Some(running) if is_attended && !options.detach => report_packages(&site, &chosen, &running),
+        _ => Ok(Exit::Done),
     }
 }
 
@@ -127,13 +126,13 @@ fn halt(site: &Site, member: &Member, options: &Options, args: &super::Args) -> 
     // A failure on a later node does not undo this halt.
     super::conclude(true);
     super::print(&format!("cmhaltnode: Node {} successfully halted.", member.name));
-    warning
-        .iter()
-        .for_each(|warning| super::warner(&TOOL)(&warning.to_string()));
+    if let Some(warning) = &warning {
+        super::warner(&TOOL)(&warning.to_string());
+    }
     Ok(())
 }
 
-/// Tells what has become of the packages that ran on the halted nodes. Fails if one has failed on the other nodes.
+/// Tells what has become of the packages that ran on the halted nodes. Fails if a package has failed on the other nodes.
 fn report_packages(site: &Site, halted: &[&str], before: &Running) -> Result<Exit, Fail> {
     let names: Vec<_> = halted
         .iter()
@@ -165,7 +164,7 @@ fn report_packages(site: &Site, halted: &[&str], before: &Running) -> Result<Exi
     };
 
     super::progress_printer(&TOOL, false)("Waiting for the packages to start on other nodes.");
-    let failed = super::outcomes::report(&TOOL, &site.running_packages(&member), (&packages, before), START);
+    let failed = super::outcomes::report(&TOOL, &site.running_packages(&member), &packages, before, START_TIMEOUT);
     if failed.is_empty() {
         return Ok(Exit::Done);
     }

@@ -6,7 +6,6 @@ use super::Site;
 use super::preview::{Prediction, Preview, errors, protect_caller};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
-use dsau_cluster::control::ControlError;
 
 pub static TOOL: Tool = Tool {
     name: "cmhaltpkg",
@@ -51,9 +50,10 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let mut packages = site.packages(&options.packages)?;
     let member = site.running_member()?;
     let running = site.running_packages(&member);
-    for package in packages.iter().filter(|_| options.maintenance) {
-        let mode = running.maintenance_mode(package)?;
-        mode.ok_or_else(|| ControlError::NotInMaintenance(package.name.to_string()))?;
+    if options.maintenance {
+        for package in &packages {
+            super::require_maintenance(&running, package)?;
+        }
     }
     if options.dependents {
         packages = running.with_dependents(packages)?;
@@ -72,6 +72,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
 
     let names: Vec<_> = packages.iter().map(|package| &package.name).collect();
     super::record(&TOOL, args, super::Effect::Other, &names, [&member]);
+
     let mut failed = false;
     for package in packages {
         let name = &package.name;

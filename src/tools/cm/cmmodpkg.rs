@@ -25,7 +25,7 @@ pub static TOOL: Tool = Tool {
 };
 
 /// How long `-e` waits for the start of a package.
-const START: Duration = Duration::from_secs(15);
+const START_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(clap::Args)]
 struct Options {
@@ -98,6 +98,7 @@ fn modify(
 
 /// The node on which a package will fail when its maintenance mode ends. Warns of each reason.
 fn failing_node(site: &Site, running: &Packages<'_>, package: &PackageConfig) -> Result<Option<String>, ControlError> {
+    // The Boolean says whether the package is only partly started.
     let Some((node, false)) = running.maintenance_mode(package)? else {
         return Ok(None);
     };
@@ -106,14 +107,11 @@ fn failing_node(site: &Site, running: &Packages<'_>, package: &PackageConfig) ->
     let name = package.name.to_string();
     let mut faults = Vec::new();
     if let Some(Ok(Reply::Services { mut packages })) = owner.ask_all(&Request::Services).pop() {
-        faults.extend(
-            packages
-                .remove(&name)
-                .into_iter()
-                .flatten()
-                .filter(|service| service.status == ServiceStatus::Failed)
-                .map(|service| format!("service {} is down", service.name)),
-        );
+        for service in packages.remove(&name).unwrap_or_default() {
+            if service.status == ServiceStatus::Failed {
+                faults.push(format!("service {} is down", service.name));
+            }
+        }
     }
 
     let action = NodeRequest::Storage { package: name.clone() };
@@ -128,6 +126,7 @@ fn failing_node(site: &Site, running: &Packages<'_>, package: &PackageConfig) ->
     Ok((!faults.is_empty()).then_some(node))
 }
 
+/// Resets the restart counter of a service on `nodes`, or without any, on all nodes that run the package.
 fn reset_restarts(
     site: &Site,
     running: &Packages<'_>,
@@ -148,8 +147,8 @@ fn reset_restarts(
         package: name,
         service: service.to_string(),
     };
-    let owners = site.connect_all(&chosen.iter().map(String::as_str).collect::<Vec<_>>())?;
-    Ok(owners.tell_all(&Request::Package { action })?)
+    let connections = site.connect_all(&chosen.iter().map(String::as_str).collect::<Vec<_>>())?;
+    Ok(connections.tell_all(&Request::Package { action })?)
 }
 
 fn main(args: &super::Args) -> Result<Exit, Fail> {
@@ -173,7 +172,9 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let mut failing = Vec::new();
     if options.action.maintenance == Some(Maintenance::Off) {
         for package in &packages {
-            failing.extend(failing_node(&site, &running, package)?.map(|node| (&package.name, node)));
+            if let Some(node) = failing_node(&site, &running, package)? {
+                failing.push((&package.name, node));
+            }
         }
     }
 
@@ -207,7 +208,8 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     for package in &packages {
         let change = match &options.service {
             Some(service) => {
-                reset_restarts(&site, &running, package, service, &options.nodes).map(|()| "restart counter reset")?
+                reset_restarts(&site, &running, package, service, &options.nodes)?;
+                "restart counter reset"
             }
             None => modify(&site, &running, package, &options)?,
         };
@@ -218,7 +220,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     }
 
     if options.action.enable {
-        super::outcomes::report(&TOOL, &running, (&packages, &before), START);
+        super::outcomes::report(&TOOL, &running, &packages, &before, START_TIMEOUT);
     }
     super::print("cmmodpkg: Completed successfully on all packages specified");
     Ok(Exit::Done)

@@ -129,7 +129,7 @@ fn networks(cluster: &ClusterConfig, format: Format) -> String {
     text
 }
 
-/// `fence_ipmilan ip=%-ipmi username=admin`
+/// Parses a value of `--fence`, such as `fence_ipmilan ip=%-ipmi username=admin`.
 fn fence_device(text: &str) -> Result<FenceDevice, String> {
     let mut words = text.split_whitespace();
     let plain = |word: &&str| word.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-".contains(&b));
@@ -158,8 +158,8 @@ fn fence_device_of(device: &FenceDevice, node: &str) -> FenceDevice {
     device
 }
 
-/// The cluster that this node is in, when the command line means it: by name, or with its nodes.
-fn known(paths: &Paths, name: Option<&str>, names: &[String]) -> Result<Option<ClusterConfig>, Fail> {
+/// The cluster that this node is in, if the command line refers to it: by its name, by one of its nodes, or by naming nothing.
+fn existing_cluster(paths: &Paths, name: Option<&str>, names: &[String]) -> Result<Option<ClusterConfig>, Fail> {
     let Some(applied) =
         Applied::read(&paths.at("/etc/cmcluster/cmclconfig")).map_err(|error| Fail::new(Exit::Failed, error))?
     else {
@@ -167,11 +167,64 @@ fn known(paths: &Paths, name: Option<&str>, names: &[String]) -> Result<Option<C
     };
     let read = Configuration::read(&applied).map_err(|problems| super::fail(ControlError::Configuration(problems)))?;
     let cluster = read.cluster;
-    let meant = match name {
+    let is_meant = match name {
         Some(name) => *name == *cluster.name,
         None => names.is_empty() || names.iter().any(|name| cluster.node(name).is_some()),
     };
-    Ok(meant.then_some(cluster))
+    Ok(is_meant.then_some(cluster))
+}
+
+/// Asks each node for its networks. Reports every node that cannot be used before it fails.
+fn query_nodes(nodes: &ClusterNodes, names: &[String], known: Option<&ClusterConfig>) -> Result<Vec<NodeInfo>, Fail> {
+    let mut infos = Vec::new();
+    let mut has_failed = false;
+    for (info, name) in probe::probe(nodes).into_iter().zip(names) {
+        match info {
+            Ok(info) if info.missing.is_empty() => infos.push(info),
+            Ok(info) => {
+                let what = format!("node {name} lacks packages: {}", info.missing.join(" "));
+                stderr_line(&format!("{}: {what}", TOOL.name));
+                has_failed = true;
+            }
+            // The applied configuration has all that the file needs about this node.
+            Err(error) if error.is_out_of_reach() && known.is_some_and(|cluster| cluster.node(name).is_some()) => {
+                super::warner(&TOOL)(&error.to_string());
+                infos.push(NodeInfo {
+                    hostname: name.clone(),
+                    ..NodeInfo::default()
+                });
+            }
+            Err(error) => {
+                super::fail(error.into()).report(TOOL.name);
+                has_failed = true;
+            }
+        }
+    }
+
+    if has_failed {
+        return Err(Fail::silent(Exit::Failed));
+    }
+    Ok(infos)
+}
+
+/// Warns of what the user must add to the file: a fence agent for each new node of a fenced cluster, and heartbeat addresses.
+fn warn_of_gaps(cluster: &ClusterConfig, known: Option<&ClusterConfig>) {
+    if let Some(known) = known
+        && unfenced_nodes(known).is_empty()
+    {
+        for node in unfenced_nodes(cluster) {
+            if known.node(node).is_none() {
+                super::warner(&TOOL)(&format!("node {node} has no FENCE_AGENT yet: add it to the file"));
+            }
+        }
+    }
+
+    for node in cluster.nodes.iter().filter(|node| node.heartbeats().next().is_none()) {
+        super::warner(&TOOL)(&format!(
+            "node {} has no address for the heartbeat: add one to the file",
+            node.name
+        ));
+    }
 }
 
 fn main(args: &super::Args) -> Result<Exit, Fail> {
@@ -187,7 +240,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     super::require_engine(&paths)?;
     let here = this_node();
     let mut names = options.nodes;
-    let known = known(&paths, options.name.as_deref(), &names)?;
+    let known = existing_cluster(&paths, options.name.as_deref(), &names)?;
     match &known {
         // Only new nodes are named: they are added to the existing ones.
         Some(cluster) if !names.iter().any(|name| cluster.node(name).is_some()) => {
@@ -212,9 +265,9 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     }
 
     // A quorum server tells its clusters apart by their names, which may have 39 characters.
-    let default = match names.first().filter(|_| !options.server.is_empty()) {
-        Some(first) => format!("{first:.31}_cluster"),
-        None => "cluster1".to_string(),
+    let default = match names.first() {
+        Some(first) if !options.server.is_empty() => format!("{first:.31}_cluster"),
+        _ => "cluster1".to_string(),
     };
     let name = options.name.as_deref().unwrap_or(&default);
     let nodes = ClusterNodes {
@@ -223,34 +276,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     };
 
     super::progress_printer(&TOOL, options.verbose)("Querying the networks of the nodes.");
-    let mut infos = Vec::new();
-    let mut failed = None;
-    for (info, name) in probe::probe(&nodes).into_iter().zip(&names) {
-        match info {
-            Ok(info) if info.missing.is_empty() => infos.push(info),
-            Ok(info) => {
-                let what = format!("node {name} lacks packages: {}", info.missing.join(" "));
-                stderr_line(&format!("{}: {what}", TOOL.name));
-                failed = Some(Fail::silent(Exit::Failed));
-            }
-            // The applied configuration has all that the file needs about this node.
-            Err(error) if error.is_out_of_reach() && addresses(name).is_some() => {
-                super::warner(&TOOL)(&error.to_string());
-                infos.push(NodeInfo {
-                    hostname: name.clone(),
-                    ..NodeInfo::default()
-                });
-            }
-            Err(error) => {
-                super::fail(error.into()).report(TOOL.name);
-                failed = Some(Fail::silent(Exit::Failed));
-            }
-        }
-    }
-
-    if let Some(fail) = failed {
-        return Err(fail);
-    }
+    let mut infos = query_nodes(&nodes, &names, known.as_ref())?;
 
     let family = options.family.flatten();
     let unfiltered = infos.clone();
@@ -268,10 +294,10 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if family == Some(Family::Ipv6) {
         cluster.address_family = AddressFamily::Ipv6;
     }
+
     if let Some(host) = options.server.first() {
         cluster.quorum_server = Some(QuorumServer::new(host.clone()));
     }
-
     if let Some(address) = options.server.get(1) {
         super::warner(&TOOL)("Corosync uses only the first address of the quorum server");
         let keyword = "QS_ADDR";
@@ -279,40 +305,27 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         cluster.inert.retain(|inert| inert.keyword != keyword);
         cluster.inert.push(Inert { keyword, value });
     }
+
+    let common_lun = if luns.is_empty() { options.luns.first() } else { None };
     for node in &mut cluster.nodes {
-        let own = luns.iter().find(|(name, _)| *name == *node.name).map(|(_, lun)| lun);
-        if let Some(lun) = own.or(options.luns.first().filter(|_| luns.is_empty())) {
+        let node_lun = luns.iter().find(|(name, _)| *name == *node.name).map(|(_, lun)| lun);
+        if let Some(lun) = node_lun.or(common_lun) {
             node.lock_lun = Some(lun.clone().into());
         }
-    }
-
-    let fencing = options.fence;
-    for node in cluster.nodes.iter_mut().filter(|_| !fencing.is_empty()) {
-        node.fencing = fencing
-            .iter()
-            .map(|device| fence_device_of(device, &node.name))
-            .collect();
-    }
-    if let Some(known) = known.filter(|known| unfenced_nodes(known).is_empty()) {
-        let new = unfenced_nodes(&cluster)
-            .into_iter()
-            .filter(|node| known.node(node).is_none());
-        for node in new {
-            super::warner(&TOOL)(&format!("node {node} has no FENCE_AGENT yet: add it to the file"));
+        if !options.fence.is_empty() {
+            node.fencing = options
+                .fence
+                .iter()
+                .map(|device| fence_device_of(device, &node.name))
+                .collect();
         }
     }
-
-    for node in cluster.nodes.iter().filter(|node| node.heartbeats().next().is_none()) {
-        super::warner(&TOOL)(&format!(
-            "node {} has no address for the heartbeat: add one to the file",
-            node.name
-        ));
-    }
+    warn_of_gaps(&cluster, known.as_ref());
 
     let listing = options.format.or(options.limit.map(|_| Format::Table));
-    let text = match listing.filter(|_| options.file.is_none()) {
-        Some(format) => networks(&cluster, format),
-        None => write_cluster(&cluster, true) + &discovery::suggestions(&cluster, &infos),
+    let text = match listing {
+        Some(format) if options.file.is_none() => networks(&cluster, format),
+        _ => write_cluster(&cluster, true) + &discovery::suggestions(&cluster, &infos),
     };
     match &options.file {
         Some(path) => {

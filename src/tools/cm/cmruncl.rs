@@ -52,7 +52,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let named = options.nodes;
     if options.preview.test {
         let chosen = site.nodes_or_all(&named)?;
-        let survey = Survey::of(&site.connect(&site.node_names()).0)?;
+        let survey = site.survey()?;
         permit_start(&chosen, &survey)?;
         let chosen: Vec<_> = site
             .node_names()
@@ -106,7 +106,7 @@ fn permit_start(chosen: &[&str], survey: &Survey) -> Result<(), Fail> {
     })
 }
 
-/// Decides about the `others`, which are not to be started. If one may be running, the user must confirm the start.
+/// Decides how the cluster treats the nodes that are not started (`others`). If one of them may be running, the user must confirm.
 fn exclude(site: &Site, others: &[&str], survey: &Survey, force: bool) -> Result<Absent, Fail> {
     let may_be_outdated = may_miss_a_change(survey.nodes.len(), site.cluster.nodes.len());
     let others: Vec<_> = others.iter().filter_map(|name| site.cluster.node(name)).collect();

@@ -37,7 +37,7 @@ struct Options {
 fn main(args: &super::Args) -> Result<Exit, Fail> {
     let options: Options = crate::tools::options(&TOOL, args)?;
     super::with_role(&TOOL, args)?;
-    let begun = std::time::Instant::now();
+    let start_time = std::time::Instant::now();
     let mut site = Site::open(None)?;
     let named = if options.nodes.is_empty() {
         vec![site.here.clone()]
@@ -69,8 +69,9 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let local = nodes.members.iter().find(|member| member.is_local());
     super::record(&TOOL, args, super::Effect::StartsNode, &chosen, running.or(local));
     let say = super::progress_printer(&TOOL, options.verbose);
-    for (at, name) in chosen.iter().enumerate() {
-        if at > 0 {
+    for (index, name) in chosen.iter().enumerate() {
+        // The start of the previous node has changed the cluster.
+        if index > 0 {
             survey = Survey::of(&nodes)?;
         }
 
@@ -81,8 +82,8 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             &nodes,
             &survey,
             member,
-            &chosen[at + 1..],
-            begun,
+            &chosen[index + 1..],
+            start_time,
             site.start_timeout(),
             &say,
         )?;

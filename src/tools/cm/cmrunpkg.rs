@@ -92,8 +92,7 @@ fn check_modules(running: &Packages<'_>, package: &PackageConfig, options: &Opti
             let fail = Fail::new(Exit::Failed, format!("package {name} has no module {module}"));
             return Err(fail.hint(format!("its modules are {}", modules.join(", "))));
         }
-        let mode = running.maintenance_mode(package)?;
-        mode.ok_or_else(|| ControlError::NotInMaintenance(name.to_string()))?;
+        super::require_maintenance(running, package)?;
     }
     Ok(())
 }
@@ -101,16 +100,16 @@ fn check_modules(running: &Packages<'_>, package: &PackageConfig, options: &Opti
 /// Refuses a start while another node uses a disk of the package.
 fn check_disks(site: &Site, running: &Packages<'_>, package: &PackageConfig, node: &str) -> Result<(), ControlError> {
     let state = running.engine.state()?;
-    // A node that is lost may take long to refuse a connection; a halted one may have the disk mounted.
+    // A lost node is not asked, because the connection may take long to fail. A halted node is asked: it may have the disk mounted.
     let is_up = |name: &str| state.node(name).is_none_or(|node| node.online || !node.expected_up);
     let mut check = check_start(running.config, package, node, is_up, &site.paths)?;
-    // A halted node may be switched off.
+    // A halted node may be switched off, so it causes no warning if it does not answer.
     check
         .unchecked
         .retain(|name| state.node(name).is_some_and(|node| node.online || node.pending));
-    check
-        .warnings()
-        .for_each(|warning| stderr_line(&format!("cmrunpkg: warning: {warning}")));
+    for warning in check.warnings() {
+        stderr_line(&format!("cmrunpkg: warning: {warning}"));
+    }
 
     if let Some(conflict) = check.conflict {
         return Err(ControlError::NotEligible {
@@ -122,7 +121,8 @@ fn check_disks(site: &Site, running: &Packages<'_>, package: &PackageConfig, nod
     Ok(())
 }
 
-/// Starts a package; in maintenance mode, the selected modules, even if others are up already.
+/// Starts a package on `node`. In maintenance mode, `-m` and `-e` start only some of its modules (a partial start), and a later call
+/// can start more of them while the package is up.
 fn run(
     site: &Site,
     running: &Packages<'_>,
@@ -133,7 +133,7 @@ fn run(
     check_disks(site, running, package, node)?;
     let partial = options.last_module.is_some() || !options.excluded.is_empty();
     let was_partial = match running.maintenance_mode(package)? {
-        Some((only, was_partial)) if only == node && (partial || was_partial) => was_partial,
+        Some((maintenance_node, was_partial)) if maintenance_node == node && (partial || was_partial) => was_partial,
         _ => return running.run(package, node),
     };
     let is_up = !running_on(&running.engine.state()?, &package.name).is_empty();
@@ -151,7 +151,8 @@ fn run(
     if is_up { Ok(()) } else { running.run(package, node) }
 }
 
-/// The steps of a move. `packages` are in the order of their halts.
+/// Halts the packages that run elsewhere, starts them on `node`, and enables their switching. `packages` are in the order of their
+/// halts; they start in the reverse order.
 fn relocate(cluster: &Packages<'_>, packages: &[&PackageConfig], node: &str, say: &dyn Fn(&str)) -> Vec<ControlError> {
     let halt_and_run = || {
         let state = cluster.engine.state()?;
@@ -177,17 +178,19 @@ fn relocate(cluster: &Packages<'_>, packages: &[&PackageConfig], node: &str, say
 /// Refuses a node that could not run the packages, and warns of what else it lacks.
 fn check_target(site: &Site, running: &Packages<'_>, packages: &[&PackageConfig], node: &str) -> Result<(), Fail> {
     let mut troubles = super::view::check_target(site, &running.engine, node)?;
-    troubles
-        .iter()
-        .filter(|trouble| trouble.package.is_none())
-        .for_each(|trouble| super::warner(&TOOL)(&trouble.what));
+    for trouble in troubles.iter().filter(|trouble| trouble.package.is_none()) {
+        super::warner(&TOOL)(&trouble.what);
+    }
+
     troubles.retain(|trouble| packages.iter().any(|package| trouble.is_about(node, &package.name)));
     if let Some(fatal) = troubles.iter().find(|trouble| !trouble.is_advisory) {
         return Err(Fail::new(Exit::Failed, "nothing was moved")
             .because(&fatal.what)
             .hint(&fatal.hint));
     }
-    troubles.iter().for_each(|trouble| super::warner(&TOOL)(&trouble.what));
+    for trouble in &troubles {
+        super::warner(&TOOL)(&trouble.what);
+    }
     Ok(())
 }
 
@@ -238,7 +241,7 @@ fn move_packages(
     protect_caller(&site.paths, || Ok(prediction.into_steps()))?;
     ignore_interruptions().map_err(|error| Fail::new(Exit::Failed, "cannot handle signals").because(error))?;
 
-    // An earlier connection to another node is not protected.
+    // Connect again: the ssh of the earlier connection was started before the signals were blocked.
     let member = &site.running_member()?;
     let running = site.running_packages(member);
     let before = Running::of(&running.engine).map_err(ControlError::from)?;
@@ -246,7 +249,7 @@ fn move_packages(
 
     let errors = relocate(&running, &packages, node, &super::print);
     errors.iter().for_each(super::report);
-    let failed = super::outcomes::report(&TOOL, &running, (&packages, &before), OBSERVATION);
+    let failed = super::outcomes::report(&TOOL, &running, &packages, &before, OBSERVATION);
     let state = running.engine.state().map_err(ControlError::from)?;
     let has_arrived = |package: &&PackageConfig| running_on(&state, &package.name).contains(node);
     if !errors.is_empty() || !failed.is_empty() || !packages.iter().all(has_arrived) {
@@ -281,14 +284,19 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         .try_for_each(|package| check_modules(&running, package, &options))?;
     let predict = || {
         Prediction::of(&site, &member, |_, copy| {
-            let run = |package: &&PackageConfig| match choose_nodes(&site, copy, package, &options) {
-                Ok(nodes) => errors(nodes.iter().map(|node| {
-                    check_disks(&site, &running, package, node)?;
-                    copy.run(package, node)
-                })),
-                Err(error) => vec![error],
-            };
-            packages.iter().flat_map(run).collect()
+            let mut results = Vec::new();
+            for package in &packages {
+                match choose_nodes(&site, copy, package, &options) {
+                    Ok(nodes) => {
+                        for node in &nodes {
+                            let checked = check_disks(&site, &running, package, node);
+                            results.push(checked.and_then(|()| copy.run(package, node)));
+                        }
+                    }
+                    Err(error) => results.push(Err(error)),
+                }
+            }
+            errors(results)
         })
     };
     if options.preview.test {

@@ -36,14 +36,18 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let site = Site::open(None)?;
     let nodes = site.connect_all(&site.nodes_or_all(&options.nodes)?)?;
     let mut exit = Exit::Done;
-    let section = |report: Result<String, _>| {
-        report.unwrap_or_else(|error: dsau_cluster::node::MemberError| {
-            exit = Exit::Failed;
-            super::warner(&TOOL)(&error.to_string());
-            format!("NODE {}\n  {error}\n", error.node())
-        })
-    };
-    let sections: Vec<String> = nodes.for_each(status::scan).into_iter().map(section).collect();
+    let mut sections = Vec::new();
+    for report in nodes.for_each(status::scan) {
+        match report {
+            Ok(section) => sections.push(section),
+            Err(error) => {
+                exit = Exit::Failed;
+                super::warner(&TOOL)(&error.to_string());
+                sections.push(format!("NODE {}\n  {error}\n", error.node()));
+            }
+        }
+    }
+
     let text = sections.join("\n");
     match &options.output {
         Some(path) => super::write_new(path, &text, 0o600)?,

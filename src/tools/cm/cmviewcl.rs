@@ -151,6 +151,7 @@ pub(super) fn events(site: &Site) -> Result<Vec<Event>, Fail> {
         .map_err(|error| Fail::new(Exit::Failed, "cannot read the history").because(error))
 }
 
+/// The current state of the cluster as text, in the format that the options select.
 fn state(site: &Site, options: &Options, selection: &Selection, events: &[&Event]) -> Result<String, Fail> {
     let lines = options.format == Format::Line;
     let detailed = lines || options.verbose || options.json || options.metrics;
@@ -189,7 +190,7 @@ fn state(site: &Site, options: &Options, selection: &Selection, events: &[&Event
     })
 }
 
-/// On standard error, because scripts read the table.
+/// Prints why the cluster is degraded. That goes to standard error, because scripts read the table.
 fn print_reasons(summary: &Summary, format: Format) {
     for reason in summary.reasons() {
         // With the line format, `cexec --reboot` judges the states itself, and waits while any message begins with the tool's name.

@@ -1,6 +1,8 @@
-//! Whether each standby has what the owner of a package has. The nodes first say what is needed, and then what they have of it.
+//! Checks that each standby of a package has what its owner has. The owner is the node that runs the package; a standby is any other
+//! node that may run it. There are two rounds: each node first says what the packages need ([`Needs`]), and then, given the needs of
+//! all nodes, what it has of them ([`Inventory`]).
 //!
-//! The command that wants to know asks over its own logins. So the answer is current, a failover has no part in it, and the digests
+//! The calling command asks the nodes over its own ssh connections. So the answer is current, a failover has no part in it, and the digests
 //! of files reach neither Pacemaker nor its logs.
 
 mod port;
@@ -31,10 +33,10 @@ use dsau_wizard::csync::equipment::{self, Need, Shortfall};
 const SETTINGS: &str = "/etc/rc.config.d/cmcluster";
 /// In seconds: how far apart the runs of one push may begin, by the clocks of their nodes.
 const SKEW: i64 = 3;
-/// In one warning.
+/// How many files one warning names.
 const MAX_NAMED: usize = 5;
 
-/// What becomes of the differences that a running push or agent has just made.
+/// Whether to warn of differences in files that a push or an agent run is still delivering.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Arriving {
     Excused,
@@ -48,7 +50,9 @@ struct Needs {
     watched: BTreeMap<String, Watched>,
     /// The mount points of packages, and `READINESS_IGNORE`.
     excluded: BTreeSet<PathBuf>,
+    /// See [`busy_since`].
     busy_since: Option<i64>,
+    /// What a node needs in order to run the master.
     master: Vec<Need>,
     /// In an answer: cfservd is known not to run on that node, which has a warning of its own.
     is_server_down: bool,
@@ -87,7 +91,8 @@ fn ignored(paths: &Paths) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Answers `null` with the needs that this node knows, and those of all nodes with its inventory.
+/// Answers a question in JSON. In the first round the question is `null`, and the answer is the [`Needs`] of this node. In the second
+/// it is the merged needs of all nodes, and the answer is the [`Inventory`] of this node.
 pub(super) fn answer(paths: &Paths, question: &str) -> serde_json::Result<String> {
     let Some(needs): Option<Needs> = serde_json::from_str(question)? else {
         return serde_json::to_string(&Needs {
@@ -109,7 +114,8 @@ pub(super) fn answer(paths: &Paths, question: &str) -> serde_json::Result<String
     })
 }
 
-/// The answers by node. A version that does not know the question causes no warning.
+/// Runs one round, and returns the answers by node. A node that fails adds a warning to `troubles`, but a version
+/// that does not know the question does not.
 fn ask<T: DeserializeOwned + Send>(
     nodes: &ClusterNodes,
     is_asked: impl Fn(&str) -> bool + Sync,
@@ -118,18 +124,26 @@ fn ask<T: DeserializeOwned + Send>(
 ) -> BTreeMap<String, T> {
     let question = serde_json::to_string(&needs).unwrap_or_default();
     let request = Request::Inventory { question };
-    let answer = |member: &Member| match is_asked(&member.name).then(|| member.ask(&request)).transpose()? {
-        Some(Reply::Tool(output)) => serde_json::from_str::<Option<T>>(&output.stdout).map_err(|_| {
+    let answer = |member: &Member| {
+        if !is_asked(&member.name) {
+            return Ok(None);
+        }
+        let Reply::Tool(output) = member.ask(&request)? else {
+            return Ok(None);
+        };
+        serde_json::from_str::<Option<T>>(&output.stdout).map_err(|_| {
             let why = output.stderr.lines().next().unwrap_or("its answer cannot be read");
             MemberError::refused(&member.name, why.into())
-        }),
-        _ => Ok(None),
+        })
     };
 
     let mut answers = BTreeMap::new();
     for (Member { name, .. }, answer) in nodes.members.iter().zip(nodes.for_each(answer)) {
         match answer {
-            Ok(answer) => answers.extend(answer.map(|answer| (name.clone(), answer))),
+            Ok(Some(answer)) => {
+                answers.insert(name.clone(), answer);
+            }
+            Ok(None) => {}
             Err(error) if error.is_unknown_request() => {}
             Err(error) => {
                 let what = format!("cannot compare the files of the nodes: {error}");
@@ -140,6 +154,7 @@ fn ask<T: DeserializeOwned + Send>(
     answers
 }
 
+/// Runs both rounds, and returns a warning for each thing that a node lacks.
 pub(super) fn troubles(site: &Site, nodes: &ClusterNodes, state: &EngineState, arriving: Arriving) -> Vec<Trouble> {
     let has_needs = |package: &&PackageConfig| {
         let has_unit = package
@@ -150,19 +165,20 @@ pub(super) fn troubles(site: &Site, nodes: &ClusterNodes, state: &EngineState, a
     };
     let packages: Vec<_> = site.packages.iter().filter(has_needs).collect();
     let mut troubles = Vec::new();
+
+    // First round: merge the needs of all nodes.
     let mut needs = Needs::default();
     let mut answered = BTreeSet::new();
     let is_asked = |node: &str| !packages.is_empty() && state.node(node).is_some_and(|node| node.online);
     let mut serving = BTreeSet::new();
-
-    for (node, own) in ask::<Needs>(nodes, is_asked, None, &mut troubles) {
-        for (package, watched) in own.watched {
+    for (node, answer) in ask::<Needs>(nodes, is_asked, None, &mut troubles) {
+        for (package, watched) in answer.watched {
             needs.watched.entry(package).or_default().merge(watched);
         }
-        needs.excluded.extend(own.excluded);
-        needs.busy_since = needs.busy_since.into_iter().chain(own.busy_since).min();
-        needs.master.extend(own.master);
-        if !own.is_server_down {
+        needs.excluded.extend(answer.excluded);
+        needs.busy_since = needs.busy_since.into_iter().chain(answer.busy_since).min();
+        needs.master.extend(answer.master);
+        if !answer.is_server_down {
             serving.insert(node.clone());
         }
         answered.insert(node);
@@ -175,21 +191,21 @@ pub(super) fn troubles(site: &Site, nodes: &ClusterNodes, state: &EngineState, a
         return troubles;
     }
 
+    // Second round: ask what each node has.
     let inventories = ask::<Inventory>(nodes, |node| answered.contains(node), Some(&needs), &mut troubles);
     let probes = inventories
         .iter()
-        .map(|(node, own)| (node.as_str(), &own.unreachable))
+        .map(|(node, inventory)| (node.as_str(), &inventory.unreachable))
         .collect();
     troubles.extend(port::troubles(CSYNC, &needs.ports, &probes));
 
     // A push may begin or end while the files are read, so both answers count.
-    let since = inventories
-        .values()
-        .filter_map(|own| own.busy_since)
-        .chain(needs.busy_since)
-        .min()
-        .filter(|_| arriving == Arriving::Excused)
-        .map(|start| start - SKEW);
+    let starts = inventories.values().filter_map(|inventory| inventory.busy_since);
+    let since = match arriving {
+        Arriving::Excused => starts.chain(needs.busy_since).min().map(|start| start - SKEW),
+        Arriving::Reported => None,
+    };
+
     for package in packages {
         let name = package.name.as_str();
         let Some(owner) = running_on(state, name).pop() else {
@@ -198,10 +214,11 @@ pub(super) fn troubles(site: &Site, nodes: &ClusterNodes, state: &EngineState, a
 
         let files = |node: &str| inventories.get(node)?.files.get(name);
         for node in package.nodes_in(&site.cluster) {
-            if let Some((own, theirs)) = files(node).zip(files(&owner))
-                && *node != *owner
+            if *node != *owner
+                && let Some(standby_files) = files(node)
+                && let Some(owner_files) = files(&owner)
             {
-                for trouble in stale_files(name, (node, own), (&owner, theirs), since) {
+                for trouble in stale_files(name, (node, standby_files), (&owner, owner_files), since) {
                     troubles.push(Trouble {
                         is_advisory: true,
                         ..trouble
@@ -209,23 +226,23 @@ pub(super) fn troubles(site: &Site, nodes: &ClusterNodes, state: &EngineState, a
                 }
             }
 
-            troubles.extend(
-                inventories
-                    .get(node)
-                    .filter(|_| name == CSYNC)
-                    .into_iter()
-                    .flat_map(|own| &own.master)
-                    .map(|shortfall| Trouble {
+            if name == CSYNC
+                && let Some(inventory) = inventories.get(node)
+            {
+                for shortfall in &inventory.master {
+                    troubles.push(Trouble {
                         is_advisory: !shortfall.is_fatal,
                         ..Trouble::not_ready(node, name, &shortfall.what, &shortfall.hint)
-                    }),
-            );
+                    });
+                }
+            }
         }
     }
     troubles
 }
 
-/// One warning for each cause.
+/// Compares the files of a standby with those of the owner, and returns one warning for each cause of differences. `standby` and `owner`
+/// are each the name of the node and its files.
 fn stale_files(
     package: &str,
     standby: (&str, &Listing),
@@ -233,10 +250,12 @@ fn stale_files(
     busy_since: Option<i64>,
 ) -> Vec<Trouble> {
     let ignore = format!("READINESS_IGNORE in {SETTINGS}");
-    let Some(differences) = standby.1.differences(owner.1, busy_since) else {
+    let (standby_name, standby_files) = standby;
+    let (_, owner_files) = owner;
+    let Some(differences) = standby_files.differences(owner_files, busy_since) else {
         let why = "the watched files are too many or too large to be compared";
         return vec![Trouble::not_ready(
-            standby.0,
+            standby_name,
             package,
             why,
             &format!("add directories with data to {ignore}"),
@@ -244,7 +263,8 @@ fn stale_files(
     };
 
     let trouble = |((side, cause), paths): ((Side, Cause), Vec<String>)| {
-        let ((node, own), (other, theirs)) = if side == Side::Owner {
+        // `node` is the side on which the cause lies.
+        let ((node, files), (other, other_files)) = if side == Side::Owner {
             (owner, standby)
         } else {
             (standby, owner)
@@ -252,7 +272,7 @@ fn stale_files(
         let mut clauses: Vec<_> = paths
             .iter()
             .take(MAX_NAMED)
-            .map(|path| match (own.has(path), theirs.has(path)) {
+            .map(|path| match (files.has(path), other_files.has(path)) {
                 (false, _) => format!("it lacks {path}, which {other} has"),
                 (_, false) => format!("it has {path}, which {other} lacks"),
                 _ => format!("{path} differs from that on {other}"),

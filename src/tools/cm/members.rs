@@ -10,15 +10,15 @@ use dsau_cluster::node::{ClusterNodes, Member, MemberError};
 /// What the connections are for. It decides which nodes are needed: those must answer and store the newest configuration.
 #[derive(Clone, Copy)]
 pub(super) enum Purpose<'a> {
-    /// Needs none.
+    /// Halting the cluster needs no particular node.
     Halt,
-    /// Needs all that are still members.
+    /// Deleting the cluster needs all nodes that are still members.
     Delete,
-    /// Needs all.
+    /// Starting the whole cluster needs all nodes.
     StartAll,
-    /// Needs these. The others may join later.
+    /// Starting these nodes needs only them. The others may join later.
     Start(&'a [String]),
-    /// Needs these. The others may be fenced.
+    /// Starting the cluster on these nodes needs only them. The others may be fenced.
     StartOnly(&'a [String]),
 }
 
@@ -32,10 +32,12 @@ impl<'a> Purpose<'a> {
     }
 }
 
-/// The listed nodes, by what they answer.
+/// The nodes of the cluster file, sorted by their answers to a probe.
 struct Listed {
     members: ClusterNodes,
+    /// The answer of each of `members`.
     infos: Vec<NodeInfo>,
+    /// The nodes that answer, but have no configuration or that of another cluster.
     others: Vec<(Member, Standing, NodeInfo)>,
     failed: Vec<MemberError>,
 }
@@ -103,6 +105,7 @@ pub(super) fn connect(site: &mut Site, purpose: Purpose<'_>) -> Result<(ClusterN
         });
     }
 
+    // A needed node without a configuration is given that of the members.
     let mut blank = Vec::new();
     for (member, standing, info) in others {
         if matches!(purpose, Purpose::Delete) {
@@ -113,7 +116,9 @@ pub(super) fn connect(site: &mut Site, purpose: Purpose<'_>) -> Result<(ClusterN
         if standing == Standing::Foreign && (is_needed || would_be_fenced) {
             return Err(ControlError::Foreign(member.name.clone()).into());
         }
-        blank.extend(is_needed.then_some(member));
+        if is_needed {
+            blank.push(member);
+        }
     }
 
     if let Some(first) = blank.first() {

@@ -1,4 +1,4 @@
-//! Serviceguard's commands: arguments and glue around [`dsau_cluster`].
+//! The `cm*` commands of Serviceguard: their options and output. The work is done in [`dsau_cluster`]. This file has what they share.
 
 mod alerts;
 pub mod cmapplyconf;
@@ -46,7 +46,7 @@ use dsau_base::text::{FileError, format_error, read_file, read_lines};
 use dsau_cluster::applied::Applied;
 use dsau_cluster::configuration::Configuration;
 use dsau_cluster::control::probe::Standing;
-use dsau_cluster::control::{ControlError, Packages, Proposal, ProposalError};
+use dsau_cluster::control::{ControlError, Packages, Proposal, ProposalError, Survey};
 use dsau_cluster::engine::{Engine, EngineState, Runner};
 use dsau_cluster::files::unfenced_nodes;
 use dsau_cluster::local_node::this_node;
@@ -175,12 +175,17 @@ impl Site {
         }
     }
 
-    /// Connections with these nodes; one that cannot be reached, or is in another cluster by now, is in the second list.
+    /// Connects with these nodes. Also returns an error for each node that cannot be reached, or belongs to another cluster.
     pub(super) fn connect(&self, names: &[&str]) -> (ClusterNodes, Vec<MemberError>) {
         let (mut nodes, mut failed) = self.connect_any(names);
         let is_foreign = |member: &Member| {
-            Ok(!member.is_local()
-                && matches!(member.ask(&Request::Probe)?, Reply::Node(info) if Standing::of(&info, &self.paths) == Standing::Foreign))
+            if member.is_local() {
+                return Ok(false);
+            }
+            match member.ask(&Request::Probe)? {
+                Reply::Node(info) => Ok(Standing::of(&info, &self.paths) == Standing::Foreign),
+                _ => Ok(false),
+            }
         };
         let answers = nodes.for_each(is_foreign);
         for (member, answer) in std::mem::take(&mut nodes.members).into_iter().zip(answers) {
@@ -211,7 +216,16 @@ impl Site {
     /// Connections with these nodes, each of which is needed.
     pub(super) fn connect_all(&self, names: &[&str]) -> Result<ClusterNodes, ControlError> {
         let (nodes, failed) = self.connect(names);
-        failed.into_iter().next().map_or(Ok(nodes), |error| Err(error.into()))
+        match failed.into_iter().next() {
+            Some(error) => Err(error.into()),
+            None => Ok(nodes),
+        }
+    }
+
+    /// Surveys all nodes that can be reached.
+    fn survey(&self) -> Result<Survey, Fail> {
+        let (nodes, _) = self.connect(&self.node_names());
+        Ok(Survey::of(&nodes)?)
     }
 
     /// The nodes of a command line; without any, this node.
@@ -241,8 +255,9 @@ impl Site {
         self.cluster.nodes.iter().map(|node| node.name.as_str()).collect()
     }
 
-    /// A node on which the cluster runs, preferably this one, and what it says; or else the connections with all nodes. A node that is
-    /// still joining does not know the state of the others.
+    /// Finds a node on which the cluster runs, preferably this one, and returns it with its view of the cluster. If there is none, the
+    /// error holds the connections with the nodes that answer. This node does not count while it is still joining (it knows no
+    /// designated controller), because it does not know the state of the others then.
     pub(super) fn find_running(&self) -> Result<(Member, EngineState), ClusterNodes> {
         let here = Member::local(&self.here, self.paths.clone());
         if let Some(state) = Engine::new(&here).state().ok().filter(|state| state.dc.is_some()) {
@@ -265,6 +280,14 @@ impl Site {
     }
 }
 
+/// Fails unless the package is in maintenance mode.
+fn require_maintenance(running: &Packages<'_>, package: &PackageConfig) -> Result<(), ControlError> {
+    match running.maintenance_mode(package)? {
+        Some(_) => Ok(()),
+        None => Err(ControlError::NotInMaintenance(package.name.to_string())),
+    }
+}
+
 /// Reports the failure of one of several steps; the command continues with the next one.
 pub(super) fn report(error: &ControlError) {
     stderr_line(&error.to_string());
@@ -278,7 +301,7 @@ pub(super) fn fail(error: ControlError) -> Fail {
     error.into()
 }
 
-/// Why a change is refused: each error with its place, and the failure that ends the tool.
+/// Prints each reason why a change is refused, and returns the failure that ends the tool.
 pub(super) fn refused(tool: &'static Tool, error: ProposalError) -> Fail {
     let hint = error.hint();
     let fail = match error {
@@ -305,7 +328,7 @@ pub(super) fn refused(tool: &'static Tool, error: ProposalError) -> Fail {
 
 /// Warns of a cluster file without fencing at once, and not only when the first package is refused.
 pub(super) fn warn_unfenced(tool: &'static Tool, proposal: &Proposal) {
-    let configuration = &proposal.change.after.1;
+    let (_, configuration) = &proposal.change.after;
     let nodes = unfenced_nodes(&configuration.cluster);
     if !nodes.is_empty() && configuration.packages.is_empty() {
         warner(tool)(&format!(
@@ -318,7 +341,7 @@ pub(super) fn warn_unfenced(tool: &'static Tool, proposal: &Proposal) {
     }
 }
 
-/// Passes a warning on.
+/// Returns a function that prints a warning of this tool.
 pub(super) fn warner(tool: &'static Tool) -> impl Fn(&str) {
     move |text: &str| stderr_line(&format!("{}: warning: {text}", tool.name))
 }
@@ -378,10 +401,10 @@ pub(super) fn audit(tool: &'static Tool, args: &Args) {
 
 /// Tells what is being done when `-v` was given, and on a terminal: some commands take half a minute.
 pub(super) fn progress_printer(tool: &'static Tool, verbose: bool) -> impl Fn(&str) + use<> {
-    let told = verbose || std::io::stderr().is_terminal();
+    let is_shown = verbose || std::io::stderr().is_terminal();
     let name = tool.name;
     move |text: &str| {
-        if told {
+        if is_shown {
             stderr_line(&format!("{name}: {text}"));
         }
     }
@@ -425,7 +448,7 @@ pub(super) struct Files {
 }
 
 impl Files {
-    /// The cluster file; there can be one.
+    /// The cluster file of `-C`, which may be given only once.
     pub fn cluster(&self) -> Result<Option<PathBuf>, Fail> {
         match self.clusters.as_slice() {
             [] => Ok(None),

@@ -7,11 +7,13 @@ use dsau_base::diag::stderr_line;
 use dsau_cluster::control::{Outcome, Packages, Running};
 use dsau_cluster::model::PackageConfig;
 
-/// Waits up to `limit`, and prints a line for each package on standard error. Returns those that have failed.
+/// Waits up to `limit` for the outcome of each package, and prints it on standard error. Returns the packages that have failed.
+/// `before` is the state of the cluster before the command.
 pub(super) fn report<'a>(
     tool: &'static Tool,
     cluster: &Packages<'_>,
-    (packages, before): (&[&'a PackageConfig], &Running),
+    packages: &[&'a PackageConfig],
+    before: &Running,
     limit: Duration,
 ) -> Vec<&'a PackageConfig> {
     let warn = super::warner(tool);

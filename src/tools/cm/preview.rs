@@ -27,7 +27,7 @@ pub(super) struct Preview {
 /// What a command would do.
 pub(super) struct Prediction {
     steps: Vec<Step>,
-    /// What it would report; it may continue after an error.
+    /// The errors that the command would report. There can be several, because a command may continue after an error.
     errors: Vec<ControlError>,
 }
 
@@ -77,15 +77,15 @@ impl Prediction {
             .iter()
             .filter(|package| package.kind == PackageType::Failover);
         for name in failover.map(|package| package.name.as_str()) {
-            let last = self.steps.iter().rfind(|step| step.package == name);
-            if last.is_some_and(|step| step.kind != StepKind::Starting) {
+            let last_step = self.steps.iter().rfind(|step| step.package == name);
+            if last_step.is_some_and(|step| step.kind != StepKind::Starting) {
                 super::warner(tool)(&format!("package {name} would not start on another node"));
             }
         }
         Ok(self)
     }
 
-    /// The same with known warnings, and with those about the nodes that are assumed to fail.
+    /// Prints those of `troubles` that concern a predicted start, or a node that is assumed to fail (`failing`).
     pub fn warn_of(&self, tool: &'static Tool, troubles: &[Trouble], failing: &[&str]) {
         let is_relevant = |trouble: &&Trouble| match (&trouble.node, &trouble.package) {
             (Some(node), Some(package)) => self
@@ -95,22 +95,18 @@ impl Prediction {
                 .any(|step| step.node == *node && step.package == *package),
             (node, _) => node.as_deref().is_some_and(|node| failing.contains(&node)),
         };
-        troubles
-            .iter()
-            .filter(is_relevant)
-            .for_each(|trouble| super::warner(tool)(&trouble.what));
+        for trouble in troubles.iter().filter(is_relevant) {
+            super::warner(tool)(&trouble.what);
+        }
     }
 
-    /// Fails with its first error.
-    pub fn succeeds(self) -> Result<Prediction, ControlError> {
-        let Prediction { steps, errors } = self;
-        errors.into_iter().next().map_or(
-            Ok(Prediction {
-                steps,
-                errors: Vec::new(),
-            }),
-            Err,
-        )
+    /// Returns the prediction if the command would succeed, and otherwise its first error.
+    pub fn succeeds(mut self) -> Result<Prediction, ControlError> {
+        if self.errors.is_empty() {
+            Ok(self)
+        } else {
+            Err(self.errors.remove(0))
+        }
     }
 
     /// The node on which the package would start last.
@@ -126,9 +122,11 @@ impl Prediction {
         self.steps
     }
 
-    /// Prints it as the result of `-t`.
+    /// Prints the prediction as the result of `-t`.
     pub fn print(self, tool: &Tool) -> Result<Exit, Fail> {
-        self.steps.iter().for_each(|step| super::print(&step.to_string()));
+        for step in &self.steps {
+            super::print(&step.to_string());
+        }
         if !self.errors.is_empty() {
             self.errors.iter().for_each(super::report);
             return Err(Fail::new(Exit::Failed, "the command would fail"));
@@ -190,7 +188,9 @@ pub(super) fn announce(tool: &'static Tool, proposal: &Proposal, paths: &Paths) 
             super::warner(tool)(&format!("cannot predict whether packages will move: {error}"));
             Vec::new()
         });
-    describe(&steps).iter().for_each(|sentence| super::print(sentence));
+    for sentence in describe(&steps) {
+        super::print(&sentence);
+    }
     steps
 }
 
@@ -202,6 +202,7 @@ fn describe(steps: &[Step]) -> Vec<String> {
         if step.kind == StepKind::Starting {
             started.push(&step.node);
         } else if let Some(position) = started.iter().position(|node| *node == step.node && !halted.is_empty()) {
+            // The package only passes through this node on its way to another.
             started.remove(position);
         } else {
             halted.push(&step.node);

@@ -28,11 +28,11 @@ impl NetworkProbe {
         if probe != "none" {
             check_interfaces(nodes, infos, cluster)?;
         }
-        let unreachable = (probe == "full").then(|| check_reach(nodes, cluster));
-        unreachable
-            .into_iter()
-            .flatten()
-            .next()
-            .map_or(Ok(()), |error| Err(error.into()))
+        if probe == "full"
+            && let Some(error) = check_reach(nodes, cluster).into_iter().next()
+        {
+            return Err(error.into());
+        }
+        Ok(())
     }
 }

@@ -15,7 +15,8 @@ const SYSTEM_EVENT: &str = "DSAU_SYSTEM_EVENT";
 pub(super) fn is_system_event() -> bool {
     std::env::var_os(SYSTEM_EVENT).is_some_and(|event| !event.is_empty())
 }
-/// How many events of each halting node the others get: more than its halt records.
+
+/// How many of its latest events a halting node copies to the others. That is more than the halt itself produces.
 const LATEST_EVENTS: usize = 500;
 
 /// What a command does, as far as its record depends on that.
@@ -29,7 +30,7 @@ pub(super) enum Effect {
 
 /// A recorded command of this process.
 struct Recording {
-    /// Connections of its own, because those of the command end before its result is known.
+    /// The nodes that record the command. These are separate connections, because those of the command end before its result is known.
     nodes: ClusterNodes,
     /// The nodes that get a copy of the events. What a node has published ends with its halt, perhaps before anybody has read it.
     witnesses: Vec<Member>,
@@ -41,7 +42,7 @@ impl Recording {
         drop(self.nodes.ask_all(&Request::Record { command }));
     }
 
-    /// Copies the latest events to the witnesses. One that does not take them is not asked again.
+    /// Copies the latest events to the witnesses. A witness that does not take them is not asked again.
     fn share(&mut self) {
         if self.witnesses.is_empty() {
             return;
@@ -73,10 +74,17 @@ impl Recording {
     }
 }
 
-/// The nodes that are in the cluster, as the first of these sees it.
+/// The nodes that are online, as seen by one of `nodes` on which the cluster runs.
 fn online(nodes: &ClusterNodes) -> Vec<String> {
-    let members = nodes.running().into_iter().flat_map(|(_, state)| state.nodes);
-    members.filter(|node| node.online).map(|node| node.name).collect()
+    let Some((_, state)) = nodes.running() else {
+        return Vec::new();
+    };
+    state
+        .nodes
+        .into_iter()
+        .filter(|node| node.online)
+        .map(|node| node.name)
+        .collect()
 }
 
 static RECORDINGS: Mutex<Vec<Recording>> = Mutex::new(Vec::new());

@@ -19,7 +19,7 @@ use dsau_cluster::troubles::{self, Trouble};
 /// What cmviewcl(8) shows.
 pub(super) struct View {
     pub status: ClusterStatus,
-    /// What only the nodes know is missing, unless it was asked for.
+    /// The parts that only the nodes know are filled in only for a detailed view.
     pub details: Details,
     pub troubles: Vec<Trouble>,
     /// With details: the votes that would be cast after the next failure.
@@ -79,11 +79,13 @@ impl View {
         let unasked: Vec<&EngineNode> = control::unrecorded(state).filter(is_unasked).collect();
         if !unasked.is_empty() && !is_formed {
             status.mark_down_as_unknown();
-            unasked.iter().for_each(|node| status.mark_unasked(&node.name));
-            troubles.extend(unasked.iter().filter(|node| !node.unclean).map(|node| {
-                let error = ControlError::Unaccounted(node.name.clone());
-                Trouble::new(error.to_string(), error.hint().unwrap_or_default())
-            }));
+            for node in &unasked {
+                status.mark_unasked(&node.name);
+                if !node.unclean {
+                    let error = ControlError::Unaccounted(node.name.clone());
+                    troubles.push(Trouble::new(error.to_string(), error.hint().unwrap_or_default()));
+                }
+            }
         }
 
         let mut view = View {
@@ -116,13 +118,15 @@ impl View {
     /// Asks the nodes, which also brings the `published` reports up to date.
     fn add_details(&mut self, site: &Site, engine: &Engine<'_>, state: &EngineState, published: &mut Reports) {
         let (nodes, _) = site.connect(&site.node_names());
-        let mut said = reports(site, &nodes);
-        for (node, said) in &mut said {
+        let mut node_reports = reports(site, &nodes);
+        for (node, report) in &mut node_reports {
             let known = &mut published.entry(node.clone()).or_default().connections;
-            if let Some((now, known)) = said.connections.server.as_mut().zip(known.server.as_ref()) {
-                now.is_silent = known.is_silent;
+            if let Some(server) = &mut report.connections.server
+                && let Some(known_server) = &known.server
+            {
+                server.is_silent = known_server.is_silent;
             }
-            known.clone_from(&said.connections);
+            known.clone_from(&report.connections);
         }
 
         // A query of a fence device could be in the way of the fencing.
@@ -144,17 +148,19 @@ impl View {
         self.details = Details {
             quorum: self.votes.as_ref().map(status::Quorum::from),
             tolerated_failures: self.votes.as_ref().map(|votes| votes.tolerated_failures(state)),
-            ..status::details(&site.cluster, &site.packages, Some(state), &said)
+            ..status::details(&site.cluster, &site.packages, Some(state), &node_reports)
         };
 
         let unready: BTreeSet<_> = self
             .troubles
             .iter()
-            .filter_map(|it| it.node.as_deref().zip(it.package.as_deref()))
+            .filter_map(|trouble| trouble.node.as_deref().zip(trouble.package.as_deref()))
             .collect();
         for package in &site.packages {
-            let detail = self.details.packages.get_mut(&*package.name);
-            for node in detail.into_iter().flat_map(|detail| &mut detail.nodes) {
+            let Some(detail) = self.details.packages.get_mut(&*package.name) else {
+                continue;
+            };
+            for node in &mut detail.nodes {
                 node.is_ready = if unready.contains(&(node.name.as_str(), package.name.as_str())) {
                     Some(false)
                 } else {
@@ -250,8 +256,8 @@ pub(super) fn check_target(site: &Site, engine: &Engine<'_>, target: &str) -> Re
     .concat())
 }
 
-/// Has the nodes check themselves whose reports are out of date, as in the first seconds after a change. Returns a warning for each
-/// that cannot; a version without such checks gets none.
+/// Runs a readiness check on each node whose published report is out of date, as in the first seconds after a change. Returns a warning
+/// for each node on which the check fails; a version without such checks causes none.
 fn check_now(site: &Site, nodes: &ClusterNodes, state: &EngineState, published: &mut Reports) -> Vec<Trouble> {
     let unchecked: Vec<_> = site
         .readiness(state, published)
@@ -262,9 +268,11 @@ fn check_now(site: &Site, nodes: &ClusterNodes, state: &EngineState, published: 
     let is_due =
         |name: &String| unchecked.contains(name) && published.get(name).is_none_or(|report| !report.is_overdue);
     let check = |member: &Member| {
-        is_due(&member.name)
-            .then(|| member.ask(&check_request(site)))
-            .transpose()
+        if is_due(&member.name) {
+            member.ask(&check_request(site)).map(Some)
+        } else {
+            Ok(None)
+        }
     };
 
     let mut troubles = Vec::new();
@@ -280,7 +288,7 @@ fn check_now(site: &Site, nodes: &ClusterNodes, state: &EngineState, published: 
     troubles
 }
 
-/// For a cluster that runs on none of the nodes that have answered.
+/// A warning for each node that has not answered, when the cluster runs on none of those that have.
 fn silent_nodes(site: &Site, answered: &[String]) -> Vec<Trouble> {
     let silent = site
         .node_names()

@@ -12,7 +12,7 @@ use dsau_transfer::sync;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// By node.
+/// The address of each node's cfservd, by the name of the node.
 pub(super) type Targets = BTreeMap<String, SocketAddr>;
 /// By node: why it cannot be reached.
 pub(super) type Failures = BTreeMap<String, String>;
@@ -55,10 +55,13 @@ pub(super) fn probe(targets: &Targets, here: &str) -> Failures {
             })
             .collect();
 
-        attempts
-            .into_iter()
-            .filter_map(|(node, attempt)| Some((node.clone(), plain(&attempt.join().ok()?.err()?.to_string()))))
-            .collect()
+        let mut failures = Failures::new();
+        for (node, attempt) in attempts {
+            if let Ok(Err(error)) = attempt.join() {
+                failures.insert(node.clone(), plain(&error.to_string()));
+            }
+        }
+        failures
     })
 }
 

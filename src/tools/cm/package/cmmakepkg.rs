@@ -63,31 +63,13 @@ fn main(args: &cm::Args) -> Result<Exit, Fail> {
     } else if options.script {
         (files::control_script(), 0o755)
     } else {
-        let stem = file.and_then(|file| file.file_name()?.to_str()?.split('.').next());
-        let stem = stem.filter(|stem| !stem.is_empty()).unwrap_or("package1");
-        let name = options.name.as_deref().unwrap_or(stem);
+        let name = options.name.as_deref().unwrap_or(default_name(file));
         let text = if options.package {
             files::package_template(name)
         } else {
             modular(&options, name)?
         };
-        if let Some(problem) = files::read_package("", text.as_bytes())
-            .err()
-            .into_iter()
-            .flatten()
-            .next()
-        {
-            let fail = Fail::new(Exit::Failed, problem.message);
-            let is_name = text
-                .lines()
-                .nth(problem.pos.line.saturating_sub(1) as usize)
-                .is_some_and(|line| line.ends_with(name));
-            return Err(if is_name {
-                fail.hint("name the package with -n")
-            } else {
-                fail
-            });
-        }
+        check_template(&text, name)?;
 
         // What comes from another file may include passwords.
         let is_copied = options.input.is_some() || options.upgrade.is_some() || options.toolkit.is_some();
@@ -100,6 +82,30 @@ fn main(args: &cm::Args) -> Result<Exit, Fail> {
         }
     }
     Ok(Exit::Done)
+}
+
+/// The name of the file up to its first dot, or else `package1`.
+fn default_name(file: Option<&Path>) -> &str {
+    let file_name = file.and_then(Path::file_name).and_then(|name| name.to_str());
+    match file_name.and_then(|name| name.split('.').next()) {
+        Some("") | None => "package1",
+        Some(stem) => stem,
+    }
+}
+
+/// Reads the generated text back, and fails with its first problem, such as an invalid package `name`.
+fn check_template(text: &str, name: &str) -> Result<(), Fail> {
+    let problems = files::read_package("", text.as_bytes()).err().unwrap_or_default();
+    let Some(problem) = problems.into_iter().next() else {
+        return Ok(());
+    };
+
+    let fail = Fail::new(Exit::Failed, problem.message);
+    let line_index = problem.pos.line.saturating_sub(1) as usize;
+    if text.lines().nth(line_index).is_some_and(|line| line.ends_with(name)) {
+        return Err(fail.hint("name the package with -n"));
+    }
+    Err(fail)
 }
 
 fn refused(error: TemplateError) -> Fail {
@@ -142,6 +148,7 @@ fn read_modular(path: &Path) -> Result<PackageConfig, Fail> {
     Ok(config)
 }
 
+/// The text of a modular package file.
 fn modular(options: &Options, name: &str) -> Result<String, Fail> {
     let earlier = options.input.as_deref().or(options.upgrade.as_deref());
     let mut config = earlier.map_or_else(|| Ok(files::new_modular(name)), read_modular)?;

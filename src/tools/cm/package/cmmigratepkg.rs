@@ -80,6 +80,8 @@ fn main(args: &cm::Args) -> Result<Exit, Fail> {
     if let (Some(path), Some(script)) = (&external, &migrated.script) {
         cm::write_new(path, script, 0o700).inspect_err(|_| drop(std::fs::remove_file(&options.output)))?;
     }
-    migrated.warnings.iter().for_each(|warning| cm::warner(&TOOL)(warning));
+    for warning in &migrated.warnings {
+        cm::warner(&TOOL)(warning);
+    }
     Ok(Exit::Done)
 }

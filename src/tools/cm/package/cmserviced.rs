@@ -26,13 +26,15 @@ pub static TOOL: Tool = Tool {
     main,
 };
 
-/// What the agent `ocf:dsau:quorum` does on each node.
+/// The action that maintains the quorum votes. The agent `ocf:dsau:quorum` runs it on each node.
 const VOTES: &str = "votes";
 
-/// What is done before dsau is removed.
+/// The action that removes the drop-ins of systemd units, before dsau is removed.
 const UNGUARD: &str = "unguard";
+/// The action whose exit status says whether another package uses the same mount point.
 const SHARES_MOUNT: &str = "shares-mount";
 const RELEASE_LOGS: &str = "release-logs";
+/// The action that tells another node which files of the packages this node has.
 const INVENTORY: &str = "inventory";
 const ACTIONS: [&str; 22] = [
     "start",
@@ -71,7 +73,7 @@ struct Options {
 
 /// OCF_ERR_UNIMPLEMENTED
 const UNIMPLEMENTED: u8 = 3;
-/// As a shell has it.
+/// The exit status of a shell for a command that cannot be executed.
 const CANNOT_RUN: u8 = 126;
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
@@ -147,17 +149,22 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         };
     }
 
-    let parameters = match Parameters::from_env(&paths) {
+    package_action(action, &paths)
+}
+
+/// Runs an action on the package whose parameters Pacemaker has put in the environment.
+fn package_action(action: &str, paths: &Paths) -> Result<Exit, Fail> {
+    let parameters = match Parameters::from_env(paths) {
         Ok(parameters) => parameters,
         Err(error) => {
             // Pacemaker always sets the parameters, so the command was typed by hand, perhaps where Pacemaker is not installed.
-            crate::tools::cm::require_engine(&paths)?;
+            crate::tools::cm::require_engine(paths)?;
             return Ok(refused(Status::Configured, &error.to_string()));
         }
     };
-    // The others need no log, and are also called where the package never runs.
+    // Only these actions write to the log of the package. The others are also called where the package never runs.
     let parameters = if ["start", "stop", supervisor::GUARD, supervisor::SUPERVISOR].contains(&action) {
-        let (parameters, why) = parameters.with_usable_log(&paths);
+        let (parameters, why) = parameters.with_usable_log(paths);
         if let Some(why) = why {
             stderr_line(&format!("{}: warning: {why}", TOOL.name));
         }
@@ -168,22 +175,20 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
 
     let fail = |error| Fail::new(Exit::Failed, "cannot supervise the services").because(error);
     if action == supervisor::GUARD {
-        return supervisor::guard(&parameters, &paths)
-            .map(|()| Exit::Done)
-            .map_err(fail);
+        return supervisor::guard(&parameters, paths).map(|()| Exit::Done).map_err(fail);
     }
     if action == supervisor::SUPERVISOR {
-        return supervisor::supervise(&parameters, &paths, record_restart)
+        return supervisor::supervise(&parameters, paths, record_restart)
             .map(|()| Exit::Done)
             .map_err(fail);
     }
 
     // Pacemaker omits an interval of 0.
     let probe = std::env::var_os("OCF_RESKEY_CRM_meta_interval").is_none_or(|interval| interval == "0");
-    let agent = Agent::new(parameters.clone(), &paths);
+    let agent = Agent::new(parameters.clone(), paths);
     let cluster = Checks {
         parameters: &parameters,
-        paths: &paths,
+        paths,
         state: Default::default(),
     };
     let result = dsau_cluster::action::run(action, &cluster, || match action {
@@ -213,7 +218,7 @@ fn watched_service(action: &str, name: &str, paths: &Paths) -> Result<Exit, Fail
         .map_err(|error| Fail::new(Exit::Failed, error))
 }
 
-/// Pacemaker keeps the text after this word and shows it in crm_mon.
+/// Ends an action with an OCF status. Pacemaker keeps the text after `ocf-exit-reason:`, and shows it in crm_mon.
 fn refused(status: Status, why: &str) -> Exit {
     if !why.is_empty() {
         stderr_line(&format!("ocf-exit-reason:{why}"));

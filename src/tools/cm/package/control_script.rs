@@ -10,7 +10,7 @@ pub(super) fn explain(fail: Fail) -> Fail {
         .unwrap_or(fail)
 }
 
-/// The package whose control script has called us: the agent sets both variables, older scripts know the second one.
+/// The package whose control script has called us: the resource agent sets both variables; older scripts know only `PACKAGE`.
 pub(super) fn package() -> Result<String, Fail> {
     let set = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
     set("SG_PACKAGE").or_else(|| set("PACKAGE")).ok_or_else(|| {

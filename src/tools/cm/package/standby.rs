@@ -1,5 +1,5 @@
-//! Carries the question of a standby's cfagent(8) to the node that runs the package. It also answers for the inventory of this node.
-//! Question and answer are JSON.
+//! Actions of `cmserviced` that pass questions between nodes, as JSON on standard input and output. The cfagent(8) of a standby (a node
+//! that may run a package, but does not) asks the owner (the node that runs it) for its verdict on a change.
 
 use std::io::Read;
 
@@ -27,6 +27,7 @@ fn print(verdict: &Verdict) -> Result<Exit, Fail> {
     Ok(Exit::Done)
 }
 
+/// Passes the question to the node that runs the package, and prints its verdict. If no other node runs it, the change is accepted.
 pub(super) fn ask_owner(package: &str) -> Result<Exit, Fail> {
     let question = read_question()?;
     let site = Site::open(None)?;
@@ -52,12 +53,14 @@ pub(super) fn ask_owner(package: &str) -> Result<Exit, Fail> {
     })
 }
 
+/// On the owner: answers the question of a standby.
 pub(super) fn answer(paths: &Paths) -> Result<Exit, Fail> {
     let question = serde_json::from_str(&read_question()?)
         .map_err(|error| Fail::new(Exit::Failed, "cannot read the question").because(error))?;
     print(&answer_standby(paths, &this_node(), &question))
 }
 
+/// Answers a question about the files of this node; see `cm::inventory`.
 pub(super) fn inventory(paths: &Paths) -> Result<Exit, Fail> {
     let answer = crate::tools::cm::inventory::answer(paths, &read_question()?);
     crate::tools::cm::print(
