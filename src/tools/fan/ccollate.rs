@@ -68,7 +68,7 @@ struct Options {
     files: Vec<PathBuf>,
 }
 
-/// The input, sorted by host.
+/// The input, sorted by host. A host is known by its number, which indexes `names`, `next_host` and `transcripts`.
 #[derive(Default)]
 struct Collation {
     numbers: HashMap<BString, usize>,
@@ -93,12 +93,28 @@ const MAX_FILE_NAME: usize = 255;
 /// The longest start of a line that is kept until its end is read. The host must be in it.
 const MAX_START: usize = 64 * 1024;
 
+/// The size of the buffer for input, in bytes.
+const READ_BUFFER: usize = 128 * 1024;
+
+/// What happens to the remainder of a line that is longer than [`MAX_START`].
+#[derive(Clone, Copy)]
+enum LongLine {
+    /// It is stored for this host as it arrives.
+    OfHost(usize),
+    /// It is dropped, because the line has no host.
+    Stray,
+}
+
+/// The state of `--regroup`: where groups are looked up, and how their source is shown.
+type Regroup = Option<(SystemSources, SourceNames)>;
+
 impl Collation {
+    /// Adds all lines of an input.
     fn read(&mut self, from: &mut dyn BufRead) -> io::Result<()> {
+        // The start of a line whose end has not been read yet.
         let mut rest = Vec::new();
         let mut last = None;
-        // Set within a line longer than `MAX_START`: its text is stored as it arrives, or dropped if it has no host.
-        let mut long: Option<Option<usize>> = None;
+        let mut long_line = None;
         loop {
             let buffer = match from.fill_buf() {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
@@ -106,56 +122,61 @@ impl Collation {
             };
             if buffer.is_empty() {
                 if !rest.is_empty() {
-                    self.take(&rest, &mut last);
+                    self.add_line(&rest, &mut last);
                 }
-                if let Some(Some(host)) = long {
+                if let Some(LongLine::OfHost(host)) = long_line {
                     self.transcripts.line(host, Stream::Out, b"");
                 }
                 return Ok(());
             }
 
+            // Continue a long line of the previous buffer.
             let mut begin = 0;
-            if let Some(host) = long {
+            if let Some(line) = long_line {
                 let end = buffer.find_byte(b'\n');
                 let text = &buffer[..end.unwrap_or(buffer.len())];
-                if let Some(host) = host {
+                if let LongLine::OfHost(host) = line {
                     match end {
                         Some(_) => self.transcripts.line(host, Stream::Out, text),
                         None => self.transcripts.part(host, Stream::Out, text),
                     }
                 }
                 begin = end.map_or(buffer.len(), |end| end + 1);
-                long = long.filter(|_| end.is_none());
+                if end.is_some() {
+                    long_line = None;
+                }
             }
 
             while let Some(size) = buffer[begin..].find_byte(b'\n') {
                 let line = &buffer[begin..begin + size];
                 begin += size + 1;
                 if rest.is_empty() {
-                    self.take(line, &mut last);
+                    self.add_line(line, &mut last);
                 } else {
                     rest.extend_from_slice(line);
-                    self.take(&rest, &mut last);
+                    self.add_line(&rest, &mut last);
                     rest.clear();
                 }
             }
 
             rest.extend_from_slice(&buffer[begin..]);
-            let all = buffer.len();
-            from.consume(all);
+            let size = buffer.len();
+            from.consume(size);
             if rest.len() > MAX_START {
-                let found = self.find_host(&rest, &mut last);
-                if let Some((host, text)) = found {
-                    self.transcripts.part(host, Stream::Out, text);
-                }
-                long = Some(found.map(|(host, _)| host));
+                long_line = match self.find_host(&rest, &mut last) {
+                    Some((host, text)) => {
+                        self.transcripts.part(host, Stream::Out, text);
+                        Some(LongLine::OfHost(host))
+                    }
+                    None => Some(LongLine::Stray),
+                };
                 rest.clear();
             }
         }
     }
 
     /// Adds one line; `last` is the host of the line before.
-    fn take(&mut self, line: &[u8], last: &mut Option<usize>) {
+    fn add_line(&mut self, line: &[u8], last: &mut Option<usize>) {
         if let Some((host, text)) = self.find_host(line, last) {
             match self.members.get(&host) {
                 None => self.transcripts.line(host, Stream::Out, text),
@@ -173,10 +194,13 @@ impl Collation {
         // A file saved on Windows may begin with a byte-order mark, and so may each of several that were concatenated.
         let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
         let Some((host, text)) = self.split_host(line) else {
-            self.stray += usize::from(!line.is_empty());
+            if !line.is_empty() {
+                self.stray += 1;
+            }
             return None;
         };
 
+        // Before the hash table, try the host of the previous line and the host that followed it last time.
         let mut likely = last.iter().copied().chain(last.map(|last| self.next_host[last]));
         let number = match likely.find(|&number| self.names[number] == host) {
             Some(number) => number,
@@ -189,9 +213,12 @@ impl Collation {
                 }
             },
         };
-        if let Some(last) = last.replace(number).filter(|&last| last != number) {
-            self.next_host[last] = number;
+        if let Some(previous) = *last
+            && previous != number
+        {
+            self.next_host[previous] = number;
         }
+        *last = Some(number);
         Some((number, text))
     }
 
@@ -207,7 +234,10 @@ impl Collation {
     fn add_members(&mut self, number: usize) {
         let name = self.names[number].to_str_lossy().into_owned();
         let may_be_several = !self.plain_names && name.contains(['[', ',', '@', '!', '&', '^', '*', '?']);
-        let Some(sources) = self.node_sets.as_mut().filter(|_| may_be_several) else {
+        if !may_be_several {
+            return;
+        }
+        let Some(sources) = &mut self.node_sets else {
             return;
         };
         let Ok(set) = hosts::expand_nodeset(&name, sources) else {
@@ -227,6 +257,7 @@ impl Collation {
         }
     }
 
+    /// Splits a line into its host and its text. One blank after the separator is dropped, unless the separator ends with a blank.
     fn split_host<'a>(&self, line: &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
         let Some(separator) = &self.separator else {
             return split_prefix(line);
@@ -242,10 +273,14 @@ impl Collation {
         let at = line.find(separator)?;
         let host = line[..at].trim_ascii_end();
         let text = &line[at + separator.len()..];
-        let fits = self.node_sets.is_some() || !host.iter().any(u8::is_ascii_whitespace);
-        let host = Some(host).filter(|host| !host.is_empty() && fits)?;
-        let blank = text.strip_prefix(b" ").filter(|_| !separator.ends_with(b" "));
-        Some((host, blank.unwrap_or(text)))
+        // Only a node set may contain blanks.
+        if host.is_empty() || (self.node_sets.is_none() && host.iter().any(u8::is_ascii_whitespace)) {
+            return None;
+        }
+        if separator.ends_with(b" ") {
+            return Some((host, text));
+        }
+        Some((host, text.strip_prefix(b" ").unwrap_or(text)))
     }
 
     /// The hosts by their output.
@@ -259,27 +294,25 @@ impl Collation {
     }
 
     /// The folded host list, with groups if `--regroup` is given.
-    fn fold(&self, group: &[usize], regroup: &mut Option<(SystemSources, bool)>) -> String {
+    fn fold(&self, group: &[usize], regroup: &mut Regroup) -> String {
         let parsed: Result<Vec<Host>, _> = group
             .iter()
             .map(|&number| Host::parse(&self.names[number].to_str_lossy()))
             .collect();
-        match parsed {
-            Ok(list) => {
-                let set = list.iter().cloned().collect();
-                regroup
-                    .as_mut()
-                    .and_then(|(system, base)| groups::regrouped(system, SourceNames::unless(*base), set).ok())
-                    .unwrap_or_else(|| match self.node_sets {
-                        Some(_) => hosts::fold_parts(&list, &FoldStyle::node_set()).join(","),
-                        None => hosts::fold(&list),
-                    })
-            }
-            // Not host names: they stay as they are.
-            Err(_) => {
-                let names: Vec<_> = group.iter().map(|&number| self.names[number].to_str_lossy()).collect();
-                names.join(",")
-            }
+        let Ok(list) = parsed else {
+            // Names that are not host names stay as they are.
+            let names: Vec<_> = group.iter().map(|&number| self.names[number].to_str_lossy()).collect();
+            return names.join(",");
+        };
+
+        if let Some((system, shown)) = regroup
+            && let Ok(text) = groups::regrouped(system, *shown, list.iter().cloned().collect())
+        {
+            return text;
+        }
+        match self.node_sets {
+            Some(_) => hosts::fold_parts(&list, &FoldStyle::node_set()).join(","),
+            None => hosts::fold(&list),
         }
     }
 }
@@ -307,9 +340,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
 
 /// Runs `ccollate` as itself, or as another tool whose options have been translated.
 pub fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fail> {
-    let given: Options = crate::tools::options(&TOOL, args)?;
+    let options: Options = crate::tools::options(&TOOL, args)?;
     let mut collation = Collation {
-        separator: given.separator.as_deref().map(BString::from),
+        separator: options.separator.as_deref().map(BString::from),
         plain_names: profile.plain_names,
         node_sets: profile.node_sets.then(|| SystemSources::new(&profile.groups)),
         ..Collation::default()
@@ -319,59 +352,61 @@ pub fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fail> {
     }
 
     let mut headers = profile.headers.clone();
-    headers.color = given.color.colors();
-    if given.lines {
+    headers.color = options.color.colors();
+    if options.lines {
         headers.dashes = 0;
     }
 
-    let options = OutputOptions {
-        diff: given.diff,
+    let output_options = OutputOptions {
+        diff: options.diff,
         headers,
         by_name: profile.by_name,
         ..OutputOptions::default()
     };
-    let mut regroup = if !given.regroup {
+    let mut regroup = if !options.regroup {
         None
     } else {
         let mut system = SystemSources::new(&profile.groups);
-        if let Some(name) = &given.groupsource {
+        if let Some(name) = &options.groupsource {
             let prefer = system.groups.prefer(name);
             prefer.map_err(|e| unusable_list(Some("--groupsource"), &e))?;
         }
-        Some((system, given.groupbase))
+        Some((system, SourceNames::unless(options.groupbase)))
     };
 
-    let files = &given.files;
+    let files = &options.files;
     let fail = |what: String| move |e: io::Error| Fail::new(Exit::Failed, what).because(e);
     for file in files {
         let what = || format!("cannot read {}", file.display());
         let opened = File::open(file).map_err(fail(what()))?;
         collation
-            .read(&mut BufReader::with_capacity(1 << 17, opened))
+            .read(&mut BufReader::with_capacity(READ_BUFFER, opened))
             .map_err(fail(what()))?;
     }
 
     if files.is_empty() {
         collation
-            .read(&mut BufReader::with_capacity(1 << 17, io::stdin().lock()))
+            .read(&mut BufReader::with_capacity(READ_BUFFER, io::stdin().lock()))
             .map_err(fail("cannot read standard input".into()))?;
     }
 
     let mut out = Out::stdout();
-    let mut no_file = Vec::new();
-    let shown = match &given.dir {
-        Some(dir) => create_dir(dir, given.force)
+    let mut invalid_names = Vec::new();
+    let shown = match &options.dir {
+        Some(dir) => create_dir(dir, options.force)
             .and_then(|()| write_files(&collation, dir))
-            .map(|left_out| no_file = left_out),
-        None if given.json => print_json(&collation, &mut regroup, &mut out),
-        None if options.diff || given.coalesce => print_coalesced(&collation, &options, &mut regroup, &mut out),
-        None => print_each(&collation, &options.headers, &mut out),
+            .map(|left_out| invalid_names = left_out),
+        None if options.json => print_json(&collation, &mut regroup, &mut out),
+        None if output_options.diff || options.coalesce => {
+            print_coalesced(&collation, &output_options, &mut regroup, &mut out)
+        }
+        None => print_each(&collation, &output_options.headers, &mut out),
     };
     shown
         .and_then(|()| out.flush())
         .map_err(fail("cannot write the output".into()))?;
 
-    for name in &no_file {
+    for name in &invalid_names {
         let name = dsau_base::text::visible(name);
         stderr_line(&format!(
             "{}: '{name}' is not a valid file name: its output was skipped",
@@ -386,7 +421,7 @@ pub fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fail> {
         stderr_line(&format!("{}: {skipped}", profile.prog));
     }
 
-    if collation.stray > 0 || !no_file.is_empty() {
+    if collation.stray > 0 || !invalid_names.is_empty() {
         return Ok(match profile.status_rule {
             StatusRule::Ignore => Exit::Done,
             _ => Exit::Failed,
@@ -418,8 +453,8 @@ fn print_each(collation: &Collation, headers: &Headers, out: &mut Out) -> io::Re
 
 fn print_coalesced(
     collation: &Collation,
-    options: &OutputOptions,
-    regroup: &mut Option<(SystemSources, bool)>,
+    output_options: &OutputOptions,
+    regroup: &mut Regroup,
     out: &mut Out,
 ) -> io::Result<()> {
     let mut groups: Vec<AnswerGroup> = collation
@@ -431,13 +466,13 @@ fn print_coalesced(
             hosts,
         })
         .collect();
-    if options.by_name {
+    if output_options.by_name {
         output::sort_by_name(&mut groups);
     }
-    output::print_gathered(&collation.transcripts, &groups, &[Stream::Out], options, out)
+    output::print_gathered(&collation.transcripts, &groups, &[Stream::Out], output_options, out)
 }
 
-fn print_json(collation: &Collation, regroup: &mut Option<(SystemSources, bool)>, out: &mut Out) -> io::Result<()> {
+fn print_json(collation: &Collation, regroup: &mut Regroup, out: &mut Out) -> io::Result<()> {
     for group in collation.gathered() {
         let object = json!({
             "hosts": collation.fold(&group.jobs, regroup),
@@ -453,9 +488,9 @@ fn print_json(collation: &Collation, regroup: &mut Option<(SystemSources, bool)>
     Ok(())
 }
 
-/// Creates the directory and its parents if `wanted`.
-fn create_dir(dir: &std::path::Path, wanted: bool) -> io::Result<()> {
-    let exists = if wanted {
+/// With `force`, creates the directory and its parents. Otherwise checks that it exists.
+fn create_dir(dir: &std::path::Path, force: bool) -> io::Result<()> {
+    let exists = if force {
         std::fs::create_dir_all(dir)
     } else {
         std::fs::metadata(dir.join(".")).map(drop)
@@ -463,7 +498,7 @@ fn create_dir(dir: &std::path::Path, wanted: bool) -> io::Result<()> {
     exists.map_err(|e| io::Error::new(e.kind(), format!("{}: {e}", dir.display())))
 }
 
-/// Returns the hosts whose names cannot be file names.
+/// Writes the output of each host to a file in `dir`. Returns the hosts whose names cannot be file names.
 fn write_files<'a>(collation: &'a Collation, dir: &std::path::Path) -> io::Result<Vec<&'a BString>> {
     let mut left_out = Vec::new();
     let names = collation.names.iter().enumerate();

@@ -1,5 +1,6 @@
 //! `chosts`: expand, fold and combine host lists.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::{self, Read};
 
@@ -135,8 +136,9 @@ impl Operation {
     }
 }
 
+/// The lists and operations in the order of the command line.
 fn operands(matches: &ArgMatches) -> Vec<(Operation, String)> {
-    let mut given: Vec<(usize, Operation, String)> = Vec::new();
+    let mut by_position = BTreeMap::new();
     for (name, operation) in [
         ("list", Operation::Add),
         ("exclude", Operation::Exclude),
@@ -144,76 +146,74 @@ fn operands(matches: &ArgMatches) -> Vec<(Operation, String)> {
         ("xor", Operation::Xor),
     ] {
         let texts = matches.get_many::<String>(name).unwrap_or_default();
-        let places = matches.indices_of(name).unwrap_or_default();
-        given.extend(places.zip(texts).map(|(at, text)| (at, operation, text.clone())));
+        let positions = matches.indices_of(name).unwrap_or_default();
+        for (position, text) in positions.zip(texts) {
+            by_position.insert(position, (operation, text.clone()));
+        }
     }
-
-    given.sort_by_key(|(at, ..)| *at);
-    given
-        .into_iter()
-        .map(|(_, operation, text)| (operation, text))
-        .collect()
+    by_position.into_values().collect()
 }
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let matches = crate::tools::parse(&TOOL, args)?;
-    let mut given = Options::from_arg_matches(&matches).map_err(Fail::usage)?;
-    given.operands = operands(&matches);
+    let mut options = Options::from_arg_matches(&matches).map_err(Fail::usage)?;
+    options.operands = operands(&matches);
     let mut source = SystemSources::default();
-    if let Some(name) = &given.groupsource {
+    if let Some(name) = &options.groupsource {
         source
             .groups
             .prefer(name)
             .map_err(|e| unusable_list(Some("--groupsource"), &e))?;
     }
 
-    let style = style(&given)?;
-    if given.groupsources {
+    let style = style(&options)?;
+    if options.groupsources {
         return print(source.groups.sources().map_err(|e| unusable_list(None, &e))?);
     }
 
-    let depth = given.list_groups.max(u8::from(given.list_all));
+    let depth = options.list_groups.max(u8::from(options.list_all));
     if depth > 0 {
-        let of = if !given.operands.is_empty() || given.all {
-            Some(combine(&given, &mut source)?)
+        let within = if !options.operands.is_empty() || options.all {
+            Some(combine(&options, &mut source)?)
         } else {
             None
         };
-        let every = given.list_all;
-        let shown = SourceNames::unless(given.groupbase);
+        let all_sources = options.list_all;
+        let shown = SourceNames::unless(options.groupbase);
         return print(
-            groups::list(&mut source, every, shown, depth, of.as_ref()).map_err(|e| unusable_list(None, &e))?,
+            groups::list(&mut source, all_sources, shown, depth, within.as_ref())
+                .map_err(|e| unusable_list(None, &e))?,
         );
     }
 
-    let set = combine(&given, &mut source)?;
-    let done = match source.skipped {
+    let set = combine(&options, &mut source)?;
+    let status = match source.skipped {
         0 => Exit::Done,
         _ => Exit::Failed,
     };
-    if let Some(text) = &given.contains {
-        let wanted = hosts::expand_with(&bracketed(text, &given), &mut source)
+    if let Some(text) = &options.contains {
+        let wanted = hosts::expand_with(&bracketed(text, &options), &mut source)
             .map_err(|e| unusable_list(Some("--contains"), &e))?;
         return Ok(if set.contains_all(&wanted) && !wanted.is_empty() {
-            done
+            status
         } else {
             Exit::Failed
         });
     }
 
-    if let Some(text) = summary(&given, &style, &set) {
-        return print((!text.is_empty()).then_some(text)).map(|_| done);
+    if let Some(text) = summary(&options, &style, &set) {
+        return print((!text.is_empty()).then_some(text)).map(|_| status);
     }
 
-    let list = arrange(&given, set)?;
-    if given.regroup {
-        let shown = SourceNames::unless(given.groupbase);
+    let list = arrange(&options, set)?;
+    if options.regroup {
+        let shown = SourceNames::unless(options.groupbase);
         let text = groups::regrouped(&mut source, shown, HostSet::from_iter(list))
             .map_err(|e| unusable_list(Some("-r"), &e))?;
-        return print((!text.is_empty()).then_some(text)).map(|_| done);
+        return print((!text.is_empty()).then_some(text)).map(|_| status);
     }
 
-    let parts: Vec<Vec<Host>> = match given.split {
+    let parts: Vec<Vec<Host>> = match options.split {
         Some(n) => split(&list, n as usize).into_iter().map(<[Host]>::to_vec).collect(),
         None if style.contiguous => {
             let lists = hosts::fold_parts(&list, &style);
@@ -227,7 +227,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         }
         None => vec![list],
     };
-    print(parts.iter().filter_map(|part| format_list(&given, &style, part))).map(|_| done)
+    print(parts.iter().filter_map(|part| format_list(&options, &style, part))).map(|_| status)
 }
 
 fn print(lines: impl IntoIterator<Item = String>) -> Result<Exit, Fail> {
@@ -241,20 +241,20 @@ fn print(lines: impl IntoIterator<Item = String>) -> Result<Exit, Fail> {
 
 /// Applies lists and operations in the order of the command line. If an operation stands first, the first run of lists is
 /// taken before it.
-fn combine(given: &Options, source: &mut SystemSources) -> Result<HostSet, Fail> {
-    let mut operands: Vec<(Operation, String)> = given
+fn combine(options: &Options, source: &mut SystemSources) -> Result<HostSet, Fail> {
+    let mut operands: Vec<(Operation, String)> = options
         .operands
         .iter()
-        .map(|(operation, text)| (*operation, bracketed(text, given)))
+        .map(|(operation, text)| (*operation, bracketed(text, options)))
         .collect();
     let is_list = |(operation, _): &(Operation, String)| *operation == Operation::Add;
     let mut set = HostSet::new();
-    if given.all {
+    if options.all {
         set = hosts::expand_with("@*", source).map_err(|e| unusable_list(Some("-a"), &e))?;
     } else if let Some(first) = operands.iter().position(is_list) {
         let run = operands[first..].iter().take_while(|operand| is_list(operand)).count();
         let texts: Vec<String> = operands.drain(first..first + run).map(|(_, text)| text).collect();
-        set = if given.rangeset {
+        set = if options.rangeset {
             numbers(&texts, source)?
         } else {
             first_lists(&texts.join(","), source)?
@@ -286,6 +286,7 @@ fn combine(given: &Options, source: &mut SystemSources) -> Result<HostSet, Fail>
     Ok(set)
 }
 
+/// Expands the lists that begin the command line. If they only filter, they apply to the default hosts.
 fn first_lists(text: &str, source: &mut SystemSources) -> Result<HostSet, Fail> {
     let fail = |e: ListError| unusable_list(None, &e);
     if hosts::only_filters(text).map_err(fail)? {
@@ -296,14 +297,15 @@ fn first_lists(text: &str, source: &mut SystemSources) -> Result<HostSet, Fail> 
 }
 
 /// With `-R` turns numbers into `[1-3]`, which the host-list grammar reads.
-fn bracketed(text: &str, given: &Options) -> String {
-    if !given.rangeset || text == "-" {
+fn bracketed(text: &str, options: &Options) -> String {
+    if !options.rangeset || text == "-" {
         return text.to_string();
     }
     let word = |word: &str| format!("[{word}]");
     text.split_whitespace().map(word).collect::<Vec<_>>().join(",")
 }
 
+/// Expands the lists of `-R`, which are numbers without names.
 fn numbers(texts: &[String], source: &mut SystemSources) -> Result<HostSet, Fail> {
     let mut set = HostSet::new();
     for text in texts {
@@ -324,27 +326,30 @@ fn numbers(texts: &[String], source: &mut SystemSources) -> Result<HostSet, Fail
 }
 
 /// The count, the folded list or all names, where no option needs the hosts one by one.
-fn summary(given: &Options, style: &FoldStyle, set: &HostSet) -> Option<String> {
-    let arranged = given.slice.is_some() || given.pick.is_some() || given.split.is_some();
-    if arranged || given.output_format.is_some() || given.regroup || given.rangeset || given.contiguous {
+fn summary(options: &Options, style: &FoldStyle, set: &HostSet) -> Option<String> {
+    let arranged = options.slice.is_some() || options.pick.is_some() || options.split.is_some();
+    if arranged || options.output_format.is_some() || options.regroup || options.rangeset || options.contiguous {
         return None;
     }
-    let separator = given.separator.as_deref();
-    match () {
-        () if given.count => Some(set.len().to_string()),
-        () if !given.expand && separator.is_none() => Some(set.fold_parts(style).join(",")),
-        () if given.sort => None,
-        () => Some(set.texts(false)?.join(separator.unwrap_or("\n"))),
+    let separator = options.separator.as_deref();
+    if options.count {
+        Some(set.len().to_string())
+    } else if !options.expand && separator.is_none() {
+        Some(set.fold_parts(style).join(","))
+    } else if options.sort {
+        None
+    } else {
+        Some(set.texts(false)?.join(separator.unwrap_or("\n")))
     }
 }
 
 /// Applies `--sort`, `--slice` and `--pick`.
-fn arrange(given: &Options, set: HostSet) -> Result<Vec<Host>, Fail> {
+fn arrange(options: &Options, set: HostSet) -> Result<Vec<Host>, Fail> {
     let mut list: Vec<Host> = set.into_iter().collect();
-    if given.sort {
+    if options.sort {
         list.sort_by(|a, b| hosts::natural(a.name.as_bytes(), b.name.as_bytes()));
     }
-    if let Some(places) = &given.slice {
+    if let Some(places) = &options.slice {
         list = hosts::indices(places, list.len())
             .map_err(|why| Fail::usage("--slice").because(why))?
             .into_iter()
@@ -352,15 +357,15 @@ fn arrange(given: &Options, set: HostSet) -> Result<Vec<Host>, Fail> {
             .collect();
     }
 
-    if let Some(wanted) = given.pick {
+    if let Some(wanted) = options.pick {
         list = pick(list, wanted as usize)
             .map_err(|e| Fail::new(Exit::Internal, "cannot get random numbers").because(e))?;
     }
     Ok(list)
 }
 
-fn style(given: &Options) -> Result<FoldStyle, Fail> {
-    let steps = match given.autostep.as_deref() {
+fn style(options: &Options) -> Result<FoldStyle, Fail> {
+    let steps = match options.autostep.as_deref() {
         None => None,
         Some("auto") => Some(StepThreshold::Millionths(1_000_000)),
         Some(text) => {
@@ -380,7 +385,7 @@ fn style(given: &Options) -> Result<FoldStyle, Fail> {
         }
     };
 
-    let axes = match &given.axis {
+    let axes = match &options.axis {
         None => None,
         Some(text) => Some(axes(text).ok_or_else(|| {
             Fail::usage(format!(
@@ -389,7 +394,7 @@ fn style(given: &Options) -> Result<FoldStyle, Fail> {
         })?),
     };
 
-    if let Some(format) = &given.output_format
+    if let Some(format) = &options.output_format
         && format.matches("%s").count() != 1
     {
         return Err(Fail::usage(format!(
@@ -400,7 +405,7 @@ fn style(given: &Options) -> Result<FoldStyle, Fail> {
     Ok(FoldStyle {
         steps,
         axes,
-        contiguous: given.contiguous,
+        contiguous: options.contiguous,
         largest_first: false,
     })
 }
@@ -415,9 +420,10 @@ pub fn axes(text: &str) -> Option<Vec<i32>> {
     (!places.is_empty() && !places.contains(&0)).then(|| places.into_iter().map(|place| place as i32).collect())
 }
 
-fn format_list(given: &Options, style: &FoldStyle, list: &[Host]) -> Option<String> {
-    let format = given.output_format.as_ref();
-    if given.count {
+/// The output for one list; `None` if there is nothing to print.
+fn format_list(options: &Options, style: &FoldStyle, list: &[Host]) -> Option<String> {
+    let format = options.output_format.as_ref();
+    if options.count {
         let count = list.len().to_string();
         return Some(format.map_or(count.clone(), |format| format.replacen("%s", &count, 1)));
     }
@@ -425,7 +431,7 @@ fn format_list(given: &Options, style: &FoldStyle, list: &[Host]) -> Option<Stri
         return None;
     }
 
-    let formed: Option<Vec<Host>> = format.map(|format| {
+    let formatted: Option<Vec<Host>> = format.map(|format| {
         let name = |host: &Host| Host {
             name: format.replacen("%s", &host.to_string(), 1),
             user: None,
@@ -434,27 +440,27 @@ fn format_list(given: &Options, style: &FoldStyle, list: &[Host]) -> Option<Stri
         list.iter().map(name).collect()
     });
 
-    let separator = given.separator.as_ref();
-    if given.expand || separator.is_some() {
+    let separator = options.separator.as_ref();
+    if options.expand || separator.is_some() {
         // With --split and --contiguous each list takes one line.
-        let between = if given.split.is_some() || style.contiguous {
+        let between = if options.split.is_some() || style.contiguous {
             ","
         } else {
             "\n"
         };
-        let names: Vec<String> = match &formed {
-            Some(formed) => formed.iter().map(|host| host.name.clone()).collect(),
+        let names: Vec<String> = match &formatted {
+            Some(formatted) => formatted.iter().map(|host| host.name.clone()).collect(),
             None => list.iter().map(Host::to_string).collect(),
         };
         return Some(names.join(separator.map_or(between, String::as_str)));
     }
 
-    if given.rangeset {
+    if options.rangeset {
         let folded = hosts::fold_parts(list, style).join(",");
         let numbers = folded.replace(['[', ']'], "");
         return Some(format.map_or(numbers.clone(), |format| format.replacen("%s", &numbers, 1)));
     }
-    let folded = hosts::fold_parts(formed.as_deref().unwrap_or(list), style).join(",");
+    let folded = hosts::fold_parts(formatted.as_deref().unwrap_or(list), style).join(",");
     Some(folded)
 }
 
@@ -462,11 +468,12 @@ fn format_list(given: &Options, style: &FoldStyle, list: &[Host]) -> Option<Stri
 pub fn split(list: &[Host], n: usize) -> Vec<&[Host]> {
     let n = n.min(list.len()).max(1);
     let size = list.len() / n;
-    let more = list.len() % n;
+    let larger_parts = list.len() % n;
     let mut rest = list;
     let mut parts = Vec::with_capacity(n);
     for index in 0..n {
-        let (part, after) = rest.split_at(size + usize::from(index < more));
+        let part_size = if index < larger_parts { size + 1 } else { size };
+        let (part, after) = rest.split_at(part_size);
         parts.push(part);
         rest = after;
     }

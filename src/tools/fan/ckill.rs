@@ -74,26 +74,27 @@ fn kill_style(args: &[OsString]) -> Vec<OsString> {
     let takes_value = |arg: &OsString| {
         let text = arg.to_string_lossy();
         command.get_arguments().any(|option| {
-            let is_it = match text.strip_prefix("--") {
+            let is_named = match text.strip_prefix("--") {
                 Some(long) => option.get_long() == Some(long),
                 None => text.starts_with('-') && option.get_short() == text.chars().last(),
             };
-            is_it && option.get_action().takes_values()
+            is_named && option.get_action().takes_values()
         })
     };
 
     let end = args.iter().position(|arg| arg == "--").unwrap_or(args.len());
     let mut out = Vec::with_capacity(args.len() + 1);
-    for (at, arg) in args.iter().enumerate() {
-        let name = arg.to_str().and_then(|arg| arg.strip_prefix('-'));
-        let signal = name.filter(|name| parse_signal(name).is_ok()).filter(|name| {
-            let is_first = at == 1;
-            let is_plain = !name.contains(|c: char| c.is_ascii_lowercase()) && at < end;
-            is_first || is_plain && !args.get(at.wrapping_sub(1)).is_some_and(takes_value)
-        });
-        match signal {
-            Some(signal) => out.extend([OsString::from("-s"), signal.into()]),
-            None => out.push(arg.clone()),
+    for (index, arg) in args.iter().enumerate() {
+        let is_value = || index > 0 && takes_value(&args[index - 1]);
+        let is_in_place = |name: &str| {
+            let has_lowercase = name.contains(|c: char| c.is_ascii_lowercase());
+            index == 1 || (!has_lowercase && index < end && !is_value())
+        };
+        match arg.to_str().and_then(|arg| arg.strip_prefix('-')) {
+            Some(signal) if parse_signal(signal).is_ok() && is_in_place(signal) => {
+                out.extend([OsString::from("-s"), signal.into()])
+            }
+            _ => out.push(arg.clone()),
         }
     }
     out
@@ -135,18 +136,19 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
 
     let survey = Survey::query(TOOL.name, &targets, LIST)?;
     let labels = targets.labels();
-    let mut hit: Vec<(usize, Vec<Process>)> = Vec::new();
+    // The selected processes of each host that has any, with the index of that host.
+    let mut victims: Vec<(usize, Vec<Process>)> = Vec::new();
     for (label, answer) in survey.succeeded() {
         let mut found = parse(&String::from_utf8_lossy(&answer.out));
-        found.retain(|process| process.pid > 1 && filter.selects(process) && !is_this(process));
-        if let Some(at) = labels.iter().position(|known| known == label)
+        found.retain(|process| process.pid > 1 && filter.selects(process) && !is_own_process(process));
+        if let Some(index) = labels.iter().position(|known| known == label)
             && !found.is_empty()
         {
-            hit.push((at, found));
+            victims.push((index, found));
         }
     }
 
-    let count: usize = hit.iter().map(|(_, found)| found.len()).sum();
+    let count: usize = victims.iter().map(|(_, found)| found.len()).sum();
     if count == 0 {
         stderr_line(&format!("{}: no such process on any host", TOOL.name));
         let status = survey.status();
@@ -154,10 +156,10 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     }
 
     let mut table = Table::new(COLUMNS);
-    for (at, found) in &hit {
+    for (index, found) in &victims {
         for process in found {
             table.add_row(vec![
-                labels[*at].clone(),
+                labels[*index].clone(),
                 process.user.clone(),
                 process.pid.to_string(),
                 process.command.clone(),
@@ -172,13 +174,13 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
 
     let many = |count: usize, one: &str, more: &str| format!("{count} {}", if count == 1 { one } else { more });
     let processes = many(count, "process", "processes");
-    let on = many(hit.len(), "host", "hosts");
+    let on = many(victims.len(), "host", "hosts");
     if !options.force && !confirm(&format!("{signal} to {processes} on {on}"))? {
         return Ok(Exit::Failed);
     }
 
-    let killed = Survey::query_each(TOOL.name, &targets, |at| {
-        let (_, found) = hit.iter().find(|(host, _)| *host == at)?;
+    let killed = Survey::query_each(TOOL.name, &targets, |index| {
+        let (_, found) = victims.iter().find(|(host, _)| *host == index)?;
         let name = signal.as_str().trim_start_matches("SIG").to_string();
         let mut words = vec![name];
         for process in found {
@@ -193,7 +195,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         let wanted = labels
             .iter()
             .position(|known| known == label)
-            .and_then(|at| hit.iter().find(|(host, _)| *host == at))
+            .and_then(|index| victims.iter().find(|(host, _)| *host == index))
             .map_or(0, |(_, found)| found.len());
         if done < wanted && answer.report.state.is_ok() {
             stderr_line(&format!("{}: {label}: {} had already exited", TOOL.name, wanted - done));
@@ -201,20 +203,25 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     }
 
     // A host that could not list its processes counts as failed, though nothing was sent to it.
-    let asked = survey.status();
-    let done = killed.status();
-    Ok(if done.code() >= asked.code() { done } else { asked })
+    let list_status = survey.status();
+    let kill_status = killed.status();
+    Ok(if kill_status.code() >= list_status.code() {
+        kill_status
+    } else {
+        list_status
+    })
 }
 
-/// Whether it is this ckill or an ssh of it, on this machine: their arguments name what is to be hit.
-fn is_this(process: &Process) -> bool {
-    let us = std::process::id();
+/// Whether the process is this ckill, or one of its ssh children. Their arguments contain the pattern, so they would match it.
+fn is_own_process(process: &Process) -> bool {
+    let own_pid = std::process::id();
     let command = std::fs::read(format!("/proc/{}/cmdline", process.pid)).unwrap_or_default();
     let words: Vec<&[u8]> = command
         .split(|byte| *byte == 0)
         .filter(|word| !word.is_empty())
         .collect();
-    (process.pid == us || process.parent == us) && String::from_utf8_lossy(&words.join(&b' ')) == process.command
+    (process.pid == own_pid || process.parent == own_pid)
+        && String::from_utf8_lossy(&words.join(&b' ')) == process.command
 }
 
 /// Asks for confirmation. Fails with a hint if standard input is not a terminal.

@@ -61,6 +61,7 @@ enum SortBy {
 
 struct HostUptime {
     host: String,
+    /// Seconds since the boot.
     up: f64,
     loads: [f64; 3],
     cpus: u64,
@@ -90,11 +91,11 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     }
 
     let survey = Survey::query(TOOL.name, &targets, QUERY)?;
-    let said = |(host, answer): (&str, &dsau_fanout::fan::HostOutput)| {
+    let parse = |(host, answer): (&str, &dsau_fanout::fan::HostOutput)| {
         HostUptime::parse(host, &String::from_utf8_lossy(&answer.out))
     };
-    let mut lines: Vec<HostUptime> = survey.succeeded().filter_map(said).collect();
-    lines.sort_by(|a, b| {
+    let mut uptimes: Vec<HostUptime> = survey.succeeded().filter_map(parse).collect();
+    uptimes.sort_by(|a, b| {
         let name = hosts::natural(a.host.as_bytes(), b.host.as_bytes());
         match options.sort {
             SortBy::Load => b.loads[0].total_cmp(&a.loads[0]).then(name),
@@ -104,30 +105,30 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         }
     });
     if options.reverse {
-        lines.reverse();
+        uptimes.reverse();
     }
 
     if options.json {
-        let object = |line: &HostUptime| {
+        let object = |uptime: &HostUptime| {
             json!({
-                "host": line.host,
-                "up": line.up,
-                "users": line.users,
-                "cpus": line.cpus,
-                "load": line.loads,
+                "host": uptime.host,
+                "up": uptime.up,
+                "users": uptime.users,
+                "cpus": uptime.cpus,
+                "load": uptime.loads,
             })
         };
-        print_json(&lines.iter().map(object).collect::<Vec<_>>())?;
-    } else if !lines.is_empty() {
+        print_json(&uptimes.iter().map(object).collect::<Vec<_>>())?;
+    } else if !uptimes.is_empty() {
         let mut table = Table::new(COLUMNS);
-        for line in &lines {
+        for uptime in &uptimes {
             let mut cells = vec![
-                line.host.clone(),
-                format_duration(line.up as u64),
-                line.users.to_string(),
-                line.cpus.to_string(),
+                uptime.host.clone(),
+                format_duration(uptime.up as u64),
+                uptime.users.to_string(),
+                uptime.cpus.to_string(),
             ];
-            cells.extend(line.loads.map(|load| format!("{load:.2}")));
+            cells.extend(uptime.loads.map(|load| format!("{load:.2}")));
             table.add_row(cells);
         }
         print_table(&table)?;

@@ -34,7 +34,7 @@ pub enum SourceNames {
 }
 
 impl SourceNames {
-    /// For `--groupbase`.
+    /// Shows the source where it is not the default, unless `hidden` (`--groupbase`).
     pub fn unless(hidden: bool) -> Self {
         if hidden {
             SourceNames::Hidden
@@ -44,7 +44,7 @@ impl SourceNames {
     }
 
     fn prefix(self, source: &str, default: &str) -> String {
-        if self == SourceNames::Hidden || self == SourceNames::Others && source == default {
+        if self == SourceNames::Hidden || (self == SourceNames::Others && source == default) {
             "@".to_string()
         } else {
             format!("@{source}:")
@@ -52,17 +52,17 @@ impl SourceNames {
     }
 }
 
-/// One line for each group of the default source, or with `every` of all sources that can list groups. `depth` 2 adds the
-/// hosts, 3 their number. `of` restricts groups and hosts to those of this set.
+/// One line for each group of the default source, or with `all_sources`, of every source that can list its groups. `depth` is the number
+/// of `-l` options: 1 prints the names, 2 adds the hosts, and 3 their number. `within` restricts groups and hosts to those of this set.
 pub fn list(
     system: &mut SystemSources,
-    every: bool,
+    all_sources: bool,
     shown: SourceNames,
     depth: u8,
-    of: Option<&HostSet>,
+    within: Option<&HostSet>,
 ) -> Result<Vec<String>, ListError> {
     let default = system.groups.default_source()?;
-    let sources = if every {
+    let sources = if all_sources {
         system.groups.sources()?
     } else {
         vec![default.clone()]
@@ -73,11 +73,11 @@ pub fn list(
         let names = match system.names(Some(&source)) {
             Ok(names) => names,
             // Not every source has a way to list its groups.
-            Err(_) if every => continue,
+            Err(_) if all_sources => continue,
             Err(error) => return Err(error),
         };
         let prefix = shown.prefix(&source, &configured);
-        if depth == 1 && of.is_none() {
+        if depth == 1 && within.is_none() {
             lines.extend(names.iter().map(|name| format!("{prefix}{name}")));
             continue;
         }
@@ -85,13 +85,13 @@ pub fn list(
         let groups = match members(system, &source, names) {
             Ok(groups) => groups,
             // The source `cluster` exists on machines outside a cluster too.
-            Err(_) if every && source != default => continue,
+            Err(_) if all_sources && source != default => continue,
             Err(error) => return Err(error),
         };
         for group in groups {
             let mut hosts = group.hosts.clone();
-            if let Some(of) = of {
-                hosts.and(of);
+            if let Some(within) = within {
+                hosts.and(within);
                 if hosts.is_empty() {
                     continue;
                 }
@@ -102,7 +102,7 @@ pub fn list(
                 line.push_str(&format!(" {}", hosts::fold(hosts.iter())));
             }
             if depth > 2 {
-                line.push_str(&match of {
+                line.push_str(&match within {
                     Some(_) => format!(" {}/{}", hosts.len(), group.hosts.len()),
                     None => format!(" {}", hosts.len()),
                 });
@@ -113,7 +113,8 @@ pub fn list(
     Ok(lines)
 }
 
-/// Folds `rest` into groups of the default source, and remaining hosts. The largest groups come first, and no host is in two.
+/// Writes a set of hosts as the groups of the default source that it contains completely, followed by the remaining hosts. The largest
+/// groups are tried first, and no host is in two of them.
 pub fn regrouped(system: &mut SystemSources, shown: SourceNames, mut rest: HostSet) -> Result<String, ListError> {
     let source = system.groups.default_source()?;
     let names = system.names(Some(&source))?;
@@ -121,11 +122,12 @@ pub fn regrouped(system: &mut SystemSources, shown: SourceNames, mut rest: HostS
     groups.retain(|group| !group.hosts.is_empty());
     groups.sort_by_key(|group| std::cmp::Reverse(group.hosts.len()));
 
-    let mut taken = Vec::new();
+    let mut complete_groups = Vec::new();
     for group in groups {
         if rest.contains_all(&group.hosts) {
             rest.minus(&group.hosts);
-            taken.push(Host {
+            // The names of groups are folded like those of hosts.
+            complete_groups.push(Host {
                 name: group.name,
                 user: None,
                 port: None,
@@ -134,7 +136,7 @@ pub fn regrouped(system: &mut SystemSources, shown: SourceNames, mut rest: HostS
     }
 
     let prefix = shown.prefix(&source, &system.groups.configured_source()?);
-    let mut parts: Vec<String> = hosts::fold_parts(&taken, &hosts::FoldStyle::default())
+    let mut parts: Vec<String> = hosts::fold_parts(&complete_groups, &hosts::FoldStyle::default())
         .into_iter()
         .map(|name| format!("{prefix}{name}"))
         .collect();

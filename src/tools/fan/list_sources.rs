@@ -34,9 +34,12 @@ fn cluster_group(paths: &Paths, which: &str) -> Result<Vec<String>, ListError> {
 }
 
 /// The members of a group that the master's policy defines in `classes:`, among the hosts that it manages.
+/// `None` if there is no such group, or no list of clients.
 fn policy_group(paths: &Paths, inputs: Option<&Path>, name: &str) -> Option<Result<Vec<String>, ListError>> {
     let groups = dsau_master::groups::Groups::of_site(paths, inputs);
-    groups.names().get(name)?;
+    if !groups.names().contains(name) {
+        return None;
+    }
     let hosts = with_master(paths, clients(paths)?);
     Some(dsau_master::groups::group_members(paths, &groups, name, &hosts).map_err(ListError::new))
 }
@@ -54,8 +57,9 @@ pub fn policy_groups(paths: &Paths) -> GroupTable {
     let names = groups.names();
     let hosts = with_master(paths, clients.clone());
     let classes: Vec<_> = names.iter().map(String::as_str).collect();
-    let members = dsau_master::groups::members_of_groups(paths, &groups, &classes, &hosts).into_iter();
-    let members = members.map(|members| members.map_err(|error| error.to_string()));
+    let members = dsau_master::groups::members_of_groups(paths, &groups, &classes, &hosts)
+        .into_iter()
+        .map(|members| members.map_err(|error| error.to_string()));
     names
         .into_iter()
         .zip(members)
@@ -68,15 +72,16 @@ fn clients(paths: &Paths) -> Option<Vec<String>> {
     Some(hosts.into_iter().map(|host| host.name).collect())
 }
 
+/// Adds this machine to the clients if it manages itself and is not listed.
 fn with_master(paths: &Paths, mut hosts: Vec<String>) -> Vec<String> {
     // A master that the wizard has set up manages itself too.
     if paths.wizard_answers().exists() {
         let machine = this_machine(&HostFacts::detect());
         if !hosts.iter().any(|host| HostName::new(host).is_this_machine(&machine)) {
             // The short name would also select a namesake in another domain.
-            let own = kernel_host_name();
-            let is_ambiguous = hosts.iter().any(|host| HostName::new(host).is_alike(&own));
-            hosts.push(if is_ambiguous { machine.name } else { own });
+            let kernel_name = kernel_host_name();
+            let is_ambiguous = hosts.iter().any(|host| HostName::new(host).is_alike(&kernel_name));
+            hosts.push(if is_ambiguous { machine.name } else { kernel_name });
         }
     }
     hosts
@@ -102,6 +107,7 @@ pub struct SystemSources {
     pub skipped: usize,
     /// Remarks on words that remove hosts, see [`SystemSources::report_notes`].
     pub notes: Vec<ListNote>,
+    /// A short and a full name are two hosts, as in pdsh and ClusterShell.
     pub names_as_written: bool,
     /// The policy whose classes are groups, if it is not that of the site.
     pub inputs: Option<PathBuf>,
@@ -171,6 +177,8 @@ impl ListSources for SystemSources {
             Ok(found) => return Ok(found),
             Err(error) => error,
         };
+
+        // A name without a source that no group has may be a class of the policy.
         let is_undefined = |names: Vec<String>| names.iter().all(|name| name != group.name);
         if group.source.is_some() || self.names_as_written || !self.names(group.within).is_ok_and(is_undefined) {
             return Err(error);
@@ -203,7 +211,8 @@ impl ListSources for SystemSources {
         self.names_as_written
     }
 
-    /// The resolver decides where it knows both names. Otherwise they are, unless the domain is one label: `web1.dc2`.
+    /// Two names are the same machine if they share an address. If the resolver does not know both, they count as the same unless the
+    /// domain of the full name is a single label, as in `web1.dc2`.
     fn same_machine(&mut self, short: &str, full: &str) -> bool {
         let addresses = |name: &str| (name, 0).to_socket_addrs().ok().map(Vec::from_iter);
         match addresses(short).and_then(|short| Some((short, addresses(full)?))) {

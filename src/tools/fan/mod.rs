@@ -40,6 +40,9 @@ pub static TOOLS: &[&Tool] = &[
     &cwall::TOOL,
 ];
 
+/// The exit status after Control-C at a prompt: 128 + SIGINT, as in a shell.
+const INTERRUPTED: Exit = Exit::Code(130);
+
 /// The fan-out could not start: no descriptors, no signal handlers.
 fn cannot_run(error: std::io::Error) -> Fail {
     Fail::new(Exit::Internal, "cannot start the run").because(error)

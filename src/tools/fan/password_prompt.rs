@@ -11,6 +11,13 @@ use dsau_base::diag::{Exit, Fail};
 /// The longest password, in bytes.
 const MAX_PASSWORD: usize = 1024;
 
+const CONTROL_C: u8 = 3;
+const CONTROL_D: u8 = 4;
+const BACKSPACE: u8 = 8;
+const CONTROL_U: u8 = 21;
+const CONTROL_BACKSLASH: u8 = 28;
+const DELETE: u8 = 127;
+
 /// Asks for the password of sudo on other hosts. `None` without an answer. Control-C has its usual effect.
 pub fn for_sudo() -> Option<Vec<u8>> {
     let answer = ask("password for sudo: ");
@@ -69,9 +76,9 @@ pub fn ask(question: &str) -> io::Result<Option<Vec<u8>>> {
         }
         match byte[0] {
             b'\n' | b'\r' => return Ok(Some(answer)),
-            3 | 4 | 28 => return Err(io::ErrorKind::Interrupted.into()),
-            8 | 127 => drop(answer.pop()),
-            21 => answer.clear(),
+            CONTROL_C | CONTROL_D | CONTROL_BACKSLASH => return Err(io::ErrorKind::Interrupted.into()),
+            BACKSPACE | DELETE => drop(answer.pop()),
+            CONTROL_U => answer.clear(),
             0 => {}
             other if answer.len() < MAX_PASSWORD => answer.push(other),
             _ => return Err(io::Error::other("the response is too long")),
@@ -83,7 +90,7 @@ pub fn ask(question: &str) -> io::Result<Option<Vec<u8>>> {
 pub fn ask_for_sudo() -> Result<Vec<u8>, Fail> {
     match ask("password for sudo: ") {
         Ok(answer) => Ok(answer.unwrap_or_default()),
-        Err(error) if error.kind() == io::ErrorKind::Interrupted => Err(Fail::silent(Exit::Code(130))),
+        Err(error) if error.kind() == io::ErrorKind::Interrupted => Err(Fail::silent(super::INTERRUPTED)),
         Err(error) => Err(Fail::new(Exit::Internal, "cannot prompt for the password").because(error)),
     }
 }

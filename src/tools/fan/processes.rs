@@ -36,23 +36,24 @@ pub struct Process {
 /// Parses the output of [`LIST`], without the processes of the query itself: shell, ps and their sshd.
 pub fn parse(text: &str) -> Vec<Process> {
     let mut lines = text.lines();
-    let own: u32 = lines.next().and_then(|line| line.trim().parse().ok()).unwrap_or(0);
-    let mut kernel = HashMap::new();
+    let shell_pid: u32 = lines.next().and_then(|line| line.trim().parse().ok()).unwrap_or(0);
+    let mut stats = HashMap::new();
     for line in lines.by_ref().take_while(|line| !line.is_empty()) {
-        kernel.extend(parse_stat(line));
+        stats.extend(parse_stat(line));
     }
 
-    let mut all: Vec<Process> = lines.filter_map(|line| parse_ps(line, &mut kernel)).collect();
+    let mut all: Vec<Process> = lines.filter_map(|line| parse_ps(line, &mut stats)).collect();
     let parents: HashMap<u32, u32> = all.iter().map(|process| (process.pid, process.parent)).collect();
-    let mut ours = vec![own];
-    while let Some(&parent) = ours.last().and_then(|pid| parents.get(pid)) {
+    // The shell of the query, and its ancestors.
+    let mut session = vec![shell_pid];
+    while let Some(&parent) = session.last().and_then(|pid| parents.get(pid)) {
         // Pid 1 is not part of the session. The limit ends a loop in malformed output.
-        if parent <= 1 || ours.len() > 1000 {
+        if parent <= 1 || session.len() > 1000 {
             break;
         }
-        ours.push(parent);
+        session.push(parent);
     }
-    all.retain(|process| !ours.contains(&process.pid) && process.parent != own);
+    all.retain(|process| !session.contains(&process.pid) && process.parent != shell_pid);
     all
 }
 
@@ -60,11 +61,13 @@ pub fn parse(text: &str) -> Vec<Process> {
 fn parse_stat(line: &str) -> Option<(u32, (String, u64))> {
     let (pid, rest) = line.split_once(" (")?;
     let (name, rest) = rest.rsplit_once(") ")?;
+    // The start time is field 22, and `rest` begins with field 3.
     let start = rest.split(' ').nth(19)?;
     Some((pid.parse().ok()?, (name.to_string(), start.parse().ok()?)))
 }
 
-fn parse_ps(line: &str, kernel: &mut HashMap<u32, (String, u64)>) -> Option<Process> {
+/// Parses a line of ps, and takes the name and the start time of that process out of `stats`.
+fn parse_ps(line: &str, stats: &mut HashMap<u32, (String, u64)>) -> Option<Process> {
     let mut rest = line;
     let mut word = || {
         let text = rest.trim_start();
@@ -73,7 +76,7 @@ fn parse_ps(line: &str, kernel: &mut HashMap<u32, (String, u64)>) -> Option<Proc
         word
     };
     let pid = word().parse().ok()?;
-    let (name, started) = kernel.remove(&pid)?;
+    let (name, started) = stats.remove(&pid)?;
     let process = Process {
         pid,
         parent: word().parse().ok()?,

@@ -61,6 +61,33 @@ pub fn announce(prog: &str, options: &ReportOptions, dir: &Path, written: io::Re
     }
 }
 
+fn unusable(why: &dyn std::fmt::Display) -> Fail {
+    Fail::new(Exit::Policy, "cannot use the report").because(why)
+}
+
+/// The file that `--report` names by its path or number. The default is the newest report; with `reboot`, the newest with reboots.
+fn choose_report(prog: &str, options: &ReportOptions, dir: &Path, reboot: bool) -> Result<PathBuf, Fail> {
+    let number: usize = match &options.report {
+        None => 1,
+        Some(path) => match path.to_str().map(str::parse) {
+            Some(Ok(number)) => number,
+            _ => return Ok(path.clone()),
+        },
+    };
+
+    let mut all = history::list(dir, prog).map_err(|e| unusable(&e))?;
+    if reboot && options.report.is_none() {
+        all.retain(|path| history::has_reboots(path));
+    }
+    match all.len() {
+        0 => Err(Fail::usage("there is no report yet")),
+        count if (1..=count).contains(&number) => Ok(all.swap_remove(number - 1)),
+        count => Err(Fail::usage(format!(
+            "there is no report {number}: valid numbers are 1 to {count}"
+        ))),
+    }
+}
+
 /// The hosts and the run that `--retry` repeats. `what`: what the report has besides the hosts.
 pub fn retry(
     prog: &str,
@@ -79,25 +106,7 @@ pub fn retry(
         )));
     }
 
-    let unusable = |e: &dyn std::fmt::Display| Fail::new(Exit::Policy, "cannot use the report").because(e);
-    let given = options.report.as_ref();
-    let number = given.map_or(Some(1), |path| path.to_str()?.parse::<usize>().ok());
-    let path = match (given, number) {
-        (Some(path), None) => path.clone(),
-        (_, number) => {
-            let number = number.unwrap_or(1);
-            let mut all = history::list(dir, prog).map_err(|e| unusable(&e))?;
-            all.retain(|path| given.is_some() || !others.reboot || history::has_reboots(path));
-            let count = all.len();
-            number
-                .checked_sub(1)
-                .and_then(|at| all.into_iter().nth(at))
-                .ok_or_else(|| match count {
-                    0 => Fail::usage("there is no report yet"),
-                    _ => Fail::usage(format!("there is no report {number}: valid numbers are 1 to {count}")),
-                })?
-        }
-    };
+    let path = choose_report(prog, options, dir, others.reboot)?;
     let shown = path.display();
     let run = history::read(&path).map_err(|e| unusable(&format!("{shown}: {e}")))?;
     if run.tool != prog {
@@ -114,8 +123,8 @@ pub fn retry(
         );
     }
 
-    let has = |name: &String| others.env.iter().any(|text| text.split('=').next() == Some(name));
-    if let Some(name) = run.env.iter().find(|name| !has(name)) {
+    let is_supplied = |name: &String| others.env.iter().any(|text| text.split('=').next() == Some(name));
+    if let Some(name) = run.env.iter().find(|name| !is_supplied(name)) {
         return Err(unusable(&format!(
             "{shown}: its command used the variable {name}, whose value is not saved"
         ))
@@ -134,15 +143,26 @@ pub fn retry(
     Ok(Some(Retried { hosts, run, path }))
 }
 
+/// The options, script and command of a run, as the list of reports shows them.
+fn command_line(run: &RunReport) -> String {
+    let mut words = run.options.clone();
+    if let Some(settings) = &run.rolling.reboot {
+        words.push(settings.options().into());
+    }
+    words.extend(run.script.clone());
+    words.extend_from_slice(&run.command);
+    words.join(" ")
+}
+
 /// Prints the reports, the newest first.
 pub fn list(prog: &str, dir: &Path, json: bool) -> Result<Exit, Fail> {
     let fail = |e: io::Error| Fail::new(Exit::Failed, "cannot list the reports").because(e);
     let mut out = Out::stdout();
-    for (at, path) in history::list(dir, prog).map_err(fail)?.into_iter().enumerate() {
+    for (index, path) in history::list(dir, prog).map_err(fail)?.into_iter().enumerate() {
         let text = match history::read(&path) {
             Ok(run) if json => {
                 let mut object = json!(run);
-                object["number"] = json!(at + 1);
+                object["number"] = json!(index + 1);
                 object["file"] = json!(path.to_string_lossy());
                 object.to_string()
             }
@@ -153,7 +173,7 @@ pub fn list(prog: &str, dir: &Path, json: bool) -> Result<Exit, Fail> {
             }
             Ok(run) => format!(
                 "{}  {}  {} succeeded, {} failed, {} {}  {}\n    {}",
-                at + 1,
+                index + 1,
                 run.started,
                 run.count(EndKind::Succeeded),
                 run.count(EndKind::Failed),
@@ -163,14 +183,7 @@ pub fn list(prog: &str, dir: &Path, json: bool) -> Result<Exit, Fail> {
                 } else {
                     "unreachable"
                 },
-                run.options
-                    .iter()
-                    .chain(&run.rolling.reboot.as_ref().map(|settings| settings.options().into()))
-                    .chain(&run.script)
-                    .chain(&run.command)
-                    .cloned()
-                    .collect::<Vec<_>>()
-                    .join(" "),
+                command_line(&run),
                 path.display()
             ),
             Err(error) => format!("{}: {error}", path.display()),

@@ -13,26 +13,25 @@ use dsau_base::hosts::Host;
 /// Warns if `word`, which is taken for `what`, seems to be a part of the list before it.
 pub fn warn(prog: &str, matches: &ArgMatches, hosts: &[Host], word: &OsStr, what: &str) {
     let Some(list) = last_list(matches) else { return };
-    let expanded = is_file_here(OsStr::new(list)) && is_file_here(word) && !word.as_encoded_bytes().contains(&b'/');
+    let seems_expanded =
+        is_file_here(OsStr::new(list)) && is_file_here(word) && !word.as_encoded_bytes().contains(&b'/');
     let text = word.to_string_lossy();
-    let hint = match () {
-        () if expanded => {
-            stderr_line(&format!(
-                "{prog}: '{}' is treated as {what}; like '{}', it is the name of a local file",
-                text.escape_debug(),
-                list.escape_debug()
-            ));
-            "the shell may have expanded a list with brackets: put it in quotes, -w 'n[1-3]'"
-        }
-        () if list.trim_end().ends_with(',') || is_like_one_of(&text, hosts) => {
-            stderr_line(&format!(
-                "{prog}: '{}' is treated as {what}; the list of hosts ends at '{}'",
-                text.escape_debug(),
-                list.escape_debug()
-            ));
-            "a list with spaces needs quotes, -w \"$HOSTS\""
-        }
-        () => return,
+    let hint = if seems_expanded {
+        stderr_line(&format!(
+            "{prog}: '{}' is treated as {what}; like '{}', it is the name of a local file",
+            text.escape_debug(),
+            list.escape_debug()
+        ));
+        "the shell may have expanded a list with brackets: put it in quotes, -w 'n[1-3]'"
+    } else if list.trim_end().ends_with(',') || is_like_one_of(&text, hosts) {
+        stderr_line(&format!(
+            "{prog}: '{}' is treated as {what}; the list of hosts ends at '{}'",
+            text.escape_debug(),
+            list.escape_debug()
+        ));
+        "a list with spaces needs quotes, -w \"$HOSTS\""
+    } else {
+        return;
     };
     stderr_line(&format!("  hint: {hint}"));
 }

@@ -31,7 +31,7 @@ pub struct Targets {
     pub incomplete: bool,
     /// Remarks on words that remove hosts.
     notes: Vec<ListNote>,
-    /// The numbers of hosts in the run that is repeated.
+    /// With `--retry`: the rank of each host, which is its position in the original run (`%n` of `--subst`).
     ranks: HashMap<Host, usize>,
     /// No host was named anywhere.
     by_default: bool,
@@ -49,20 +49,20 @@ impl Targets {
     }
 
     /// From the options, else WCOLL, else CFANOUT_HOSTS, else the cluster members, else this machine.
-    pub fn from_args(given: &TargetOptions, groups: &GroupsOf) -> Result<Self, Fail> {
+    pub fn from_args(options: &TargetOptions, groups: &GroupsOf) -> Result<Self, Fail> {
         let mut source = SystemSources::new(groups);
-        let (set, local) = selected(&given.hosts, Some("-w"), &mut source)?;
-        Targets::build(given, set, local, None, source)
+        let (set, local) = selected(&options.hosts, Some("-w"), &mut source)?;
+        Targets::build(options, set, local, None, source)
     }
 
     /// The hosts of an earlier run, as `--retry` selects them.
-    pub fn from_report(given: &TargetOptions, hosts: Vec<Host>, run: &RunReport) -> Result<Self, Fail> {
+    pub fn from_report(options: &TargetOptions, hosts: Vec<Host>, run: &RunReport) -> Result<Self, Fail> {
         let source = SystemSources::default();
         let set = HostSet::from_iter(hosts);
         Ok(Targets {
             ranks: run.ranks(),
             by_default: false,
-            ..Targets::build(given, set, run.local, Some(run), source)?
+            ..Targets::build(options, set, run.local, Some(run), source)?
         })
     }
 
@@ -100,13 +100,13 @@ impl Targets {
     }
 
     fn build(
-        given: &TargetOptions,
+        options: &TargetOptions,
         mut set: HostSet,
         local: bool,
         repeated: Option<&RunReport>,
         mut source: SystemSources,
     ) -> Result<Self, Fail> {
-        for text in &given.exclude {
+        for text in &options.exclude {
             let excluded = HostFilter::parse("-x", text, &mut source).map_err(|e| unusable_list(Some("-x"), &e))?;
             let before = source.names_as_written.then(|| set.clone());
             excluded.remove_from(&mut set, &mut source);
@@ -119,12 +119,12 @@ impl Targets {
             return Err(Fail::usage("no hosts are selected").hint("see hostlist(7)"));
         }
 
-        let user = given.user.clone().or_else(|| repeated?.user.clone());
+        let user = options.user.clone().or_else(|| repeated?.user.clone());
         if let Some(user) = user.as_deref().filter(|user| user.is_empty() || user.starts_with('-')) {
             return Err(Fail::usage(format!("'{user}' is not a valid user name")));
         }
 
-        let window = match given.fanout {
+        let window = match options.fanout {
             Some(n) => (n as usize).min(fan::widest_window()),
             None => fan::default_window(),
         };
@@ -135,21 +135,21 @@ impl Targets {
         let kept = repeated
             .iter()
             .flat_map(|run| &run.ssh_options)
-            .filter(|option| given.user.is_none() || !is_user(option));
-        let options = given
+            .filter(|option| options.user.is_none() || !is_user(option));
+        let ssh_options = options
             .ssh_option
             .iter()
             .chain(kept)
             .map(ssh_option)
             .collect::<Result<Vec<String>, Fail>>()?;
         let mut ssh = Ssh {
-            connect_seconds: given.connect_timeout.filter(|&n| n > 0).unwrap_or(10),
+            connect_seconds: options.connect_timeout.filter(|&n| n > 0).unwrap_or(10),
             user,
-            options,
+            options: ssh_options,
             ..Ssh::default()
         };
         if !ssh.needs_own_connection() {
-            ssh.multiplex = given.kept_connections(hosts.len(), local)?;
+            ssh.multiplex = options.kept_connections(hosts.len(), local)?;
         }
 
         Ok(Targets {
@@ -158,7 +158,7 @@ impl Targets {
             ssh: Arc::new(ssh),
             options: Options {
                 window,
-                command_timeout: given
+                command_timeout: options
                     .command_timeout
                     .filter(|&n| n > 0)
                     .map(|n| Duration::from_secs(u64::from(n))),
@@ -175,12 +175,12 @@ impl Targets {
     }
 
     /// Replaces the hosts at the prompt of `cexec -i`.
-    pub fn replace_hosts(&mut self, given: &TargetOptions, local: bool, set: HostSet) -> Result<(), Fail> {
+    pub fn replace_hosts(&mut self, options: &TargetOptions, local: bool, set: HostSet) -> Result<(), Fail> {
         self.local = local;
         let keep = if self.ssh.needs_own_connection() {
             None
         } else {
-            given.kept_connections(set.len(), local)?
+            options.kept_connections(set.len(), local)?
         };
         Arc::make_mut(&mut self.ssh).multiplex = keep;
         self.hosts = set.into_iter().collect();
@@ -196,8 +196,8 @@ impl Targets {
     }
 
     /// With `--dry-run` prints the hosts, and gives the exit status.
-    pub fn dry_run(&self, given: &TargetOptions) -> Option<Exit> {
-        if !given.dry_run {
+    pub fn dry_run(&self, options: &TargetOptions) -> Option<Exit> {
+        if !options.dry_run {
             return None;
         }
         let mut out = dsau_base::diag::Out::stdout();
@@ -274,7 +274,7 @@ fn ssh_option(text: &String) -> Result<String, Fail> {
         return fail("expected KEY=VALUE, as in ssh_config(5)");
     }
 
-    let own = [
+    let reserved = [
         ("ControlMaster", "use --mux or --no-mux"),
         ("ControlPath", "use --mux or --no-mux"),
         ("ControlPersist", "use --persist"),
@@ -290,7 +290,7 @@ fn ssh_option(text: &String) -> Result<String, Fail> {
         ("ConnectTimeout", "use -t"),
         ("BatchMode", "ssh cannot prompt during a run on many hosts"),
     ];
-    match own.iter().find(|(own, _)| own.eq_ignore_ascii_case(key)) {
+    match reserved.iter().find(|(name, _)| name.eq_ignore_ascii_case(key)) {
         Some((_, why)) => fail(why),
         None => Ok(text.clone()),
     }
@@ -303,10 +303,10 @@ pub fn without_domain(hosts: &[Host]) -> (Vec<Host>, Vec<String>) {
         .iter()
         .filter_map(|host| HostName::new(&host.name).domain())
         .collect();
-    let address = hosts.iter().any(|host| host.name.parse::<std::net::IpAddr>().is_ok());
+    let has_address = hosts.iter().any(|host| host.name.parse::<std::net::IpAddr>().is_ok());
     let full = hosts;
     let mut hosts = hosts.to_vec();
-    if domains.len() == 1 && !address {
+    if domains.len() == 1 && !has_address {
         for host in &mut hosts {
             host.name.truncate(host.name.find('.').unwrap_or(host.name.len()));
         }
@@ -318,8 +318,8 @@ pub fn without_domain(hosts: &[Host]) -> (Vec<Host>, Vec<String>) {
     (hosts, labels)
 }
 
-/// Expands these lists, which `option` gave. True if there are none, so that only this machine is left. Lists that only filter
-/// apply to [`default_hosts`].
+/// Expands the lists of an option; `option` names it in errors. Without lists, and for lists that only filter, the hosts come from
+/// [`default_hosts`]. The Boolean is true if no hosts are named anywhere, so that the set is only this machine.
 pub fn selected(lists: &[String], option: Option<&str>, source: &mut SystemSources) -> Result<(HostSet, bool), Fail> {
     if lists.is_empty() {
         return default_hosts(source);
@@ -338,7 +338,8 @@ pub fn selected(lists: &[String], option: Option<&str>, source: &mut SystemSourc
     Ok((hosts::expand_with(&text, source).map_err(fail)?, false))
 }
 
-/// The hosts without a list: from WCOLL, CFANOUT_HOSTS or the cluster. True if there are none and this machine is used.
+/// The hosts for a command line without a list: from WCOLL, CFANOUT_HOSTS or the cluster. The Boolean is true if none of these names
+/// any, so that the set is only this machine.
 pub fn default_hosts(source: &mut SystemSources) -> Result<(HostSet, bool), Fail> {
     for variable in ["WCOLL", "CFANOUT_HOSTS"] {
         if let Some(file) = std::env::var_os(variable).filter(|file| !file.is_empty()) {

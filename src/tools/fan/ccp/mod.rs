@@ -27,7 +27,7 @@ use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::hosts::{self, Host};
 use dsau_fanout::fan::logins::SudoUse;
 use dsau_fanout::fan::upload::{FileList, Upload, UploadOptions, UploadStats};
-use dsau_fanout::fan::{self, Input, Job, Report, State, StopSignals, Sudo};
+use dsau_fanout::fan::{self, Job, Report, State, StopSignals, Sudo};
 use record::CopyReport;
 
 /// From this size on, in bytes, a fast cipher saves more time than it takes to ask ssh for its version.
@@ -98,6 +98,7 @@ fn add_options(command: clap::Command) -> clap::Command {
 struct Transfer<'a> {
     sources: Vec<&'a OsStr>,
     target: BString,
+    /// The target is a directory, and the sources go into it.
     into: bool,
 }
 
@@ -164,40 +165,40 @@ fn transfers<'a>(options: &Options, paths: &'a [&OsString]) -> Result<Vec<Transf
     }])
 }
 
-/// Reads the sources, with `host` the ones of `--per-host`. Reports unreadable ones and sets `missing`.
+/// Lists the files of a transfer; with `--per-host`, those for `host`. Reports the sources that cannot be read, and then sets `missing`.
 fn pack(options: &Options, transfer: &Transfer<'_>, host: Option<&str>, missing: &mut bool) -> FileList {
-    let mut parcel = FileList::new();
+    let mut files = FileList::new();
     for source in &transfer.sources {
-        let bytes = source.as_bytes();
-        let (path, name) = match host {
-            None => {
-                let name = options.source_name.as_ref().filter(|_| transfer.sources.len() == 1);
-                (PathBuf::from(source), name.map(|name| BString::from(name.as_str())))
+        match (host, &options.source_name) {
+            (Some(host), _) => {
+                let (path, name) = per_host_source(source.as_bytes(), host);
+                files.add(&path, Some(name.as_bstr()), options.recursive);
             }
-            Some(host) => {
-                let own = bytes
-                    .strip_suffix(b"/")
-                    .unwrap_or(bytes)
-                    .rsplit(|&b| b == b'/')
-                    .next()
-                    .unwrap_or_default();
-                // The reverse of `--rcopy`, which writes NAME.HOST.
-                let name = own.strip_suffix(b".%h").filter(|name| !name.is_empty()).unwrap_or(own);
-                (
-                    PathBuf::from(OsString::from_vec(bytes.replace(b"%h", host))),
-                    Some(BString::from(name.replace(b"%h", host))),
-                )
+            (None, Some(name)) if transfer.sources.len() == 1 => {
+                files.add(Path::new(source), Some(BStr::new(name)), options.recursive);
             }
-        };
-        let name = name.as_ref().map(|name| name.as_bstr());
-        parcel.add(&path, name as Option<&BStr>, options.recursive);
+            (None, _) => files.add(Path::new(source), None, options.recursive),
+        }
     }
 
-    for note in parcel.troubles().iter().chain(parcel.notes()) {
+    for note in files.troubles().iter().chain(files.notes()) {
         stderr_line(&format!("{}: {note}", TOOL.name));
     }
-    *missing |= !parcel.troubles().is_empty();
-    parcel
+    *missing |= !files.troubles().is_empty();
+    files
+}
+
+/// The local path of a source of `--per-host` for one host, and the name that it gets on that host.
+fn per_host_source(source: &[u8], host: &str) -> (PathBuf, BString) {
+    let trimmed = source.strip_suffix(b"/").unwrap_or(source);
+    let file_name = trimmed.rsplit(|&byte| byte == b'/').next().unwrap_or_default();
+    // The reverse of `--rcopy`, which writes NAME.HOST.
+    let name = file_name
+        .strip_suffix(b".%h")
+        .filter(|name| !name.is_empty())
+        .unwrap_or(file_name);
+    let path = OsString::from_vec(source.replace(b"%h", host));
+    (path.into(), name.replace(b"%h", host).into())
 }
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
@@ -237,8 +238,8 @@ pub(super) fn run(args: &[OsString], groups: &GroupsOf) -> Result<Exit, Fail> {
         split_list::warn(TOOL.name, &matches, &targets.hosts, path, "a file");
     }
 
-    let large = |path: &&&OsString| std::fs::metadata(path).is_ok_and(|meta| meta.is_dir() || meta.len() >= LARGE);
-    if options.rcopy || paths.iter().any(|path| large(&path)) {
+    let is_large = |path: &OsString| std::fs::metadata(path).is_ok_and(|meta| meta.is_dir() || meta.len() >= LARGE);
+    if options.rcopy || options.paths.iter().any(is_large) {
         Arc::make_mut(&mut targets.ssh).prefer_fast_cipher();
     }
 
@@ -306,6 +307,7 @@ fn say_where(options: &Options, targets: &Targets, paths: &[&OsString], transfer
     stderr_line(&format!("{}: copying to {places} on {hosts}", TOOL.name));
 }
 
+/// Carries out one transfer on all hosts, and returns its exit status.
 fn copy(
     options: &Options,
     targets: &Targets,
@@ -314,7 +316,7 @@ fn copy(
     stop: &StopSignals,
     record: &mut CopyReport,
 ) -> Result<Exit, Fail> {
-    let order = UploadOptions {
+    let upload_options = UploadOptions {
         target: transfer.target.clone(),
         into: transfer.into,
         keep: options.preserve,
@@ -326,36 +328,33 @@ fn copy(
 
     if options.per_host {
         for host in &targets.hosts {
-            let parcel = pack(options, transfer, Some(&host.name), &mut missing);
-            deliveries.push((parcel.count() > 0).then(|| Upload::new(parcel, order.clone())));
+            let files = pack(options, transfer, Some(&host.name), &mut missing);
+            deliveries.push((files.count() > 0).then(|| Upload::new(files, upload_options.clone())));
         }
     } else {
-        let parcel = pack(options, transfer, None, &mut missing);
-        let delivery = (parcel.count() > 0).then(|| Upload::new(parcel, order));
+        let files = pack(options, transfer, None, &mut missing);
+        let delivery = (files.count() > 0).then(|| Upload::new(files, upload_options));
         deliveries.resize(targets.hosts.len(), delivery);
     }
 
     // With --per-host, hosts without a file are skipped.
-    let recipients: Vec<Recipient> = targets
-        .hosts
-        .iter()
-        .zip(targets.labels())
-        .zip(deliveries)
-        .filter_map(|((host, label), delivery)| Some((host.clone(), label, delivery?)))
-        .filter(|(_, label, _)| !access.refused.contains(label))
-        .collect();
+    let mut recipients = Vec::new();
+    for ((host, label), delivery) in targets.hosts.iter().zip(targets.labels()).zip(deliveries) {
+        if let Some(upload) = delivery
+            && !access.refused.contains(&label)
+        {
+            recipients.push(Recipient {
+                host: host.clone(),
+                label,
+                upload,
+            });
+        }
+    }
     if recipients.is_empty() {
         return Ok(Exit::Failed);
     }
 
-    let mut sink = recipients_sink(options, &recipients);
-    let known: Vec<Arc<Upload>> = recipients.iter().map(|(.., delivery)| Arc::clone(delivery)).collect();
-    let target = transfer.target.to_string();
-    sink.extra = Some(Box::new(move |job| extra_fields(&target, known[job].outcome(job))));
-    let mut all: Vec<Arc<Upload>> = recipients.iter().map(|(.., delivery)| Arc::clone(delivery)).collect();
-    all.dedup_by(|a, b| Arc::ptr_eq(a, b));
-    sink.set_progress_detail(Box::new(move || progress(&all)));
-
+    let mut sink = recipients_sink(options, transfer, &recipients);
     let reports = match tree::relays(options, targets, transfer.target.as_bstr(), &recipients) {
         Some(relays) => tree::run(
             options,
@@ -368,8 +367,9 @@ fn copy(
         )?,
         None => deliver(targets, &recipients, 0, access.sudo.as_ref(), stop, &mut sink)?,
     };
-    for (job, ((_, label, delivery), report)) in recipients.iter().zip(&reports).enumerate() {
-        if access.sudo.is_some() && matches!(report.state, State::Exited(_)) && !delivery.outcome(job).started {
+
+    for (job, (Recipient { label, upload, .. }, report)) in recipients.iter().zip(&reports).enumerate() {
+        if access.sudo.is_some() && matches!(report.state, State::Exited(_)) && !upload.outcome(job).started {
             access.refused.insert(label.clone());
         }
     }
@@ -383,26 +383,43 @@ fn copy(
     })
 }
 
-/// A host, its label, and what it receives.
-type Recipient = (Host, String, Arc<Upload>);
-
-fn recipients_sink(options: &Options, recipients: &[Recipient]) -> OutputSink {
-    let hosts: Vec<Host> = recipients.iter().map(|(host, ..)| host.clone()).collect();
-    let labels = recipients.iter().map(|(_, label, _)| label.clone()).collect();
-    output_sink(options, &hosts, labels)
+/// A host, and what it receives.
+struct Recipient {
+    host: Host,
+    /// The name of the host in the output.
+    label: String,
+    /// All hosts share one upload, except with `--per-host`.
+    upload: Arc<Upload>,
 }
 
-fn output_sink(given: &Options, hosts: &[Host], labels: Vec<String>) -> OutputSink {
-    let format = if given.json {
+/// The output of a transfer, with the statistics of each host for `--json`, and the bytes sent for the progress line.
+fn recipients_sink(options: &Options, transfer: &Transfer<'_>, recipients: &[Recipient]) -> OutputSink {
+    let hosts: Vec<Host> = recipients.iter().map(|recipient| recipient.host.clone()).collect();
+    let labels = recipients.iter().map(|recipient| recipient.label.clone()).collect();
+    let mut sink = output_sink(options, &hosts, labels);
+
+    let uploads: Vec<_> = recipients
+        .iter()
+        .map(|recipient| Arc::clone(&recipient.upload))
+        .collect();
+    let mut distinct_uploads = uploads.clone();
+    distinct_uploads.dedup_by(|a, b| Arc::ptr_eq(a, b));
+    let target = transfer.target.to_string();
+    sink.extra = Some(Box::new(move |job| extra_fields(&target, uploads[job].outcome(job))));
+    sink.set_progress_detail(Box::new(move || progress(&distinct_uploads)));
+    sink
+}
+
+fn output_sink(options: &Options, hosts: &[Host], labels: Vec<String>) -> OutputSink {
+    let format = if options.json {
         OutputFormat::Json
     } else {
         OutputFormat::Prefixed
     };
-    let options = OutputOptions {
+    OutputSink::new(TOOL.name, format, hosts, labels, [None, None]).with_options(OutputOptions {
         progress_line: true,
         ..OutputOptions::default()
-    };
-    OutputSink::new(TOOL.name, format, hosts, labels, [None, None]).with_options(options)
+    })
 }
 
 /// Copies to these hosts; `first` is the index of the first one among all hosts.
@@ -414,24 +431,29 @@ fn deliver(
     stop: &StopSignals,
     sink: &mut OutputSink,
 ) -> Result<Vec<Report>, Fail> {
-    let mut latest: Option<(Arc<Upload>, Arc<[OsString]>, Input)> = None;
-    let job = |(host, _, delivery): &Recipient| {
-        latest.take_if(|(known, ..)| !Arc::ptr_eq(known, delivery));
-        let (_, command, input) = latest.get_or_insert_with(|| {
-            let (command, input) = delivery.start(first, sudo);
-            (Arc::clone(delivery), command.into(), input)
-        });
-        targets.job(host, command, input.clone())
-    };
-    let jobs: Vec<Job> = recipients.iter().map(job).collect();
+    // Neighbours with the same upload share its command and input.
+    let mut jobs: Vec<Job> = Vec::new();
+    for group in recipients.chunk_by(|a, b| Arc::ptr_eq(&a.upload, &b.upload)) {
+        let (command, input) = group[0].upload.start(first, sudo);
+        let command = command.into();
+        for recipient in group {
+            jobs.push(targets.job(&recipient.host, &command, input.clone()));
+        }
+    }
+
     sink.first_job = first;
     fan::run(&jobs, &targets.options, Some(stop), sink).map_err(cannot_run)
 }
 
 /// The text of the progress line.
-fn progress(deliveries: &[Arc<Upload>]) -> String {
-    let parts = deliveries.iter().map(|delivery| delivery.progress());
-    let (done, all) = parts.fold((0, 0), |(a, b), (done, all)| (a + done, b + all));
+fn progress(uploads: &[Arc<Upload>]) -> String {
+    let mut done = 0;
+    let mut all = 0;
+    for upload in uploads {
+        let (sent, size) = upload.progress();
+        done += sent;
+        all += size;
+    }
     match all {
         0 => String::new(),
         _ => format!(" {} of {} MB sent,", done / 1_000_000, all.div_ceil(1_000_000)),

@@ -21,7 +21,7 @@ pub(super) fn run(
     stop: &StopSignals,
     record: &mut CopyReport,
 ) -> Result<Exit, Fail> {
-    let [sources @ .., place] = paths else {
+    let [sources @ .., directory] = paths else {
         return Err(usage());
     };
     if sources.is_empty() {
@@ -31,6 +31,7 @@ pub(super) fn run(
         return Err(Fail::usage("--rcopy can be combined only with -r, -p and --json"));
     }
 
+    // The path of each source on the hosts, and its file name.
     let mut named: Vec<(BString, BString)> = Vec::new();
     for source in sources {
         let path = BString::from(source.as_bytes());
@@ -50,9 +51,10 @@ pub(super) fn run(
     }
 
     let keep = options.preserve;
-    let fetch = Download::new(named, Path::new(place), labels.clone(), options.recursive, keep)
-        .map_err(|e| Fail::new(Exit::Failed, place.as_bytes().as_bstr()).because(e))?;
-    let (command, input) = fetch.start(sudo(options, sources.iter().map(|source| source.as_bytes()))?.as_ref());
+    let download = Download::new(named, Path::new(directory), labels.clone(), options.recursive, keep)
+        .map_err(|e| Fail::new(Exit::Failed, directory.as_bytes().as_bstr()).because(e))?;
+
+    let (command, input) = download.start(sudo(options, sources.iter().map(|source| source.as_bytes()))?.as_ref());
     let command = command.into();
     let job = |host| targets.job(host, &command, input.clone());
     let jobs: Vec<Job> = targets.hosts.iter().map(job).collect();

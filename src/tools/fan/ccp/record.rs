@@ -43,8 +43,8 @@ pub(super) fn resume(args: &[OsString], options: &Options, run: &RunReport) -> R
     }
 
     let mut line: Vec<OsString> = args.iter().take_while(|arg| *arg != "--").cloned().collect();
-    for (option, given) in kept_options(options) {
-        if !given && run.options.iter().any(|kept| kept == option) {
+    for (option, is_set) in kept_options(options) {
+        if !is_set && run.options.iter().any(|kept| kept == option) {
             line.push(option.into());
         }
     }
@@ -67,7 +67,7 @@ pub(super) struct CopyReport {
 
 impl CopyReport {
     pub fn begin(options: &Options, targets: &Targets, paths: &[&OsString]) -> Self {
-        let kept = kept_options(options).into_iter().filter(|(_, given)| *given);
+        let kept = kept_options(options).into_iter().filter(|(_, is_set)| *is_set);
         let from = std::env::current_dir().unwrap_or_default();
         let run = RunReport {
             tool: TOOL.name.into(),
@@ -103,15 +103,15 @@ impl CopyReport {
         let places: HashMap<String, usize> = hosts
             .iter()
             .enumerate()
-            .map(|(at, line)| (line.host.clone(), at))
+            .map(|(index, line)| (line.host.clone(), index))
             .collect();
         for line in reports.iter().map(HostRecord::from) {
             match places.get(&line.host) {
-                Some(&at) if hosts[at].kind == EndKind::Succeeded => {
-                    let millis = hosts[at].millis + line.millis;
-                    hosts[at] = HostRecord { millis, ..line };
+                Some(&index) if hosts[index].kind == EndKind::Succeeded => {
+                    let millis = hosts[index].millis + line.millis;
+                    hosts[index] = HostRecord { millis, ..line };
                 }
-                Some(&at) => hosts[at].millis += line.millis,
+                Some(&index) => hosts[index].millis += line.millis,
                 None => hosts.push(line),
             }
         }
@@ -120,7 +120,8 @@ impl CopyReport {
     /// Marks successful hosts as stopped, because a later transfer was not started.
     pub fn cut_short(&mut self) {
         for line in self.run.hosts.iter_mut().filter(|line| line.kind == EndKind::Succeeded) {
-            (line.kind, line.status) = (EndKind::Stopped, None);
+            line.kind = EndKind::Stopped;
+            line.status = None;
             line.cause = Some("not all transfers were started".into());
         }
     }

@@ -36,7 +36,7 @@ const MAX_RELAY_OUTPUT: usize = 64 * 1024;
 pub(super) fn relays(options: &Options, targets: &Targets, target: &BStr, recipients: &[Recipient]) -> Option<usize> {
     let hosts = recipients.len();
     let relays = options.tree?.map_or_else(|| hosts.isqrt(), |relays| relays as usize);
-    let user = |(host, ..): &Recipient| targets.login(host).user.or(targets.ssh.user.clone());
+    let user = |recipient: &Recipient| targets.login(&recipient.host).user.or(targets.ssh.user.clone());
     let first = user(recipients.first()?);
     let is_alike = recipients.iter().all(|other| user(other) == first) && (first.is_some() || target.starts_with(b"/"));
     (relays < hosts && is_alike && !options.recursive).then_some(relays)
@@ -52,45 +52,49 @@ pub(super) fn run(
     stop: &StopSignals,
     sink: &mut OutputSink,
 ) -> Result<Vec<Report>, Fail> {
-    let (near, rest) = recipients.split_at(relays);
-    let mut reports = deliver(targets, near, 0, None, stop, sink)?;
-    let well: Vec<usize> = (0..reports.len()).filter(|&at| reports[at].state.is_ok()).collect();
-    if !well.is_empty() && stop.signal().is_none() {
-        pass_on(options, targets, target, recipients, relays, &well, stop);
+    let (relay_hosts, rest) = recipients.split_at(relays);
+    let mut reports = deliver(targets, relay_hosts, 0, None, stop, sink)?;
+    // The indices of the relays that have received the files.
+    let ready: Vec<usize> = (0..reports.len())
+        .filter(|&index| reports[index].state.is_ok())
+        .collect();
+    if !ready.is_empty() && stop.signal().is_none() {
+        pass_on(options, targets, target, recipients, relays, &ready, stop);
     }
     reports.extend(deliver(targets, rest, relays, None, stop, sink)?);
     Ok(reports)
 }
 
-/// Divides the other hosts among the relays that have the files.
+/// Divides the other hosts among the relays that have the files (`ready`), and runs `ccp` on each of these relays.
 fn pass_on(
     options: &Options,
     targets: &Targets,
     target: &BStr,
     recipients: &[Recipient],
     relays: usize,
-    well: &[usize],
+    ready: &[usize],
     stop: &StopSignals,
 ) {
     let rest = &recipients[relays..];
-    let mut shares: Vec<Vec<&Host>> = vec![Vec::new(); well.len()];
-    for (at, (host, ..)) in rest.iter().enumerate() {
-        shares[at % well.len()].push(host);
+    let mut shares: Vec<Vec<&Host>> = vec![Vec::new(); ready.len()];
+    for (index, Recipient { host, .. }) in rest.iter().enumerate() {
+        shares[index % ready.len()].push(host);
     }
 
-    let passed_on = if options.preserve { "-p" } else { "" };
+    let relay_options = if options.preserve { "-p" } else { "" };
     let wait = targets.ssh.connect_seconds.to_string();
-    let job = |(&at, share): (&usize, &Vec<&Host>)| {
-        let (host, _, delivery) = &recipients[at];
+    let job = |(&index, share): (&usize, &Vec<&Host>)| {
+        let Recipient { host, upload, .. } = &recipients[index];
         let list = share
             .iter()
             .map(|host| targets.login(host).destination(host).to_string())
             .collect::<Vec<_>>()
             .join(",");
-        let names: Vec<&BStr> = delivery.sources().map(|name| name.as_bstr()).collect();
-        let named = delivery.outcome(at).named;
+        let names: Vec<&BStr> = upload.sources().map(|name| name.as_bstr()).collect();
+        // Whether the target is the name of the copy, and not a directory that it went into.
+        let is_renamed = upload.outcome(index).named;
         // The paths on the relay. On the other hosts each source keeps its own name.
-        let sources: Vec<Vec<u8>> = if named {
+        let sources: Vec<Vec<u8>> = if is_renamed {
             vec![target.to_vec()]
         } else {
             names
@@ -99,7 +103,7 @@ fn pass_on(
                 .collect()
         };
 
-        let name: &[u8] = if named {
+        let name: &[u8] = if is_renamed {
             names.first().map_or(b"", |name| name)
         } else {
             b""
@@ -109,7 +113,7 @@ fn pass_on(
             list.as_bytes(),
             wait.as_bytes(),
             user.as_bytes(),
-            passed_on.as_bytes(),
+            relay_options.as_bytes(),
             name,
             target.as_bytes(),
         ];
@@ -120,7 +124,7 @@ fn pass_on(
             Input::Nothing,
         )
     };
-    let jobs: Vec<Job> = well
+    let jobs: Vec<Job> = ready
         .iter()
         .zip(&shares)
         .filter(|(_, share)| !share.is_empty())
@@ -131,17 +135,17 @@ fn pass_on(
         Err(error) => return stderr_line(&format!("{}: cannot relay between hosts: {error}", TOOL.name)),
     };
 
-    for (answer, &at) in answers.iter().zip(well) {
+    for (answer, &index) in answers.iter().zip(ready) {
         if answer.report.state.is_ok() || stop.signal().is_some() {
             continue;
         }
-        let said = answer.err.lines().next().unwrap_or_default().as_bstr();
-        let label = &recipients[at].1;
+        let message = answer.err.lines().next().unwrap_or_default().as_bstr();
+        let label = &recipients[index].label;
         stderr_line(&format!(
-            "{}: {label}: could not relay to all of its hosts ({}{}{said}); sending to the rest directly",
+            "{}: {label}: could not relay to all of its hosts ({}{}{message}); sending to the rest directly",
             TOOL.name,
             answer.report.state,
-            if said.is_empty() { "" } else { ": " },
+            if message.is_empty() { "" } else { ": " },
         ));
     }
 }

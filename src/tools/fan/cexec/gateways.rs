@@ -22,7 +22,7 @@ pub fn serve(options: &GatewayOptions) -> Result<Option<Exit>, Fail> {
         return Ok(None);
     };
     let share = text.split_once('/').map(|(number, all)| (number.parse(), all.parse()));
-    let Some((Ok(number), Ok(all))) = share.filter(|share| matches!(share, (Ok(1..), Ok(1..)))) else {
+    let Some((Ok(number @ 1..), Ok(all @ 1..))) = share else {
         return Err(Fail::usage(format!("--relay: invalid share '{text}'")));
     };
     let stop = StopSignals::catch().map_err(cannot_run)?;

@@ -33,6 +33,9 @@ use dsau_fanout::ssh;
 use options::{HaltLimit, Options};
 use run::Invocation;
 
+/// With `-S`, the exit status for a host on which the command has none.
+const PDSH_NO_STATUS: u8 = 254;
+
 pub static TOOL: Tool = Tool {
     name: "cexec",
     about: "Run a command on many hosts",
@@ -78,12 +81,14 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
             reboot: options.reboot.is_given(),
         },
     )?;
-    let kept = retried.as_ref().map(|retried| &retried.run);
-    kept.map(|run| reboot::check_retry(&options, &matches, run))
-        .transpose()?;
+    let earlier_run = retried.as_ref().map(|retried| &retried.run);
+    if let Some(run) = earlier_run {
+        reboot::check_retry(&options, &matches, run)?;
+    }
 
-    let reboots = options.reboot.is_given() && !options.local || kept.is_some_and(|run| run.rolling.reboot.is_some());
-    if let Some(run) = kept
+    let reboots =
+        (options.reboot.is_given() && !options.local) || earlier_run.is_some_and(|run| run.rolling.reboot.is_some());
+    if let Some(run) = earlier_run
         && (reboots || matches!(options.reports.retry, Some(reports::Which::Unfinished)))
     {
         // A rolling run resumes as one.
@@ -96,42 +101,13 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         reboot::check_command(&options.words)?;
     }
 
-    let mut targets = match &retried {
-        Some(retried) if reboots && retried.hosts.is_empty() => {
-            stderr_line("cexec: the run has no such hosts left");
-            stderr_line("  hint: --report chooses an earlier run from the list of 'cexec --reports'");
-            return Ok(Exit::Done);
-        }
-        Some(retried) => Targets::from_report(&options.targets, retried.hosts.clone(), &retried.run)?,
-        None if reboots && options.targets.hosts.is_empty() => {
-            let option = if options.reboot.upgrade {
-                "--upgrade"
-            } else {
-                "--reboot"
-            };
-            return Err(
-                Fail::usage(format!("{option} needs a list of hosts")).hint("for example -w @cfrun, or -w @cluster")
-            );
-        }
-        None => Targets::from_args(&options.targets, &profile.groups)?,
-    };
-    if let Some(program) = &profile.ssh_program {
-        Arc::make_mut(&mut targets.ssh).program.clone_from(program);
+    if reboots && retried.as_ref().is_some_and(|retried| retried.hosts.is_empty()) {
+        stderr_line("cexec: the run has no such hosts left");
+        stderr_line("  hint: --report chooses an earlier run from the list of 'cexec --reports'");
+        return Ok(Exit::Done);
     }
-    targets.report_exclusions(profile.prog, profile.prog != TOOL.name);
-    if options.local {
-        targets.local = true;
-    }
-    if profile.sorted_hosts {
-        targets.hosts = hosts::in_fold_order(&targets.hosts);
-    }
-    if let Some(count) = options.pick {
-        targets.hosts = chosts::pick(targets.hosts, count as usize).map_err(cannot_run)?;
-    }
-    if options.random {
-        let order = RandomState::new();
-        targets.hosts.sort_by_cached_key(|host| order.hash_one(host));
-    }
+
+    let mut targets = select_targets(&options, profile, retried.as_ref(), reboots)?;
     if let Some(exit) = targets.dry_run(&options.targets) {
         return Ok(exit);
     }
@@ -139,7 +115,7 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         targets.report_default(profile.prog);
     }
 
-    let words: Vec<OsString> = match kept {
+    let words: Vec<OsString> = match earlier_run {
         Some(run) => run.command.iter().map(OsString::from).collect(),
         None => options.words.clone(),
     };
@@ -149,9 +125,13 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         split_list::warn(profile.prog, &matches, &targets.hosts, word, "the command");
     }
 
-    let gateway_list = options.gateways.gateway.clone().or_else(|| kept?.gateway.clone());
-    // An empty list takes back that of the report.
-    let gateway_list = gateway_list.filter(|list| kept.is_none() || !list.is_empty());
+    // In a retry, an empty list turns off the gateways of the report.
+    let gateway_list = options
+        .gateways
+        .gateway
+        .clone()
+        .or_else(|| earlier_run?.gateway.clone())
+        .filter(|list| earlier_run.is_none() || !list.is_empty());
     let gateways = gateways::from_list(gateway_list.as_deref(), &targets)?;
     let output_dirs = [options.outdir.clone(), options.errdir.clone()];
     if let Some(dir) = output_dirs.iter().flatten().find(|dir| !dir.is_dir()) {
@@ -172,8 +152,8 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         ));
     }
 
-    let (mut wrap, script) = remote_command::wrap(&options.command, options.targets.dry_run, kept)?;
-    if kept.is_some_and(|run| run.subst) && !wrap.is_empty() {
+    let (mut wrap, script) = remote_command::wrap(&options.command, options.targets.dry_run, earlier_run)?;
+    if earlier_run.is_some_and(|run| run.subst) && !wrap.is_empty() {
         let why = "a command with --subst cannot be repeated with --env, --chdir, --sudo or --script";
         return Err(Fail::usage(why));
     }
@@ -182,7 +162,7 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         wrap.audit = dsau_fanout::fan::Audit::Task("cexec --upgrade".into());
     }
 
-    let needs_command = !(interactive || options.reboot.upgrade || reboots && words.is_empty());
+    let needs_command = !(interactive || options.reboot.upgrade || (reboots && words.is_empty()));
     if needs_command && script.is_none() && words.iter().all(|word| word.is_empty()) {
         let fail = Fail::usage("no command given").hint("try 'cexec uptime', or 'cexec -i' for a prompt");
         return Err(split_list::hint_at_empty_variable(fail, &matches));
@@ -202,7 +182,7 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         output_dirs,
         gateway_list: (!gateways.is_empty()).then(|| hosts::fold(&gateways)),
         gateways,
-        subst: options.command.subst || kept.is_some_and(|run| run.subst),
+        subst: options.command.subst || earlier_run.is_some_and(|run| run.subst),
         halt,
         max_failures: max_failures.or(reboots.then_some(HaltLimit::Hosts(1))),
         headers: headers(&options, profile),
@@ -212,8 +192,8 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         by_name: profile.by_name,
         status_rule: if options.pdsh_status {
             StatusRule::Command {
-                unreachable: 254,
-                timed_out: 254,
+                unreachable: PDSH_NO_STATUS,
+                timed_out: PDSH_NO_STATUS,
             }
         } else {
             profile.status_rule
@@ -231,6 +211,48 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
     } else {
         Ok(invocation.run(&targets, &words, format)?.status)
     }
+}
+
+/// The hosts of the run, from the report that is retried or else from the command line, in the order in which they are served.
+fn select_targets(
+    options: &Options,
+    profile: &CompatProfile,
+    retried: Option<&reports::Retried>,
+    reboots: bool,
+) -> Result<Targets, Fail> {
+    let mut targets = match retried {
+        Some(retried) => Targets::from_report(&options.targets, retried.hosts.clone(), &retried.run)?,
+        None if reboots && options.targets.hosts.is_empty() => {
+            let option = if options.reboot.upgrade {
+                "--upgrade"
+            } else {
+                "--reboot"
+            };
+            return Err(
+                Fail::usage(format!("{option} needs a list of hosts")).hint("for example -w @cfrun, or -w @cluster")
+            );
+        }
+        None => Targets::from_args(&options.targets, &profile.groups)?,
+    };
+    if let Some(program) = &profile.ssh_program {
+        Arc::make_mut(&mut targets.ssh).program.clone_from(program);
+    }
+    targets.report_exclusions(profile.prog, profile.prog != TOOL.name);
+    if options.local {
+        targets.local = true;
+    }
+
+    if profile.sorted_hosts {
+        targets.hosts = hosts::in_fold_order(&targets.hosts);
+    }
+    if let Some(count) = options.pick {
+        targets.hosts = chosts::pick(targets.hosts, count as usize).map_err(cannot_run)?;
+    }
+    if options.random {
+        let order = RandomState::new();
+        targets.hosts.sort_by_cached_key(|host| order.hash_one(host));
+    }
+    Ok(targets)
 }
 
 /// Closes the kept connections (`--mux-exit`).

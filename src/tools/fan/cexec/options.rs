@@ -94,14 +94,18 @@ pub(super) struct Options {
 }
 
 impl Options {
-    /// The output format; `--gather` and `--diff` count only with `gather`.
-    pub fn output_format(&self, gather: bool) -> OutputFormat {
-        match () {
-            () if self.json => OutputFormat::Json,
-            () if gather && (self.gather || self.diff) => OutputFormat::Gathered,
-            () if self.labels.lines => OutputFormat::Ordered,
-            () if self.no_prefix => OutputFormat::Plain,
-            () => OutputFormat::Prefixed,
+    /// The output format. `--gather` and `--diff` are ignored unless `may_gather` is set; the prompt can turn them off.
+    pub fn output_format(&self, may_gather: bool) -> OutputFormat {
+        if self.json {
+            OutputFormat::Json
+        } else if may_gather && (self.gather || self.diff) {
+            OutputFormat::Gathered
+        } else if self.labels.lines {
+            OutputFormat::Ordered
+        } else if self.no_prefix {
+            OutputFormat::Plain
+        } else {
+            OutputFormat::Prefixed
         }
     }
 }

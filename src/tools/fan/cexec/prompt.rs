@@ -52,7 +52,7 @@ enum HostChange {
     Set,
 }
 
-/// What follows a line, with its exit status.
+/// Whether the prompt goes on after a line, with the exit status of that line.
 enum Next {
     Continue(u8),
     Exit(u8),

@@ -67,7 +67,7 @@ impl RebootOptions {
         self.reboot.is_some() || self.upgrade
     }
 
-    /// For `--local`, which takes no turns.
+    /// The script of `--upgrade` with `--local`, which runs like any other command and not host by host.
     pub fn upgrade_script(&self) -> Option<Vec<u8>> {
         self.upgrade.then(|| local_upgrade_script(self.local_timeout()))
     }
@@ -92,11 +92,11 @@ impl RebootOptions {
             command_timeout: command_timeout.filter(|seconds| *seconds > 0),
             reboot_timeout: self
                 .reboot_timeout
-                .or(earlier.map(|it| it.reboot_timeout))
+                .or(earlier.map(|settings| settings.reboot_timeout))
                 .unwrap_or(REBOOT_TIMEOUT),
             health_timeout: self
                 .health_timeout
-                .or(earlier.map(|it| it.health_timeout))
+                .or(earlier.map(|settings| settings.health_timeout))
                 .unwrap_or(HEALTH_TIMEOUT),
         }
     }

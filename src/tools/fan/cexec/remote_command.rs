@@ -96,13 +96,14 @@ fn read_script(path: &PathBuf) -> Result<Vec<u8>, Fail> {
     Ok(script)
 }
 
+/// The name and the value of an argument of `--env`.
 fn variable(text: &str) -> Result<(OsString, OsString), Fail> {
     let (name, value) = match text.split_once('=') {
         Some((name, value)) => (name, Some(OsString::from(value))),
         None => (text, std::env::var_os(text)),
     };
-    let begins = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
-    if !begins || !name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
+    let has_valid_start = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
+    if !has_valid_start || !name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
         return Err(Fail::usage(format!("--env: invalid variable name '{name}'")));
     }
     let value = value.ok_or_else(|| Fail::usage(format!("--env: the variable {name} is not set locally")))?;
@@ -124,40 +125,44 @@ pub fn jobs(
         ));
     }
 
-    let keep = |e: io::Error| Fail::new(Exit::Internal, "cannot buffer standard input").because(e);
-    let bond = match () {
-        () if stdin => OnDisconnect::EndInput,
-        () if options.detach => OnDisconnect::Continue,
-        () if targets.local => OnDisconnect::KillGroup,
-        () => OnDisconnect::Kill,
+    let cannot_buffer = |e: io::Error| Fail::new(Exit::Internal, "cannot buffer standard input").because(e);
+    let on_disconnect = if stdin {
+        OnDisconnect::EndInput
+    } else if options.detach {
+        OnDisconnect::Continue
+    } else if targets.local {
+        OnDisconnect::KillGroup
+    } else {
+        OnDisconnect::Kill
     };
     let mark = targets.options.end_marker.as_ref();
     let hosts = targets.hosts.iter();
 
+    // With a wrapper, the words, the script and the variables reach the host on standard input.
     if !wrap.is_empty() {
-        let mut spool = if stdin { Spool::new() } else { Spool::in_memory() }.map_err(keep)?;
-        let sizes = wrap.payload(words, &mut spool).map_err(keep)?;
+        let mut spool = if stdin { Spool::new() } else { Spool::in_memory() }.map_err(cannot_buffer)?;
+        let sizes = wrap.payload(words, &mut spool).map_err(cannot_buffer)?;
         let input = if stdin {
-            io::copy(&mut io::stdin().lock(), &mut spool).map_err(keep)?;
+            io::copy(&mut io::stdin().lock(), &mut spool).map_err(cannot_buffer)?;
             Input::Spool(Arc::new(spool))
         } else {
             Input::SpoolHeld(Arc::new(spool))
         };
-        let command = |place, host: &Host| wrap.receive(&sizes, &host.name, targets.rank(place), bond, mark);
+        let command = |place, host: &Host| wrap.receive(&sizes, &host.name, targets.rank(place), on_disconnect, mark);
         return Ok(hosts
             .enumerate()
-            .map(|(rank, host)| targets.job(host, &command(rank, host).into(), input.clone()))
+            .map(|(place, host)| targets.job(host, &command(place, host).into(), input.clone()))
             .collect());
     }
 
     let mut input_size = None;
-    let input = match bond {
+    let input = match on_disconnect {
         OnDisconnect::EndInput => {
-            let spool = Arc::new(Spool::fill(&mut io::stdin().lock()).map_err(keep)?);
+            let spool = Arc::new(Spool::fill(&mut io::stdin().lock()).map_err(cannot_buffer)?);
             if options.detach || targets.local {
                 Input::Spool(spool)
             } else {
-                input_size = Some(spool.size().map_err(keep)?);
+                input_size = Some(spool.size().map_err(cannot_buffer)?);
                 Input::SpoolHeld(spool)
             }
         }
@@ -165,7 +170,8 @@ pub fn jobs(
         OnDisconnect::Continue | OnDisconnect::KillGroup => Input::Nothing,
     };
 
-    let tie = |words: &[OsString]| match (bond, input_size) {
+    // A tied command ends when its connection does.
+    let tie = |words: &[OsString]| match (on_disconnect, input_size) {
         (OnDisconnect::Kill, _) => ssh::tied(words, mark),
         (_, Some(size)) => ssh::tied_with_input(words, mark, size),
         _ => words.to_vec(),
@@ -189,7 +195,7 @@ pub fn jobs(
 /// they stand within single quotes.
 fn substitute(words: &[OsString], [host, all, user]: [&str; 3], rank: usize) -> Vec<OsString> {
     let mut quotes = OpenQuotes::None;
-    let one = |word: &OsString| {
+    let substitute_word = |word: &OsString| {
         let mut out = Vec::with_capacity(word.len());
         let mut bytes = word.as_bytes().iter();
         while let Some(&byte) = bytes.next() {
@@ -223,7 +229,7 @@ fn substitute(words: &[OsString], [host, all, user]: [&str; 3], rank: usize) -> 
         }
         OsString::from_vec(out)
     };
-    words.iter().map(one).collect()
+    words.iter().map(substitute_word).collect()
 }
 
 /// The quotes that are open at a place of a shell command.

@@ -36,6 +36,7 @@ pub struct Invocation<'a> {
     pub halt: Option<HaltLimit>,
     pub max_failures: Option<HaltLimit>,
     pub headers: Headers,
+    // These four are passed on to `OutputOptions`, which describes them.
     pub show_saved: bool,
     pub errors: ErrorOutput,
     pub by_line: bool,
@@ -68,7 +69,7 @@ impl Invocation<'_> {
         let typed_ahead = sink.typed_ahead();
         let output_closed = sink.output_closed();
 
-        // It holds the lock on standard output, which messages below need.
+        // The sink holds the lock on standard output, which messages below need.
         drop(sink);
         reports::announce(self.prog, &self.options.reports, &self.reports_dir, written);
         shown.map_err(cannot_write)?;
@@ -87,32 +88,32 @@ impl Invocation<'_> {
     }
 
     pub fn output_sink(&self, targets: &Targets, format: OutputFormat) -> OutputSink {
-        let given = self.options;
-        let options = OutputOptions {
-            diff: format == OutputFormat::Gathered && given.diff,
-            live: given.live,
-            normalize: given.normalize,
-            quiet: given.labels.quiet,
+        let options = self.options;
+        let output_options = OutputOptions {
+            diff: format == OutputFormat::Gathered && options.diff,
+            live: options.live,
+            normalize: options.normalize,
+            quiet: options.labels.quiet,
             show_saved: self.show_saved,
             errors: self.errors,
             by_line: self.by_line,
             by_name: self.by_name,
-            progress_line: !given.no_gauge,
-            report_on_enter: !given.command.stdin && !targets.stdin_used,
-            keep_typed: given.interactive,
+            progress_line: !options.no_gauge,
+            report_on_enter: !options.command.stdin && !targets.stdin_used,
+            keep_typed: options.interactive,
             halt_after: self.halt.map(|limit| limit.of_hosts(targets.hosts.len())),
             drain_after: self.max_failures.map(|limit| limit.of_hosts(targets.hosts.len())),
             headers: self.headers.clone(),
         };
 
-        let (hosts, labels) = if given.labels.short {
+        let (hosts, labels) = if options.labels.short {
             targets::without_domain(&targets.hosts)
         } else {
             (targets.hosts.clone(), targets.labels())
         };
-        let groups = given.labels.regroup.then(|| SystemSources::new(&self.groups));
+        let groups = options.labels.regroup.then(|| SystemSources::new(&self.groups));
         OutputSink::new(self.prog, format, &hosts, labels, self.output_dirs.clone())
-            .with_options(options)
+            .with_options(output_options)
             .regrouped(groups)
     }
 
@@ -124,8 +125,9 @@ impl Invocation<'_> {
         for index in 0..sizes.count(0, jobs.len(), jobs.len()) {
             let rest = &jobs[results.len()..];
             let batch = &rest[..sizes.size(index, jobs.len()).min(rest.len())];
-            let is_over = || results.is_empty() || self.stop.signal().is_some() || sink.halted() || sink.draining();
-            wait::until(pause, Duration::from_millis(50), is_over);
+            // There is no pause before the first batch, or once the run is stopping.
+            let skips_pause = || results.is_empty() || self.stop.signal().is_some() || sink.halted() || sink.draining();
+            wait::until(pause, Duration::from_millis(50), skips_pause);
             sink.first_job = results.len();
             results.extend(if self.gateways.is_empty() || sink.draining() {
                 fan::run(batch, &targets.options, Some(&self.stop), sink)?
@@ -177,9 +179,11 @@ impl Invocation<'_> {
             },
             started,
             ended: jiff::Timestamp::now().to_string(),
-            hosts: (results.iter().enumerate())
+            hosts: results
+                .iter()
+                .enumerate()
                 .map(|(place, result)| history::HostRecord {
-                    rank: Some(targets.rank(place)).filter(|&rank| rank != place),
+                    rank: (targets.rank(place) != place).then(|| targets.rank(place)),
                     ..history::HostRecord::from(result)
                 })
                 .collect(),

@@ -12,11 +12,11 @@ use dsau_fanout::fan::trust::setup::{ExchangeCost, HostDiagnoses};
 /// Prints what was found; `json`: as JSON lines.
 pub(super) fn print(found: &HostDiagnoses, json: bool) -> io::Result<()> {
     let out = &mut Out::stdout();
-    for (host, seen) in &found.hosts {
+    for (host, diagnosis) in &found.hosts {
         if json {
-            print_host_json(out, host, seen)?
+            print_host_json(out, host, diagnosis)?
         } else {
-            print_host(out, host, seen)?
+            print_host(out, host, diagnosis)?
         }
     }
 
@@ -30,50 +30,51 @@ pub(super) fn print(found: &HostDiagnoses, json: bool) -> io::Result<()> {
     out.flush()
 }
 
-fn print_host(out: &mut Out, host: &Host, seen: &Diagnosis) -> io::Result<()> {
+fn print_host(out: &mut Out, host: &Host, diagnosis: &Diagnosis) -> io::Result<()> {
     let mut lines = Vec::new();
-    if seen.works() {
+    if diagnosis.works() {
         let parts = [
-            seen.address.clone(),
-            seen.software.clone(),
-            seen.host_key
+            diagnosis.address.clone(),
+            diagnosis.software.clone(),
+            diagnosis
+                .host_key
                 .as_ref()
                 .and_then(|key| key.split(' ').next())
                 .map(str::to_string),
-            seen.kex.clone(),
+            diagnosis.kex.clone(),
         ];
-        let time = Some(format!("{:.2} s", seen.seconds));
+        let time = Some(format!("{:.2} s", diagnosis.seconds));
         let parts: Vec<String> = parts.into_iter().chain([time]).flatten().collect();
         lines.push(format!("works: {}", parts.join(", ")));
     } else {
-        lines.extend(seen.why.iter().map(|why| format!("does not work: {why}")))
+        lines.extend(diagnosis.why.iter().map(|why| format!("does not work: {why}")))
     }
 
-    lines.extend(seen.notes.iter().map(|note| format!("note: {note}")));
+    lines.extend(diagnosis.notes.iter().map(|note| format!("note: {note}")));
     for line in lines {
         out.line(format!("{host}: {line}"))?;
     }
     Ok(())
 }
 
-fn print_host_json(out: &mut Out, host: &Host, seen: &Diagnosis) -> io::Result<()> {
-    let cause = seen
+fn print_host_json(out: &mut Out, host: &Host, diagnosis: &Diagnosis) -> io::Result<()> {
+    let cause = diagnosis
         .trouble
         .as_ref()
         .map(|trouble| format!("{:?}", trouble.cause).to_lowercase());
     let object = json!({
         "host": host.to_string(),
-        "works": seen.works(),
-        "cause": cause.or_else(|| seen.junk.as_ref().map(|_| "output".to_string())),
-        "why": seen.why,
-        "notes": seen.notes,
-        "address": seen.address,
-        "software": seen.software,
-        "host_key": seen.host_key,
-        "pinned": seen.pinned,
-        "kex": seen.kex,
-        "login": seen.login,
-        "seconds": (seen.seconds * 1e3).round() / 1e3,
+        "works": diagnosis.works(),
+        "cause": cause.or_else(|| diagnosis.junk.as_ref().map(|_| "output".to_string())),
+        "why": diagnosis.why,
+        "notes": diagnosis.notes,
+        "address": diagnosis.address,
+        "software": diagnosis.software,
+        "host_key": diagnosis.host_key,
+        "pinned": diagnosis.pinned,
+        "kex": diagnosis.kex,
+        "login": diagnosis.login,
+        "seconds": (diagnosis.seconds * 1e3).round() / 1e3,
     });
     out.line(object.to_string())
 }
@@ -88,17 +89,16 @@ fn print_exchange(out: &mut Out, exchange: &ExchangeCost) -> io::Result<()> {
         cost.wall
     ))?;
 
-    let strong = is_post_quantum(name);
-    for (other, then, resists) in &exchange.cheaper {
-        let loss = if strong && !resists {
+    for (other, other_cost, is_other_post_quantum) in &exchange.cheaper {
+        let loss = if is_post_quantum(name) && !is_other_post_quantum {
             ", but a future quantum computer could decrypt traffic recorded today"
         } else {
             ""
         };
         out.line(format!(
             "  --kex {other} would take {:.1} ms, {:.1} ms less{loss}",
-            then.cpu,
-            cost.cpu - then.cpu
+            other_cost.cpu,
+            cost.cpu - other_cost.cpu
         ))?;
     }
     Ok(())
@@ -109,7 +109,7 @@ fn print_exchange_json(out: &mut Out, exchange: &ExchangeCost) -> io::Result<()>
     let cheaper: Vec<_> = exchange
         .cheaper
         .iter()
-        .map(|(name, cost, resists)| json!({"kex": name, "cpu_ms": tenth(cost.cpu), "post_quantum": resists}))
+        .map(|(name, cost, post_quantum)| json!({"kex": name, "cpu_ms": tenth(cost.cpu), "post_quantum": post_quantum}))
         .collect();
     let object = json!({
         "kex": exchange.name,

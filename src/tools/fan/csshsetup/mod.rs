@@ -38,54 +38,54 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         return print_password(answer);
     }
 
-    let given: options::Options = crate::tools::options(&TOOL, args)?;
-    let (hosts, is_complete) = hosts_from_args(&given)?;
+    let options: options::Options = crate::tools::options(&TOOL, args)?;
+    let (hosts, is_complete) = hosts_from_args(&options)?;
     let stop = StopSignals::catch().map_err(internal)?;
-    let round = given.round;
+    let round_robin = options.round;
     let steps = StepLine::new();
     let progress = |step: &str, done, total| steps.draw(step, done, total);
     let trust = Trust {
         ssh: Ssh {
-            connect_seconds: given.connect_timeout.unwrap_or(10),
-            user: given.user,
+            connect_seconds: options.connect_timeout.unwrap_or(10),
+            user: options.user,
             ..Ssh::default()
         },
         options: Options::default(),
         home: home()?,
-        group: given
+        group: options
             .group
-            .unwrap_or_else(|| if round { "members" } else { "hosts" }.into()),
-        key_type: given.key_type,
+            .unwrap_or_else(|| if round_robin { "members" } else { "hosts" }.into()),
+        key_type: options.key_type,
         stop: Some(&stop),
         progress: Some(&progress),
     };
 
-    let options = SetupOptions {
-        fingerprints: given.fingerprint,
-        accept_any_key: given.yes_host_keys,
-        replace_keys: given.new_host_key,
-        small_files: !given.no_include,
-        key_exchange: given.kex,
+    let setup_options = SetupOptions {
+        fingerprints: options.fingerprint,
+        accept_any_key: options.yes_host_keys,
+        replace_keys: options.new_host_key,
+        small_files: !options.no_include,
+        key_exchange: options.kex,
     };
     let mut terminal = Terminal::new(TOOL.name, &steps);
-    let mut setup = Setup::new(trust, hosts, options, &mut terminal).map_err(internal)?;
+    let mut setup = Setup::new(trust, hosts, setup_options, &mut terminal).map_err(internal)?;
 
-    if given.check {
-        let found = setup.diagnose(given.ask_password).map_err(internal)?;
+    if options.check {
+        let found = setup.diagnose(options.ask_password).map_err(internal)?;
         steps.clear();
-        check::print(&found, given.json).map_err(internal)?;
-    } else if given.undo {
-        setup.undo(round, given.forget).map_err(internal)?;
+        check::print(&found, options.json).map_err(internal)?;
+    } else if options.undo {
+        setup.undo(round_robin, options.forget).map_err(internal)?;
     } else {
         let order = setup.exchange_order().map_err(|error| {
             let allowed = error.allowed.join(", ");
             Fail::new(Exit::Policy, error).hint(format!("it allows {allowed}"))
         })?;
-        setup.set_up_hosts(!round).map_err(internal)?;
+        setup.set_up_hosts(!round_robin).map_err(internal)?;
         setup.set_exchange_order(order.as_deref()).map_err(internal)?;
-        if round && !setup.cancelled() {
+        if round_robin && !setup.cancelled() {
             setup.between_all().map_err(internal)?;
-            if given.prune {
+            if options.prune {
                 setup.prune().map_err(internal)?;
             }
         }
@@ -95,7 +95,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     logins::forget(&Paths::from_env());
     match stop.code() {
         Some(code) => Ok(Exit::Code(code)),
-        None if setup.cancelled() => Ok(Exit::Code(130)),
+        None if setup.cancelled() => Ok(super::INTERRUPTED),
         None if setup.failed() || !is_complete => Ok(Exit::Failed),
         None => Ok(Exit::Done),
     }
@@ -118,13 +118,13 @@ fn internal(error: io::Error) -> Fail {
 }
 
 /// The hosts, and whether all entries of the lists could be read.
-fn hosts_from_args(given: &options::Options) -> Result<(Vec<Host>, bool), Fail> {
+fn hosts_from_args(options: &options::Options) -> Result<(Vec<Host>, bool), Fail> {
     let mut set = HostSet::new();
     let mut groups = SystemSources::default();
-    for text in &given.lists {
+    for text in &options.lists {
         set.add(&hosts::expand_with(text, &mut groups).map_err(Fail::usage)?);
     }
-    if let Some(file) = &given.file {
+    if let Some(file) = &options.file {
         let fail = |e: &dyn std::fmt::Display| Fail::new(Exit::Policy, "cannot use the list of hosts").because(e);
         let bytes = text::read_file(file).map_err(|e| fail(&e))?;
         let name = file.display().to_string();

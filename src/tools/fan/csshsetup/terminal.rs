@@ -13,6 +13,9 @@ use dsau_base::hosts::Host;
 use dsau_fanout::fan::StopSignals;
 use dsau_fanout::fan::trust::setup::SetupDialog;
 
+/// The longest answer to a question, in bytes.
+const MAX_ANSWER: usize = 64;
+
 /// One line on the terminal that says how far a step is. Cleared before anything else is written.
 pub struct StepLine {
     terminal: bool,
@@ -120,7 +123,8 @@ fn confirm(stop: Option<&StopSignals>) -> io::Result<Option<String>> {
                 return Ok(Some("stopped".into()));
             }
             let mut byte = [0];
-            if ready && terminal.read(&mut byte)? == 0 || answer.len() > 64 {
+            let has_ended = ready && terminal.read(&mut byte)? == 0;
+            if has_ended || answer.len() > MAX_ANSWER {
                 return Ok(Some("its host key was not accepted".into()));
             }
             if ready {

@@ -11,7 +11,7 @@ use dsau_fanout::fan::Stream;
 const MAX_OUTPUT: u64 = 16 << 20;
 
 impl OutputSink {
-    /// Gives false, and prints nothing, if an output is too long.
+    /// Prints the gathered output line by line. Returns false, and prints nothing, if an output is too long.
     pub(super) fn print_by_line(&mut self) -> io::Result<bool> {
         let Some(transcripts) = &self.transcripts else {
             return Ok(true);
@@ -44,7 +44,10 @@ impl OutputSink {
                 .into_iter()
                 .map(|(line, jobs)| (jobs.len(), self.names(&jobs), line))
                 .collect();
-            answers.sort_by(|a, b| (b.0, &a.1).cmp(&(a.0, &b.1)));
+            // The line of the most hosts comes first; ties are sorted by the host names.
+            answers.sort_by(|(count_a, names_a, _), (count_b, names_b, _)| {
+                count_b.cmp(count_a).then(names_a.cmp(names_b))
+            });
             for (_, names, line) in answers {
                 let label = self.options.headers.label(&names, Stream::Out);
                 io::Write::write_all(&mut self.out, label.as_bytes())?;

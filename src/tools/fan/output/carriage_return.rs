@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-/// Repeats the label of a line wherever the text goes back to the first column and on: it would be written over.
+/// Repeats the label of a line wherever the cursor returns to the first column and more text follows, which would overwrite the label.
 pub fn relabel<'a>(line: &'a [u8], label: &[u8]) -> Cow<'a, [u8]> {
     if label.is_empty() || !line.iter().any(|&byte| matches!(byte, b'\r' | b'\x1b')) {
         return Cow::Borrowed(line);
@@ -10,16 +10,19 @@ pub fn relabel<'a>(line: &'a [u8], label: &[u8]) -> Cow<'a, [u8]> {
 
     let mut out = Vec::with_capacity(line.len() + label.len());
     let mut rest = line;
-    let mut moved = false;
+    let mut needs_label = false;
     while let Some(&byte) = rest.first() {
         let escape = escape_sequence(rest);
         let (text, after) = rest.split_at(escape.map_or(1, |(length, _)| length));
         match (byte, escape) {
-            (b'\r', _) | (_, Some((_, Escape::ToStart))) => moved = true,
-            // What is erased now would take the label with it.
+            (b'\r', _) | (_, Some((_, Escape::ToStart))) => needs_label = true,
+            // The label waits for visible text, because this sequence may erase the line.
             (_, Some((_, Escape::Other))) => {}
             (b'\n', _) => {}
-            _ if std::mem::take(&mut moved) => out.extend_from_slice(label),
+            _ if needs_label => {
+                out.extend_from_slice(label);
+                needs_label = false;
+            }
             _ => {}
         }
         out.extend_from_slice(text);

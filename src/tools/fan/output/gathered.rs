@@ -63,15 +63,24 @@ pub fn print_gathered(
     };
 
     let bare = diff && headers.bare_diff;
-    for (at, group) in groups.iter().enumerate().skip(usize::from(bare)) {
+    for (index, group) in groups.iter().enumerate() {
+        // A bare diff omits the most common output.
+        if bare && index == 0 {
+            continue;
+        }
+
+        let is_diff = diff && index > 0;
         let mut printed = false;
         for &stream in streams {
-            let text = if diff && at > 0 {
-                diff_to_common(transcripts, [common, group], stream, headers)?
+            // The diff, or empty if the output itself is shown.
+            let diff_text = if is_diff {
+                match diff_to_common(transcripts, [common, group], stream, headers)? {
+                    Some(diff_text) => diff_text,
+                    None => continue,
+                }
+            } else if transcripts.size(group.job(), stream) > 0 {
+                Vec::new()
             } else {
-                (transcripts.size(group.job(), stream) > 0).then(Vec::new)
-            };
-            let Some(text) = text else {
                 continue;
             };
 
@@ -85,7 +94,7 @@ pub fn print_gathered(
                 }
             };
             if bare {
-                to.write_all(&text)?;
+                to.write_all(&diff_text)?;
                 continue;
             }
             if headers.dashes == 0 {
@@ -94,14 +103,14 @@ pub fn print_gathered(
                 continue;
             }
             to.write_all(headers.header(&group.title(headers), stream).as_bytes())?;
-            if text.is_empty() {
+            if diff_text.is_empty() {
                 transcripts.write(group.job(), stream, to)?
             } else {
-                to.write_all(&text)?
+                to.write_all(&diff_text)?
             }
         }
 
-        if diff && at > 0 && !printed && !bare {
+        if is_diff && !printed && !bare {
             // Same output, another exit status: the header shows it.
             out.write_all(headers.header(&group.title(headers), Stream::Out).as_bytes())?;
         }
@@ -109,7 +118,7 @@ pub fn print_gathered(
     Ok(())
 }
 
-/// `None` if the outputs are equal.
+/// The output of a group as a unified diff against the most common one; `None` if they are equal.
 fn diff_to_common(
     transcripts: &Transcripts,
     [common, group]: [&AnswerGroup; 2],
@@ -131,7 +140,8 @@ fn diff_to_common(
         .enumerate()
     {
         if headers.bare_diff {
-            out.extend(as_other_tools(line, number < 2, headers.color[0]))
+            let is_title = number < 2;
+            out.extend(bare_diff_line(line, is_title, headers.color[Stream::Out as usize]))
         } else {
             out.extend_from_slice(line)
         }
@@ -141,7 +151,7 @@ fn diff_to_common(
 }
 
 /// A line of a diff in the form that diff(1) gives it: a count of one line is left out. `color`: in the colours of ClusterShell.
-fn as_other_tools(line: &[u8], is_title: bool, color: bool) -> Vec<u8> {
+fn bare_diff_line(line: &[u8], is_title: bool, color: bool) -> Vec<u8> {
     let (line, code) = match line.first() {
         _ if is_title => (line.to_vec(), "1"),
         Some(b'@') => (line.replace(",1 ", " "), "96"),

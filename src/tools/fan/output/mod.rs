@@ -9,10 +9,11 @@ pub(in crate::tools) mod progress;
 mod saved;
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
 use std::io::{self, IsTerminal, Write};
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
+
+use indexmap::IndexMap;
 
 use super::groups::{self, SourceNames};
 use super::targets::SystemSources;
@@ -43,7 +44,7 @@ pub enum OutputFormat {
 /// Further JSON fields for the job with this number.
 pub type ExtraFields = Box<dyn Fn(usize) -> serde_json::Map<String, serde_json::Value>>;
 
-/// Prints output and failures of a fan-out.
+/// Prints output and failures of a fan-out. A job is the work on one host; its number indexes `hosts`, `labels` and `states`.
 pub struct OutputSink {
     prog: &'static str,
     format: OutputFormat,
@@ -52,8 +53,11 @@ pub struct OutputSink {
     hosts: Vec<Host>,
     out: Out,
     progress_line: ProgressLine,
+    /// The stored output of each host, if the format or the files of `output_dirs` need it.
     transcripts: Option<Transcripts>,
+    /// How each job has ended; `None` until it has.
     states: Vec<Option<State>>,
+    /// Directories for one file per host: for standard output, and for standard error.
     output_dirs: [Option<PathBuf>; 2],
     /// Whether standard output and standard error are terminals.
     terminals: [bool; 2],
@@ -171,16 +175,12 @@ impl OutputSink {
 
     /// Prints one line for all hosts that failed alike.
     fn print_failures(&mut self) {
-        let mut failures: Vec<(String, Vec<usize>)> = Vec::new();
-        let mut known = HashMap::new();
+        let mut failures: IndexMap<String, Vec<usize>> = IndexMap::new();
         for (job, end) in self.states.iter().enumerate() {
-            if let Some(state) = end.as_ref().filter(|state| self.is_reported(state)) {
-                let text = state.to_string();
-                let at = *known.entry(text.clone()).or_insert_with(|| {
-                    failures.push((text, Vec::new()));
-                    failures.len() - 1
-                });
-                failures[at].1.push(job);
+            if let Some(state) = end
+                && self.is_reported(state)
+            {
+                failures.entry(state.to_string()).or_default().push(job);
             }
         }
 
@@ -204,6 +204,7 @@ impl OutputSink {
         is_failure(state) && !(self.options.quiet && matches!(state, State::Exited(_)))
     }
 
+    /// The hosts of these jobs as a folded list.
     fn names(&mut self, jobs: &[usize]) -> String {
         let hosts = jobs.iter().map(|&job| &self.hosts[job]);
         if let Some(system) = &mut self.groups_for_names {
@@ -282,7 +283,8 @@ impl OutputSink {
             return Ok(());
         };
 
-        // Partial output of a lost or stopped host is shown. If it has none, it belongs to no group.
+        // Hosts form a group only if they have also ended alike. The key is a number for the kind of end, and the status or signal.
+        // Partial output of a lost or stopped host is shown; without any, the host belongs to no group.
         let key = |job: usize| match self.states[job].as_ref()? {
             State::Exited(code) => Some((0, i32::from(*code))),
             State::Killed(signal) => Some((1, *signal)),
@@ -321,10 +323,9 @@ impl OutputSink {
             groups.sort_by_key(|group| (Reverse(group.hosts.jobs.len()), group.state.is_some()))
         }
 
-        let streams = [Stream::Out, Stream::Err].into_iter();
         let live_errors = self.options.errors == ErrorOutput::Live;
-        let is_due = |&stream: &Stream| !(self.only_saved(stream) || live_errors && stream == Stream::Err);
-        let streams: Vec<Stream> = streams.filter(is_due).collect();
+        let is_due = |&stream: &Stream| !(self.only_saved(stream) || (live_errors && stream == Stream::Err));
+        let streams: Vec<Stream> = [Stream::Out, Stream::Err].into_iter().filter(is_due).collect();
         let Some(transcripts) = &self.transcripts else {
             return Ok(());
         };
@@ -346,9 +347,10 @@ impl OutputSink {
 
     /// Lines of this stream are shown as they arrive, whatever happens with the others.
     fn is_live(&self, stream: Stream) -> bool {
-        self.options.live || stream == Stream::Err && self.options.errors == ErrorOutput::Live
+        self.options.live || (stream == Stream::Err && self.options.errors == ErrorOutput::Live)
     }
 
+    /// Stores output in the transcripts. `whole` is false for text without the end of a line.
     fn keep(&mut self, job: usize, host: &Host, stream: Stream, line: &[u8], whole: bool) {
         // Errors that are shown at once do not make answers differ.
         if self.buffers_output()

@@ -104,10 +104,13 @@ impl Headers {
 
     /// Colours `text` if that is wanted: blue for standard output, red for standard error.
     pub fn colored(&self, text: &str, stream: Stream) -> String {
-        let color = match stream {
-            Stream::Out => 34,
-            Stream::Err => 31,
-        } + if self.bright { 60 } else { 0 };
+        // The codes of ECMA-48 for blue and red, and those of their bright variants.
+        let color = match (stream, self.bright) {
+            (Stream::Out, false) => 34,
+            (Stream::Out, true) => 94,
+            (Stream::Err, false) => 31,
+            (Stream::Err, true) => 91,
+        };
         if self.color[stream as usize] {
             format!("\x1b[{color}m{text}\x1b[0m")
         } else {
@@ -202,7 +205,7 @@ enum When {
 }
 
 impl ColorOption {
-    /// [`Headers::color`]. `auto` heeds NO_COLOR, then CLICOLOR_FORCE, then CLICOLOR=0.
+    /// The value for [`Headers::color`]. `auto` heeds NO_COLOR, then CLICOLOR_FORCE, then CLICOLOR=0.
     pub fn colors(&self) -> [bool; 2] {
         let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
         match self.color {
@@ -232,13 +235,13 @@ pub fn with_mark(line: &[u8], name: &str, mark: &[u8]) -> Vec<u8> {
 }
 
 fn replace_word(line: &[u8], name: &[u8], mark: &[u8]) -> Vec<u8> {
-    let inside = |byte: Option<&u8>| byte.is_some_and(|b| b.is_ascii_alphanumeric() || b"-_".contains(b));
+    let is_word_byte = |byte: Option<&u8>| byte.is_some_and(|b| b.is_ascii_alphanumeric() || b"-_".contains(b));
     let mut out = Vec::with_capacity(line.len());
     let mut from = 0;
     for at in line.find_iter(name) {
         let end = at + name.len();
         let before = at.checked_sub(1).and_then(|at| line.get(at));
-        if !inside(before) && !inside(line.get(end)) {
+        if !is_word_byte(before) && !is_word_byte(line.get(end)) {
             out.extend_from_slice(&line[from..at]);
             out.extend_from_slice(mark);
             from = end;

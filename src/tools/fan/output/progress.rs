@@ -13,8 +13,11 @@ use dsau_base::sys::terminal::typed_bytes;
 
 pub struct ProgressLine {
     prog: &'static str,
+    /// The line is on the screen at present.
     drawn: bool,
+    /// The line may be drawn at all.
     visible: bool,
+    /// The line as it was last drawn.
     text: String,
     total: usize,
     done: usize,
@@ -30,6 +33,9 @@ pub struct ProgressLine {
     last_drawn: Option<Instant>,
     typed: Vec<u8>,
 }
+
+/// The length of the line beyond which no further host is named.
+const MAX_WIDTH: usize = 72;
 
 /// Bytes of typed input that are kept.
 const MAX_TYPED: usize = 64 * 1024;
@@ -93,11 +99,11 @@ impl ProgressLine {
     /// Reads input and prints a report if one was requested. Returns false when the descriptors need no more polling.
     pub fn woken(&mut self, hosts: &[Host]) -> bool {
         let mut buffer = [0; 1024];
-        let mut wanted = false;
+        let mut wants_report = false;
         if let Some(signalled) = &mut self.signalled {
-            wanted |= matches!(signalled.read(&mut buffer), Ok(1..));
+            wants_report |= matches!(signalled.read(&mut buffer), Ok(1..));
         }
-        while self.watch_stdin && readable() {
+        while self.watch_stdin && is_stdin_readable() {
             // More than an Enter is the next command for the shell.
             if !self.keeps_typed && !matches!(typed_bytes(io::stdin()), Ok(1)) {
                 self.watch_stdin = false;
@@ -105,23 +111,24 @@ impl ProgressLine {
             }
 
             // Reading from the terminal in the background would stop this process (SIGTTIN).
-            let ours = nix::unistd::tcgetpgrp(io::stdin()).is_ok_and(|group| group == nix::unistd::getpgrp());
-            match ours.then(|| nix::unistd::read(io::stdin(), &mut buffer)) {
-                Some(Ok(count @ 1..)) => {
-                    wanted = true;
-                    if buffer[..count] != *b"\n" && self.typed.len() < MAX_TYPED {
-                        self.typed.extend_from_slice(&buffer[..count]);
-                    }
-                }
-                _ => self.watch_stdin = false,
+            let is_foreground = nix::unistd::tcgetpgrp(io::stdin()).is_ok_and(|group| group == nix::unistd::getpgrp());
+            let count = if is_foreground {
+                nix::unistd::read(io::stdin(), &mut buffer).unwrap_or(0)
+            } else {
+                0
+            };
+            if count == 0 {
+                self.watch_stdin = false;
+                return false;
             }
 
-            if !self.watch_stdin {
-                return false;
+            wants_report = true;
+            if buffer[..count] != *b"\n" && self.typed.len() < MAX_TYPED {
+                self.typed.extend_from_slice(&buffer[..count]);
             }
         }
 
-        if wanted {
+        if wants_report {
             self.clear();
             dsau_base::diag::stderr_line(&self.report(hosts));
         }
@@ -142,7 +149,9 @@ impl ProgressLine {
     pub fn done(&mut self, job: usize, ok: bool) {
         self.running.retain(|&other| other != job);
         self.done += 1;
-        self.failed += usize::from(!ok);
+        if !ok {
+            self.failed += 1;
+        }
     }
 
     pub fn failed(&self) -> usize {
@@ -184,7 +193,7 @@ impl ProgressLine {
 
         text += " at work:";
         for &job in &self.running {
-            if text.len() + labels[job].len() > 72 {
+            if text.len() + labels[job].len() > MAX_WIDTH {
                 text += " ...";
                 break;
             }
@@ -195,7 +204,9 @@ impl ProgressLine {
             return;
         }
         let _ = io::stderr().write_all(format!("\r\x1b[K{text}").as_bytes());
-        (self.drawn, self.text, self.last_drawn) = (true, text, Some(Instant::now()));
+        self.drawn = true;
+        self.text = text;
+        self.last_drawn = Some(Instant::now());
     }
 
     /// Erases the line; call it before anything else is written to the terminal.
@@ -206,14 +217,15 @@ impl ProgressLine {
     }
 }
 
+/// A socket that becomes readable after SIGUSR1.
 fn signals() -> io::Result<UnixStream> {
-    let (asked, sender) = UnixStream::pair()?;
-    asked.set_nonblocking(true)?;
+    let (receiver, sender) = UnixStream::pair()?;
+    receiver.set_nonblocking(true)?;
     signal_hook::low_level::pipe::register(SIGUSR1, sender)?;
-    Ok(asked)
+    Ok(receiver)
 }
 
-fn readable() -> bool {
+fn is_stdin_readable() -> bool {
     let stdin = io::stdin();
     let mut fds = [PollFd::new(stdin.as_fd(), PollFlags::POLLIN)];
     matches!(poll(&mut fds, PollTimeout::ZERO), Ok(1))

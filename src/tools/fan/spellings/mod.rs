@@ -1,4 +1,4 @@
-//! Command lines of other tools (pdsh, ClusterShell), translated to ours.
+//! Command lines of other tools (pdsh, ClusterShell), translated to ours. Each such tool is called a spelling of one of our tools.
 //!
 //! Each tool has a table of its options; code beside it translates what a table cannot express. Behaviour follows the
 //! manual pages of these tools and runs of them; `share/doc/fanout-compared.md` compares them.
@@ -25,7 +25,7 @@ pub struct Spelling {
     /// The tool of ours that does the work, as in `cexec(1)`.
     pub ours: &'static str,
     table: &'static [ForeignOption],
-    /// Given the arguments so far: options are still accepted after a word.
+    /// Decides from the arguments so far whether options are still accepted after a word that is not an option.
     options_after_words: fn(&[ParsedArg]) -> bool,
     info: InfoOptions,
     run: fn(&Spelling, Vec<ParsedArg>) -> Result<Exit, Fail>,
@@ -70,22 +70,21 @@ fn run(spelling: &Spelling, args: &[OsString]) -> Result<Exit, Fail> {
     let args = args.get(1..).unwrap_or_default();
     let items = options::read(spelling.name, spelling.table, args, spelling.options_after_words)?;
     let mut out = Out::stdout();
-    let lines = match () {
-        () if items.iter().any(|item| item.is(spelling.info.help)) => {
-            let mut lines = vec![
-                format!(
-                    "{}, provided by {}. Options and their equivalents:",
-                    spelling.name, spelling.ours
-                ),
-                String::new(),
-            ];
-            lines.extend(options::help(spelling.table));
-            lines
-        }
-        () if items.iter().any(|item| item.is(spelling.info.version)) => {
-            vec![format!("{} (dsau {})", spelling.name, env!("CARGO_PKG_VERSION"))]
-        }
-        () => return (spelling.run)(spelling, items),
+    let has = |name: &str| items.iter().any(|item| item.is(name));
+    let lines = if has(spelling.info.help) {
+        let mut lines = vec![
+            format!(
+                "{}, provided by {}. Options and their equivalents:",
+                spelling.name, spelling.ours
+            ),
+            String::new(),
+        ];
+        lines.extend(options::help(spelling.table));
+        lines
+    } else if has(spelling.info.version) {
+        vec![format!("{} (dsau {})", spelling.name, env!("CARGO_PKG_VERSION"))]
+    } else {
+        return (spelling.run)(spelling, items);
     };
     for line in lines {
         out.line(line)
@@ -127,14 +126,14 @@ impl CommandLine {
 
     /// Whether a custom option was given, by its first name.
     fn has(&self, name: &str) -> bool {
-        self.custom.iter().any(|(own, _)| *own == name)
+        self.custom.iter().any(|(option, _)| *option == name)
     }
 
     /// All values of a custom option.
     fn values(&self, name: &str) -> Vec<String> {
         self.custom
             .iter()
-            .filter(|(own, _)| *own == name)
+            .filter(|(option, _)| *option == name)
             .map(|(_, value)| value.to_string_lossy().into_owned())
             .collect()
     }
@@ -158,11 +157,11 @@ impl CommandLine {
     /// Whether this option of ours has been added, with or without a value.
     fn contains(&self, name: &str) -> bool {
         use std::os::unix::ffi::OsStrExt;
-        let is = |arg: &OsString| {
+        let is_named = |arg: &OsString| {
             let rest = arg.as_bytes().strip_prefix(name.as_bytes());
             rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(b"="))
         };
-        self.ours.iter().any(is)
+        self.ours.iter().any(is_named)
     }
 
     fn into_args(mut self) -> Vec<OsString> {
@@ -187,5 +186,5 @@ fn interactive_option() -> Result<&'static str, Fail> {
 /// An environment variable that is set and not empty.
 fn variable(name: &str) -> Option<String> {
     let value = std::env::var_os(name)?.to_string_lossy().into_owned();
-    Some(value).filter(|value| !value.is_empty())
+    (!value.is_empty()).then_some(value)
 }

@@ -86,7 +86,7 @@ struct Request {
     /// Options with their values, by their first names.
     options: Vec<(&'static str, String)>,
     command: Command,
-    /// Lists and operations in their order; the operation of a list is a comma.
+    /// Lists in the order of the command line, each with its operator: `,` adds, `!` excludes, `&` intersects, and `^` is xor.
     steps: Vec<(char, String)>,
 }
 
@@ -104,8 +104,8 @@ impl Request {
                 ParsedArg::Option(opt, value) => (opt.names.first().copied().unwrap_or_default(), value),
             };
             let value = value.to_string_lossy().into_owned();
-            if let Some((_, found)) = COMMANDS.iter().find(|(own, _)| *own == name) {
-                if command.is_some_and(|given| given != *found) {
+            if let Some((_, found)) = COMMANDS.iter().find(|(option, _)| *option == name) {
+                if command.is_some_and(|earlier| earlier != *found) {
                     return Err(Fail::usage("only one of -c -e -f -l -L -r --groupsources can be given"));
                 }
                 command = Some(*found);
@@ -128,7 +128,7 @@ impl Request {
     }
 
     fn has(&self, name: &str) -> bool {
-        self.options.iter().any(|(own, _)| *own == name)
+        self.options.iter().any(|(option, _)| *option == name)
     }
 
     /// The last value of an option, which wins.
@@ -136,7 +136,7 @@ impl Request {
         self.options
             .iter()
             .rev()
-            .find(|(own, _)| *own == name)
+            .find(|(option, _)| *option == name)
             .map(|(_, value)| value.as_str())
     }
 
@@ -151,18 +151,16 @@ impl Request {
     /// Refuses options that do not go together.
     fn check(&self) -> Result<(), Fail> {
         let refuse = |what: &str| Err(Fail::usage(what));
-        match () {
-            () if self.has("-R") && (self.has("-a") || matches!(self.command, Command::Regroup | Command::List)) => {
-                refuse("-a, -l and -r are for names, not for numbers (-R)")
-            }
-            () if self.has("--split") && self.has("--contiguous") => {
-                refuse("--split and --contiguous are mutually exclusive")
-            }
-            () if self.has("--axis") && matches!(self.command, Command::Expand | Command::Count) => {
-                refuse("--axis requires -f")
-            }
-            () => Ok(()),
+        if self.has("-R") && (self.has("-a") || matches!(self.command, Command::Regroup | Command::List)) {
+            return refuse("-a, -l and -r are for names, not for numbers (-R)");
         }
+        if self.has("--split") && self.has("--contiguous") {
+            return refuse("--split and --contiguous are mutually exclusive");
+        }
+        if self.has("--axis") && matches!(self.command, Command::Expand | Command::Count) {
+            return refuse("--axis requires -f");
+        }
+        Ok(())
     }
 
     fn style(&self) -> Result<FoldStyle, Fail> {
@@ -185,10 +183,12 @@ impl Request {
     }
 
     fn source_names(&self) -> SourceNames {
-        match () {
-            () if self.has("-G") => SourceNames::Hidden,
-            () if self.has("-s") => SourceNames::All,
-            () => SourceNames::Others,
+        if self.has("-G") {
+            SourceNames::Hidden
+        } else if self.has("-s") {
+            SourceNames::All
+        } else {
+            SourceNames::Others
         }
     }
 
@@ -196,8 +196,8 @@ impl Request {
     fn evaluate(&self, prog: &str, sources: &mut SystemSources) -> Result<HostSet, Fail> {
         let fail = |e: ListError| unusable_list(None, &e);
         let mut set = HostSet::new();
-        let mut begun = self.has("-a");
-        if begun {
+        let mut has_left_operand = self.has("-a");
+        if has_left_operand {
             set = hosts::exact_set(hosts::expand_with("@*", sources).map_err(|e| unusable_list(Some("-a"), &e))?);
         } else if !self.steps.iter().any(|(operator, _)| *operator == ',') {
             // Without a list nodeset reads a pipe, but not a terminal.
@@ -205,15 +205,15 @@ impl Request {
                 return Err(Fail::usage("no hosts given"));
             }
             set = self.read("-", sources).map_err(fail)?;
-            begun = !set.is_empty();
+            has_left_operand = !set.is_empty();
         }
 
         for (operator, text) in &self.steps {
             let other = self.read(text, sources).map_err(fail)?;
-            if *operator != ',' && !begun && !self.has("-q") {
+            if *operator != ',' && !has_left_operand && !self.has("-q") {
                 stderr_line(&format!("{prog}: no hosts to the left of '{text}'"));
             }
-            begun = true;
+            has_left_operand = true;
             match operator {
                 '!' => set.minus(&other),
                 '&' => set.and(&other),
@@ -226,7 +226,7 @@ impl Request {
 
     /// One argument, with a node set on each line; `-` stands for the words of standard input.
     fn read(&self, text: &str, sources: &mut SystemSources) -> Result<HostSet, ListError> {
-        let one = |text: &str, sources: &mut SystemSources| {
+        let expand = |text: &str, sources: &mut SystemSources| {
             if self.has("-R") {
                 hosts::expand_rangeset(text)
             } else {
@@ -236,16 +236,16 @@ impl Request {
         let mut set = HostSet::new();
         if text != "-" {
             for line in text.lines() {
-                set.add(&one(line, sources)?);
+                set.add(&expand(line, sources)?);
             }
             return Ok(set);
         }
 
         let bytes = sources.stdin()?;
         for line in String::from_utf8_lossy(&bytes).lines() {
-            let line = line.split('#').next().unwrap_or_default();
-            for word in line.split_whitespace() {
-                set.add(&one(word, sources)?);
+            let without_comment = line.split_once('#').map_or(line, |(before, _)| before);
+            for word in without_comment.split_whitespace() {
+                set.add(&expand(word, sources)?);
             }
         }
         Ok(set)
@@ -307,7 +307,7 @@ impl Request {
     }
 }
 
-/// The threshold of `--autostep`; none: steps are not written.
+/// Parses the threshold of `--autostep`. `None` means that ranges are never written with a step.
 fn steps(text: &str) -> Result<Option<StepThreshold>, Fail> {
     let wrong = || {
         Fail::usage(format!(
@@ -350,14 +350,20 @@ fn run(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
     }
 
     if request.command == Command::List {
-        let of = if request.steps.is_empty() {
+        let within = if request.steps.is_empty() {
             None
         } else {
             Some(request.evaluate(spelling.name, sources)?)
         };
-        let given = |name: &str| request.options.iter().filter(|(own, _)| *own == name).count();
-        let depth = given("-l").max(given("-L")).min(3) as u8;
-        let lines = groups::list(sources, request.has("-L"), request.source_names(), depth, of.as_ref());
+        let count = |name: &str| request.options.iter().filter(|(option, _)| *option == name).count();
+        let depth = count("-l").max(count("-L")).min(3) as u8;
+        let lines = groups::list(
+            sources,
+            request.has("-L"),
+            request.source_names(),
+            depth,
+            within.as_ref(),
+        );
         return print(lines.map_err(|e| unusable_list(None, &e))?);
     }
 
@@ -368,25 +374,26 @@ fn run(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
         style.steps = Some(StepThreshold::Count(count.max(3)));
     }
 
-    let parts = match request.number("--split")? {
-        _ if ["-I", "--pick", "--split", "--contiguous", "-O", "-R"]
-            .iter()
-            .all(|name| !request.has(name)) =>
-        {
-            // Without going through the hosts one by one, which large ranges do not need.
-            let text = match request.command {
-                Command::Count => Some(set.len().to_string()),
-                Command::Fold => Some(set.fold_parts(&style).join(",")),
-                Command::Expand => set
-                    .texts(true)
-                    .map(|names| names.join(&unescaped(request.value("-S").unwrap_or(" ")))),
-                _ => None,
-            };
-            if let Some(text) = text {
-                return print([hosts::written(&text).as_bytes()]);
-            }
-            vec![request.choose(set)?]
+    let split = request.number("--split")?;
+    let needs_each_host = ["-I", "--pick", "--split", "--contiguous", "-O", "-R"]
+        .iter()
+        .any(|name| request.has(name));
+    if !needs_each_host {
+        // A large range is much faster as a whole than host by host.
+        let text = match request.command {
+            Command::Count => Some(set.len().to_string()),
+            Command::Fold => Some(set.fold_parts(&style).join(",")),
+            Command::Expand => set
+                .texts(true)
+                .map(|names| names.join(&unescaped(request.value("-S").unwrap_or(" ")))),
+            _ => None,
+        };
+        if let Some(text) = text {
+            return print([hosts::written(&text).as_bytes()]);
         }
+    }
+
+    let parts = match split {
         Some(parts @ 2..) => {
             let list = request.choose(set)?;
             chosts::split(&list, parts as usize)
@@ -436,27 +443,17 @@ fn unescaped(text: &str) -> String {
             .strip_prefix('x')
             .and_then(|hex| hex.get(..2))
             .and_then(|hex| u8::from_str_radix(hex, 16).ok());
-        rest = match (code, after.chars().next()) {
-            (Some(code), _) => {
-                out.push(char::from(code));
-                &after[3..]
-            }
-            (None, Some('n')) => push(&mut out, '\n', after),
-            (None, Some('t')) => push(&mut out, '\t', after),
-            (None, Some('\\')) => push(&mut out, '\\', after),
-            (None, _) => {
-                out.push('\\');
-                after
-            }
+        let (character, length) = match (code, after.chars().next()) {
+            (Some(code), _) => (char::from(code), "xHH".len()),
+            (None, Some('n')) => ('\n', 1),
+            (None, Some('t')) => ('\t', 1),
+            (None, Some('\\')) => ('\\', 1),
+            (None, _) => ('\\', 0),
         };
+        out.push(character);
+        rest = &after[length..];
     }
     out + rest
-}
-
-/// Adds a character, and gives the text without its first one.
-fn push<'a>(out: &mut String, c: char, after: &'a str) -> &'a str {
-    out.push(c);
-    &after[1..]
 }
 
 #[cfg(test)]

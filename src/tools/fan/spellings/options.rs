@@ -20,7 +20,7 @@ pub enum Mapping {
     Ignored,
     /// Refused with a reason and a hint.
     Unsupported(&'static str, &'static str),
-    /// By code of the spelling.
+    /// Translated by the code beside the table.
     Custom,
 }
 
@@ -76,13 +76,13 @@ pub fn read(
         } else if bytes == b"--" {
             only_words = true;
         } else if bytes.starts_with(b"--") {
-            let (name, given) = match bytes.iter().position(|&b| b == b'=') {
+            let (name, attached) = match bytes.iter().position(|&b| b == b'=') {
                 Some(at) => (&bytes[..at], Some(OsStr::from_bytes(&bytes[at + 1..]).to_os_string())),
                 None => (bytes, None),
             };
             let name = String::from_utf8_lossy(name);
-            let opt = long(table, &name).ok_or_else(|| unknown(&name))?;
-            let value = match (opt.takes_value, given) {
+            let opt = find_long(table, &name).ok_or_else(|| unknown(&name))?;
+            let value = match (opt.takes_value, attached) {
                 (true, Some(value)) => value,
                 (true, None) => args.next().cloned().ok_or_else(|| missing(&name))?,
                 (false, None) => OsString::new(),
@@ -111,17 +111,20 @@ pub fn read(
 }
 
 /// Finds a long option by its name or an unambiguous prefix.
-fn long(table: &'static [ForeignOption], name: &str) -> Option<&'static ForeignOption> {
+fn find_long(table: &'static [ForeignOption], name: &str) -> Option<&'static ForeignOption> {
     if let Some(opt) = table.iter().find(|opt| opt.names.contains(&name)) {
         return Some(opt);
     }
-    let begins = |opt: &&ForeignOption| {
+    let has_prefix = |opt: &&ForeignOption| {
         opt.names
             .iter()
-            .any(|own| own.starts_with("--") && own.starts_with(name))
+            .any(|full_name| full_name.starts_with("--") && full_name.starts_with(name))
     };
-    let mut found = table.iter().filter(begins);
-    found.next().filter(|_| found.next().is_none())
+    let candidates: Vec<_> = table.iter().filter(has_prefix).collect();
+    match candidates[..] {
+        [only] => Some(only),
+        _ => None,
+    }
 }
 
 /// Translates an option; `None` for [`Mapping::Custom`].

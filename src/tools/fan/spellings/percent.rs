@@ -7,7 +7,7 @@ pub enum Value<'a> {
     Number(usize),
 }
 
-/// Fills the one place of a format. The error is one clause.
+/// Puts the value in place of the conversion in `format`, which must have exactly one. The error says what is wrong with the format.
 pub(crate) fn format(format: &str, value: Value<'_>) -> Result<String, String> {
     let mut out = String::new();
     let mut rest = format;
@@ -43,22 +43,25 @@ pub(crate) fn format(format: &str, value: Value<'_>) -> Result<String, String> {
     }
 }
 
-fn padded(mut text: String, spec: &str, number: bool) -> String {
+/// Applies flags, width and precision, which `spec` has as they stand between the `%` and the letter.
+fn padded(mut text: String, spec: &str, is_number: bool) -> String {
     let digits = spec.trim_start_matches(['-', '+', ' ', '#', '0']);
     let flags = &spec[..spec.len() - digits.len()];
     let (width, precision) = digits.split_once('.').unwrap_or((digits, ""));
     // Longer output than any line has is a mistake in the format.
     let width = width.parse().unwrap_or(0).min(1000);
     if let Ok(most) = precision.parse::<usize>()
-        && !number
+        && !is_number
     {
         text = text.chars().take(most).collect();
     }
 
-    match () {
-        () if flags.contains('-') => format!("{text:<width$}"),
-        () if flags.contains('0') && number => format!("{text:0>width$}"),
-        () => format!("{text:>width$}"),
+    if flags.contains('-') {
+        format!("{text:<width$}")
+    } else if flags.contains('0') && is_number {
+        format!("{text:0>width$}")
+    } else {
+        format!("{text:>width$}")
     }
 }
 

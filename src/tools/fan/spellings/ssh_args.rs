@@ -54,14 +54,14 @@ pub fn translate(source: &str, text: &str) -> Result<Vec<String>, Fail> {
         let mut letters = word.strip_prefix('-').ok_or_else(|| refuse(word))?;
         while let Some(letter) = letters.chars().next() {
             letters = &letters[letter.len_utf8()..];
-            if let Some((_, option)) = FLAGS.iter().find(|(own, _)| *own == letter) {
+            if let Some((_, option)) = FLAGS.iter().find(|(known, _)| *known == letter) {
                 if !option.is_empty() {
                     ours.push(format!("--ssh-option={option}"));
                 }
                 continue;
             }
 
-            let key = VALUES.iter().find(|(own, _)| *own == letter).map(|(_, key)| *key);
+            let key = VALUES.iter().find(|(known, _)| *known == letter).map(|(_, key)| *key);
             if key.is_none() && !matches!(letter, 'l' | 'o') {
                 return Err(refuse(word));
             }

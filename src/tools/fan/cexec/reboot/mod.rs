@@ -1,4 +1,7 @@
 //! `cexec --reboot` and `--upgrade`. This file prepares a run, `run` carries it out, and `summary` prints its plan and its end.
+//!
+//! The hosts are served in batches. The turn of a host is all that happens to it: it leaves its cluster, runs the command, reboots,
+//! and is checked. The report of the run records the phase of each turn, so that `--retry` can continue it.
 
 mod run;
 mod summary;
@@ -32,19 +35,13 @@ use dsau_policy::facts::HostFacts;
 /// Refuses a `--retry` that could reboot a host twice, or whose options do not fit its report.
 pub fn check_retry(options: &super::Options, matches: &ArgMatches, earlier: &RunReport) -> Result<(), Fail> {
     let is_given = |name: &&str| matches.value_source(name) == Some(ValueSource::CommandLine);
-    if earlier.rolling.reboot.is_none() {
+    let Some(settings) = &earlier.rolling.reboot else {
         if options.reboot.is_given() {
             return Err(Fail::usage("the run of this report had no --reboot"));
         }
         return Ok(());
-    }
-    if options.reboot.upgrade
-        && earlier
-            .rolling
-            .reboot
-            .as_ref()
-            .is_some_and(|settings| !settings.upgrade)
-    {
+    };
+    if options.reboot.upgrade && !settings.upgrade {
         return Err(Fail::usage("the run of this report had no --upgrade"));
     }
 
@@ -74,7 +71,7 @@ pub fn check_command(words: &[OsString]) -> Result<(), Fail> {
 
     match rest
         .iter()
-        .find(|word| *word == "--plan" || word.starts_with('-') && first.contains(' '))
+        .find(|word| *word == "--plan" || (word.starts_with('-') && first.contains(' ')))
     {
         Some(word) => Err(Fail::usage(format!("'{word}' would be part of the command"))
             .hint("put the options of cexec first, and quote the whole command")),
@@ -82,6 +79,7 @@ pub fn check_command(words: &[OsString]) -> Result<(), Fail> {
     }
 }
 
+/// Surveys the hosts, plans the batches, and then either prints the plan or carries it out.
 pub fn run(
     invocation: &Invocation<'_>,
     mut targets: Targets,
@@ -102,9 +100,9 @@ pub fn run(
     let mut earlier = retried
         .map(|retried| OpenReport::reopen(&retried.path).map_err(cannot_record))
         .transpose()?;
-    earlier
-        .iter_mut()
-        .for_each(|report| unfinished::catch_up(report, &invocation.reports_dir));
+    if let Some(report) = &mut earlier {
+        unfinished::catch_up(report, &invocation.reports_dir);
+    }
 
     let earlier_run = earlier.as_ref().map(|report| &report.run);
     let earlier_settings = earlier_run.and_then(|run| run.rolling.reboot.as_ref());
@@ -175,6 +173,7 @@ pub fn run(
         return summary::print_plan(&entries, &plan, &access, options.json).map(|exit| targets.status(exit));
     }
 
+    // The report is written before any host is touched.
     let waiting: Vec<_> = targets.hosts.iter().map(not_started).collect();
     let mut run = invocation.report(&targets, words, started, &waiting);
     run.rolling.reboot = Some(settings.clone());
@@ -227,12 +226,10 @@ fn entries(targets: &Targets, earlier: Option<&RunReport>, has_new_user: bool) -
         .map(|record| (&record.host, &record.reboot))
         .collect();
     let entry = |(place, host): (usize, &Host)| {
-        let mut progress = recorded
-            .get(&host.to_string())
-            .copied()
-            .cloned()
-            .flatten()
-            .unwrap_or_default();
+        let mut progress = match recorded.get(&host.to_string()) {
+            Some(Some(progress)) => progress.clone(),
+            _ => Default::default(),
+        };
         if has_new_user || !progress.phase.is_open() {
             progress.login = Some(targets.login(host));
         }

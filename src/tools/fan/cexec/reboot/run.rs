@@ -1,4 +1,6 @@
 //! Carries out the plan batch by batch: shows what happens, and keeps the report up to date.
+//!
+//! An entry is a host of the run, and its turn is all that is done to that host. Batches and events name entries by their index.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::ControlFlow;
@@ -67,32 +69,33 @@ impl<'a> Run<'a> {
 
     pub fn carry_out(mut self, plan: Plan, access: &Access<'_>) -> Result<Exit, Fail> {
         // What was taken over from an earlier run must be known to a retry of this one.
-        for at in 0..self.entries.len() {
-            if self.entries[at].survey.is_some() && self.entries[at].progress.is_touched() {
-                self.update_record(at, &not_started(&self.entries[at].host));
+        for index in 0..self.entries.len() {
+            if self.entries[index].survey.is_some() && self.entries[index].progress.is_touched() {
+                self.update_record(index, &not_started(&self.entries[index].host));
             }
         }
 
         // A turn that was interrupted is finished first, whatever is wrong with other hosts.
-        let open = plan
+        let interrupted_count = plan
             .batches
             .iter()
-            .take_while(|batch| batch.iter().all(|at| self.entries[*at].survey.is_none()))
+            .take_while(|batch| batch.iter().all(|index| self.entries[*index].survey.is_none()))
             .count();
         let count = plan.batches.len();
         let mut batches = plan.batches.iter().enumerate();
-        for (index, batch) in batches.by_ref().take(open) {
-            self.run_batch(access, batch, (index, count))?;
+        for (batch_index, batch) in batches.by_ref().take(interrupted_count) {
+            self.run_batch(access, batch, batch_index, count)?;
         }
-        for (at, ending) in plan.excluded {
-            self.end(at, ending, Duration::ZERO);
+        for (index, ending) in plan.excluded {
+            self.end(index, ending, Duration::ZERO);
         }
-        for (index, batch) in batches {
-            self.run_batch(access, batch, (index, count))?;
+        for (batch_index, batch) in batches {
+            self.run_batch(access, batch, batch_index, count)?;
         }
-        for at in 0..self.entries.len() {
-            if self.endings[at].is_none() {
-                self.show(at, &not_started(&self.entries[at].host), None);
+
+        for index in 0..self.entries.len() {
+            if self.endings[index].is_none() {
+                self.show(index, &not_started(&self.entries[index].host), None);
             }
         }
         if let Err(error) = self.save() {
@@ -101,7 +104,7 @@ impl<'a> Run<'a> {
 
         let mut shown = self.sink.finish();
         let gathers = self.gathers_output();
-        // It holds the lock on standard output.
+        // The sink holds the lock on standard output.
         drop(self.sink);
         if gathers {
             shown = shown.and(self.upgraded.print(&self.entries));
@@ -116,11 +119,14 @@ impl<'a> Run<'a> {
         shown.map_err(cannot_write)?;
 
         let worst = worst_status(&self.results, self.invocation.status_rule);
-        let is_old = |entry: &Entry| entry.progress.still_needed.is_some() && self.settings.when != When::Never;
-        let is_unfinished = self.endings.contains(&None) || self.entries.iter().any(is_old);
-        Ok(Exit::Code(
-            self.invocation.stop.code().unwrap_or(worst.max(is_unfinished.into())),
-        ))
+        let needs_reboot = |entry: &Entry| entry.progress.still_needed.is_some() && self.settings.when != When::Never;
+        let is_unfinished = self.endings.contains(&None) || self.entries.iter().any(needs_reboot);
+        let status = if is_unfinished {
+            worst.max(Exit::Failed.code())
+        } else {
+            worst
+        };
+        Ok(Exit::Code(self.invocation.stop.code().unwrap_or(status)))
     }
 
     /// Whether the packages of `--upgrade` are printed at the end, instead of as the output of each host.
@@ -129,13 +135,21 @@ impl<'a> Run<'a> {
         self.settings.upgrade && !options.json && options.outdir.is_none()
     }
 
+    /// Whether no further turn may begin: after a signal, too many failures, or the loss of the output.
     fn is_over(&self) -> bool {
         self.invocation.stop.signal().is_some() || self.sink.draining() || self.sink.closed()
     }
 
-    fn run_batch(&mut self, access: &Access<'_>, batch: &[usize], (index, count): (usize, usize)) -> Result<(), Fail> {
+    /// Waits for `--delay`, and runs batch `batch_index` of `count`.
+    fn run_batch(
+        &mut self,
+        access: &Access<'_>,
+        batch: &[usize],
+        batch_index: usize,
+        count: usize,
+    ) -> Result<(), Fail> {
         let delay = Duration::from_secs(self.invocation.options.delay.unwrap_or(0).into());
-        wait::until(delay, Duration::from_millis(50), || index == 0 || self.is_over());
+        wait::until(delay, Duration::from_millis(50), || batch_index == 0 || self.is_over());
         // Whatever --max-failures allows, a cluster is left alone after a failure in it.
         let failed: Vec<_> = self
             .entries
@@ -144,34 +158,40 @@ impl<'a> Run<'a> {
             .filter(|(_, ending)| matches!(ending, Some(Ending::Failed(_))))
             .collect();
 
-        let mut batch: Vec<_> = batch.iter().map(|at| (*at, self.entries[*at].clone())).collect();
+        let mut batch: Vec<_> = batch
+            .iter()
+            .map(|index| (*index, self.entries[*index].clone()))
+            .collect();
         batch.retain(|(_, entry)| !failed.iter().any(|(other, _)| other.conflicts_with(entry)));
         if self.is_over() || batch.is_empty() {
             return Ok(());
         }
 
         let names = hosts::fold(batch.iter().map(|(_, entry)| &entry.host));
-        self.sink.notice(&format!("batch {} of {count}: {names}", index + 1));
+        self.sink
+            .notice(&format!("batch {} of {count}: {names}", batch_index + 1));
         run_batch(access, &batch, &mut |events| self.observe(events)).map_err(cannot_run)
     }
 
+    /// Shows and records what has happened in the turns of a batch, and says whether the run goes on.
     fn observe(&mut self, events: Vec<(usize, Event)>) -> ControlFlow<()> {
         let mut replies = Vec::new();
         let mut has_changed = false;
-        for (at, event) in events {
+        for (index, event) in events {
             has_changed |= matches!(event, Event::Record(..) | Event::Ended(..));
-            let host = &self.entries[at].host;
+            let host = &self.entries[index].host;
             match event {
-                Event::Began => self.sink.started(at),
+                Event::Began => self.sink.started(index),
+                // The Boolean says whether the text is a whole line.
                 Event::Output(Stream::Out, line, true) if self.settings.upgrade => {
-                    self.upgraded.add(at, &line);
+                    self.upgraded.add(index, &line);
                     if !self.gathers_output() {
-                        self.sink.line(at, host, Stream::Out, &line);
+                        self.sink.line(index, host, Stream::Out, &line);
                     }
                 }
-                Event::Output(stream, line, true) => self.sink.line(at, host, stream, &line),
-                Event::Output(stream, text, false) => self.sink.partial(at, host, stream, &text),
-                Event::Notice(text) => self.sink.host_notice(at, &text),
+                Event::Output(stream, line, true) => self.sink.line(index, host, stream, &line),
+                Event::Output(stream, text, false) => self.sink.partial(index, host, stream, &text),
+                Event::Notice(text) => self.sink.host_notice(index, &text),
                 Event::Record(progress, reply) => {
                     let state = if progress.phase == Phase::Done {
                         State::Exited(0)
@@ -183,18 +203,20 @@ impl<'a> Run<'a> {
                         attempts: 1,
                         ..not_started(host)
                     };
-                    self.entries[at].progress = *progress;
-                    self.update_record(at, &result);
+                    self.entries[index].progress = *progress;
+                    self.update_record(index, &result);
                     replies.push(reply);
                 }
-                Event::Ended(ending, took) => self.end(at, ending, took),
+                Event::Ended(ending, took) => self.end(index, ending, took),
             }
         }
 
         if has_changed {
             // One write serves all turns that are waiting.
             let saved = self.save();
-            replies.iter().for_each(|reply| drop(reply.send(saved.clone())));
+            for reply in &replies {
+                let _ = reply.send(saved.clone());
+            }
             self.show_phases();
         }
         self.sink.woken();
@@ -222,8 +244,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn end(&mut self, at: usize, ending: Ending, took: Duration) {
-        let entry = &self.entries[at];
+    fn end(&mut self, index: usize, ending: Ending, took: Duration) {
+        let entry = &self.entries[index];
         let state = match &ending {
             Ending::Done => State::Exited(0),
             Ending::Paused(_) | Ending::ThisMachine => State::Cancelled,
@@ -238,14 +260,16 @@ impl<'a> Run<'a> {
             };
 
             // A turn that was continued after its command has not seen the output.
-            let count = Some(self.upgraded.count(at))
-                .filter(|count| *count > 0 || self.settings.upgrade && entry.survey.is_some());
-            let packages = count
-                .map(|count| format!("{} upgraded, ", counted(count, "package")))
-                .unwrap_or_default();
+            let count = self.upgraded.count(index);
+            let is_count_known = count > 0 || (self.settings.upgrade && entry.survey.is_some());
+            let packages = if is_count_known {
+                format!("{} upgraded, ", counted(count, "package"))
+            } else {
+                String::new()
+            };
             let took = duration_text(took.as_secs());
             self.sink
-                .host_notice(at, &format!("{packages}{reboot}, healthy ({took})"));
+                .host_notice(index, &format!("{packages}{reboot}, healthy ({took})"));
         }
 
         let result = Report {
@@ -254,33 +278,29 @@ impl<'a> Run<'a> {
             took,
             attempts: 1,
         };
-        self.show(at, &result, summary::reason_to_skip(&ending));
-        self.update_record(at, &result);
+        self.show(index, &result, summary::reason_to_skip(&ending));
+        self.update_record(index, &result);
         self.results.push(result);
-        self.endings[at] = Some(ending);
+        self.endings[index] = Some(ending);
     }
 
-    fn show(&mut self, at: usize, result: &Report, skipped: Option<&str>) {
-        let progress = &self.entries[at].progress;
+    fn show(&mut self, index: usize, result: &Report, skipped: Option<&str>) {
+        let progress = &self.entries[index].progress;
         let mut fields = vec![("phase", json!(progress.phase)), ("rebooted", json!(progress.rebooted))];
-        fields.extend(
-            progress
-                .still_needed
-                .iter()
-                .map(|reason| ("reboot_needed", json!(reason))),
-        );
-        fields.extend(
-            skipped
-                .into_iter()
-                .flat_map(|cause| [("state", json!("skipped")), ("cause", json!(cause))]),
-        );
+        if let Some(reason) = &progress.still_needed {
+            fields.push(("reboot_needed", json!(reason)));
+        }
+        if let Some(cause) = skipped {
+            fields.extend([("state", json!("skipped")), ("cause", json!(cause))]);
+        }
+
         let fields = serde_json::Map::from_iter(fields.into_iter().map(|(name, value)| (name.into(), value)));
         self.sink.extra = Some(Box::new(move |_| fields.clone()));
-        self.sink.done(at, result);
+        self.sink.done(index, result);
     }
 
-    fn update_record(&mut self, at: usize, result: &Report) {
-        let entry = &self.entries[at];
+    fn update_record(&mut self, index: usize, result: &Report) {
+        let entry = &self.entries[index];
         if let Some(place) = self.places.get(&entry.host.to_string()) {
             self.report.run.hosts[*place] = HostRecord {
                 rank: Some(entry.rank),

@@ -1,4 +1,5 @@
-//! What `cexec --reboot` prints before and after the turns.
+//! What `cexec --reboot` prints before and after the run: warnings, the plan, and the summary.
+//! The turn of a host is all that is done to it.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -12,7 +13,7 @@ use crate::tools::fan::cexec::reboot_options::REBOOT_TIMEOUT;
 use crate::tools::fan::cexec::run::Invocation;
 use crate::tools::fan::table::{Align, Table};
 use dsau_base::diag::{Exit, Fail, Out, stderr_line};
-use dsau_base::hosts;
+use dsau_base::hosts::{self, Host};
 use dsau_base::sys::Paths;
 use dsau_base::text::counted;
 use dsau_fanout::fan::reboot::{Access, Ending, Entry, Phase, Plan, Settings, When};
@@ -29,28 +30,33 @@ pub(super) fn reason_to_skip(ending: &Ending) -> Option<&str> {
 
 /// Warns of the hosts whose default checks of health fail already, or are incomplete.
 pub(super) fn warn(entries: &[Entry], plan: &Plan, settings: &Settings) {
-    let planned = plan
-        .batches
-        .iter()
-        .flatten()
-        .map(|at| &entries[*at])
-        .filter(|_| settings.health.is_none());
-    let mut old = Vec::new();
-    for (host, condition) in planned.filter_map(|entry| Some((&entry.host, entry.condition()?))) {
+    if settings.health.is_some() {
+        return;
+    }
+
+    let mut with_old_agent = Vec::new();
+    for &index in plan.batches.iter().flatten() {
+        let host = &entries[index].host;
+        let Some(condition) = entries[index].condition() else {
+            continue;
+        };
         for problem in &condition.unhealthy {
             stderr_line(&format!("cexec: warning: {} is not healthy now: {problem}", host.name));
         }
-        old.extend(condition.has_old_agent.then_some(host));
+        if condition.has_old_agent {
+            with_old_agent.push(host);
+        }
     }
 
-    if !old.is_empty() {
+    if !with_old_agent.is_empty() {
         stderr_line(&format!(
             "cexec: warning: the dsau of {} is too old to check the services of its policy",
-            hosts::fold(old)
+            hosts::fold(with_old_agent)
         ));
     }
 }
 
+/// The steps of a host's turn, for `--plan`.
 fn steps(entry: &Entry, access: &Access<'_>) -> String {
     let Some(condition) = entry.condition() else {
         return format!("continue in the phase '{}'", entry.progress.phase.name());
@@ -83,22 +89,44 @@ fn steps(entry: &Entry, access: &Access<'_>) -> String {
     Vec::from_iter(steps.into_iter().flatten()).join(", ")
 }
 
-/// `--plan`. The exit status is that of the worst host that would fail at once.
+/// A host in the output of `--plan`.
+struct PlanRow<'a> {
+    entry: &'a Entry,
+    /// The number of its batch; `None` if the host is left out.
+    batch: Option<usize>,
+    state: &'static str,
+    /// The steps of its turn, or why it is left out.
+    text: String,
+}
+
+/// Prints the result of `--plan`. The exit status is that of the worst host that would fail at once.
 pub(super) fn print_plan(entries: &[Entry], plan: &Plan, access: &Access<'_>, as_json: bool) -> Result<Exit, Fail> {
     let mut rows = Vec::new();
-    let mut status = 0;
     for (batch, number) in plan.batches.iter().zip(1usize..) {
-        rows.extend(
-            batch
-                .iter()
-                .map(|at| (Some(number), *at, "planned", steps(&entries[*at], access))),
-        );
+        for &index in batch {
+            let entry = &entries[index];
+            rows.push(PlanRow {
+                entry,
+                batch: Some(number),
+                state: "planned",
+                text: steps(entry, access),
+            });
+        }
     }
 
-    for (at, ending) in &plan.excluded {
-        rows.extend(reason_to_skip(ending).map(|reason| (None, *at, "skipped", reason.into())));
+    let mut status = 0;
+    for (index, ending) in &plan.excluded {
+        let left_out = |state, text| PlanRow {
+            entry: &entries[*index],
+            batch: None,
+            state,
+            text,
+        };
+        if let Some(reason) = reason_to_skip(ending) {
+            rows.push(left_out("skipped", reason.into()));
+        }
         if let Ending::Failed(state) = ending {
-            rows.push((None, *at, "failed", state.to_string()));
+            rows.push(left_out("failed", state.to_string()));
             status = status.max(state.code());
         }
     }
@@ -106,18 +134,29 @@ pub(super) fn print_plan(entries: &[Entry], plan: &Plan, access: &Access<'_>, as
     let mut table = Table::new(&[("BATCH", Align::Left), ("HOST", Align::Left), ("STEPS", Align::Left)]);
     let mut out = Out::stdout();
     let mut upgrades = BTreeMap::<&str, Vec<_>>::new();
-    for (batch, at, state, text) in rows {
-        let host = &entries[at].host.name;
-        let upgrade = entries[at]
-            .condition()
-            .and_then(|condition| condition.upgrade.as_deref())
-            .filter(|_| access.settings.upgrade && batch.is_some());
-        upgrade.inspect(|command| upgrades.entry(command).or_default().push(&entries[at].host));
+    for PlanRow {
+        entry,
+        batch,
+        state,
+        text,
+    } in rows
+    {
+        let host = &entry.host.name;
+        let upgrade = match entry.condition() {
+            Some(condition) if access.settings.upgrade && batch.is_some() => condition.upgrade.as_deref(),
+            _ => None,
+        };
+        if let Some(command) = upgrade {
+            upgrades.entry(command).or_default().push(&entry.host);
+        }
+
         if as_json {
-            let steps = batch.and(Some(&text));
+            let steps = batch.is_some().then_some(&text);
             let cause = batch.is_none().then_some(&text);
             let mut object = json!({"host": host, "state": state, "batch": batch, "steps": steps, "cause": cause});
-            upgrade.inspect(|command| object["command"] = json!(command));
+            if let Some(command) = upgrade {
+                object["command"] = json!(command);
+            }
             out.line(object.to_string()).map_err(cannot_write)?;
         } else {
             table.add_row(vec![
@@ -151,15 +190,17 @@ pub(super) fn print_end(
     let mut failed = Vec::new();
     let mut untouched = Vec::new();
     let mut notes = Vec::new();
-    let mut own = None;
+    let mut this_machine = None;
     for (entry @ Entry { host, progress, .. }, ending) in entries.iter().zip(endings) {
-        rebooted += usize::from(progress.rebooted);
+        if progress.rebooted {
+            rebooted += 1;
+        }
         match ending {
             Some(Ending::Done) => {
                 done += 1;
                 warn_of_leftovers(entry);
             }
-            Some(Ending::ThisMachine) => own = Some(host),
+            Some(Ending::ThisMachine) => this_machine = Some(host),
             Some(Ending::Paused(pause)) => notes.push(format!("skipped {}: {pause}", host.name)),
             None | Some(Ending::Failed(State::Cancelled)) => match progress.phase {
                 Phase::Waiting => untouched.push(host),
@@ -188,7 +229,9 @@ pub(super) fn print_end(
             stderr_line(&format!("cexec: {title}: {}", hosts::fold(hosts.iter().copied())));
         }
     }
-    notes.iter().for_each(|note| stderr_line(&format!("cexec: {note}")));
+    for note in &notes {
+        stderr_line(&format!("cexec: {note}"));
+    }
 
     if is_stopped || !notes.is_empty() {
         let newest = history::list(&invocation.reports_dir, invocation.prog).unwrap_or_default();
@@ -217,32 +260,38 @@ pub(super) fn print_end(
         ));
     }
 
-    if let Some(host) = own
+    if let Some(host) = this_machine
         && !is_stopped
     {
-        let is_node = dsau_cluster::here(&Paths::from_env()).is_ok_and(|cluster| !cluster.members().is_empty());
-        let obstacle = || {
-            access
-                .look_here(host)
-                .map_or_else(|error| Some(error.to_string()), |it| it.cluster_obstacle())
+        print_manual_turn(invocation, access, host);
+    }
+}
+
+/// cexec cannot reboot the machine that it runs on. Prints the commands with which the user does that, or why that must wait.
+fn print_manual_turn(invocation: &Invocation<'_>, access: &Access<'_>, host: &Host) {
+    let is_node = dsau_cluster::here(&Paths::from_env()).is_ok_and(|cluster| !cluster.members().is_empty());
+    if is_node {
+        let obstacle = match access.look_here(host) {
+            Ok(condition) => condition.cluster_obstacle(),
+            Err(error) => Some(error.to_string()),
         };
-        if let Some(obstacle) = is_node.then(obstacle).flatten() {
+        if let Some(obstacle) = obstacle {
             stderr_line(&format!(
                 "cexec: {} is this machine, and its cluster cannot spare it now: {obstacle}",
                 host.name
             ));
             return;
         }
-
-        stderr_line(&format!(
-            "cexec: {} is this machine, and is left for you; type as root:",
-            host.name
-        ));
-        stderr_line(&format!("  {}", own_command(invocation, access, is_node)));
     }
+
+    stderr_line(&format!(
+        "cexec: {} is this machine, and is left for you; type as root:",
+        host.name
+    ));
+    stderr_line(&format!("  {}", manual_command(invocation, access, is_node)));
 }
 
-/// What a healthy host still lacks.
+/// Warns of what a host still lacks, although its turn has ended well.
 fn warn_of_leftovers(Entry { host, progress, .. }: &Entry) {
     if !progress.lost_services.is_empty() {
         stderr_line(&format!(
@@ -280,7 +329,7 @@ fn quoted(word: impl AsRef<OsStr>) -> String {
 }
 
 /// The turn of this machine as a line for a shell. The values of variables may be secret, and are left out.
-fn own_command(invocation: &Invocation<'_>, access: &Access<'_>, is_node: bool) -> String {
+fn manual_command(invocation: &Invocation<'_>, access: &Access<'_>, is_node: bool) -> String {
     let mut words = vec![
         "cexec".to_string(),
         "--local".into(),
@@ -299,7 +348,9 @@ fn own_command(invocation: &Invocation<'_>, access: &Access<'_>, is_node: bool) 
             .map(|path| format!("--script {}", quoted(path))),
     );
     words.extend(access.words.iter().map(quoted));
-    words.extend(access.settings.upgrade.then(|| "--upgrade".into()));
+    if access.settings.upgrade {
+        words.push("--upgrade".into());
+    }
 
     let command = if wrap.dir.is_none() && wrap.env.is_empty() && access.wrapper.script.is_none() {
         format!("$SHELL -c {}", quoted(access.words.join(OsStr::new(" "))))

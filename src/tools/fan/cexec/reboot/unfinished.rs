@@ -1,4 +1,5 @@
-//! Hands the unfinished turns of one run over to the next. Otherwise that would take their damage for the normal state of a host.
+//! Hands the unfinished turns of one `cexec --reboot` over to the next. The turn of a host is all that a run does to it. Without this, the
+//! next run would take what an interrupted turn has left, such as a halted node, for the normal state of the host.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -20,6 +21,21 @@ struct PastTurn {
 }
 
 impl PastTurn {
+    /// `None` if the turn has not begun, or the record has no valid host.
+    fn from_record(record: HostRecord, report: &Path) -> Option<PastTurn> {
+        let host = Host::parse(&record.host).ok()?;
+        let progress = record
+            .reboot
+            .clone()
+            .filter(|progress| progress.phase != Phase::Waiting)?;
+        Some(PastTurn {
+            host,
+            progress,
+            record,
+            report: report.to_path_buf(),
+        })
+    }
+
     fn is_of(&self, host: &Host) -> bool {
         self.host.port == host.port && HostName::new(&self.host.name).is_alike(&host.name)
     }
@@ -30,20 +46,10 @@ fn past_turns(reports_dir: &Path, is_chosen: impl Fn(&Path) -> bool) -> impl Ite
     let mut reports = history::list(reports_dir, super::super::TOOL.name).unwrap_or_default();
     reports.retain(|report| history::has_reboots(report) && is_chosen(report));
     reports.into_iter().rev().flat_map(|report| {
-        history::read(&report)
+        let records = history::read(&report).map(|run| run.hosts).unwrap_or_default();
+        records
             .into_iter()
-            .flat_map(|run| run.hosts)
-            .filter_map(move |record| {
-                Some(PastTurn {
-                    host: Host::parse(&record.host).ok()?,
-                    progress: record
-                        .reboot
-                        .clone()
-                        .filter(|progress| progress.phase != Phase::Waiting)?,
-                    record,
-                    report: report.clone(),
-                })
-            })
+            .filter_map(move |record| PastTurn::from_record(record, &report))
     })
 }
 
@@ -53,8 +59,11 @@ pub(super) fn take_over(entries: &mut [Entry], reports_dir: &Path) -> Result<(),
     let mut open: Vec<PastTurn> = Vec::new();
     for turn in past_turns(reports_dir, |report| age(report).is_none_or(|age| age < MAX_AGE)) {
         open.retain(|earlier| !earlier.is_of(&turn.host));
-        open.extend(turn.progress.phase.is_open().then_some(turn));
+        if turn.progress.phase.is_open() {
+            open.push(turn);
+        }
     }
+
     for turn in open {
         for entry in entries.iter_mut().filter(|entry| turn.is_of(&entry.host)) {
             let what = format!(
@@ -62,6 +71,7 @@ pub(super) fn take_over(entries: &mut [Entry], reports_dir: &Path) -> Result<(),
                 turn.host.name,
                 turn.progress.phase.name()
             );
+            // This fails while the earlier run is still going on.
             OpenReport::reopen(&turn.report).map_err(|error| Fail::new(Exit::Failed, &what).because(error))?;
             stderr_line(&format!("cexec: {what}; it goes first"));
             entry.progress = Progress {
@@ -84,7 +94,7 @@ pub(super) fn catch_up(report: &mut OpenReport, reports_dir: &Path) {
             let is_ahead = record
                 .reboot
                 .as_ref()
-                .is_some_and(|own| turn.progress.phase >= own.phase.max(Phase::Rebooting));
+                .is_some_and(|recorded| turn.progress.phase >= recorded.phase.max(Phase::Rebooting));
             if is_ahead && Host::parse(&record.host).is_ok_and(|host| turn.is_of(&host)) {
                 **record = HostRecord {
                     host: record.host.clone(),

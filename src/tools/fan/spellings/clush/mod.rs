@@ -107,15 +107,15 @@ fn run(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
     let conf = command.value("--conf");
     let settings = Settings::read(spelling.name, &command.values("-O"), mode.as_deref(), conf.as_deref())?;
     let groups = GroupsOf::ClusterShell(command.value("--groupsconf").map(PathBuf::from));
-    limits(&mut command, &settings)?;
+    translate_limits(&mut command, &settings)?;
 
-    let options = settings.get("ssh_options").map(str::to_string).into_iter();
-    for text in options.chain(command.values("-o")) {
+    let configured = settings.get("ssh_options").map(str::to_string);
+    for text in configured.into_iter().chain(command.values("-o")) {
         for option in ssh_args::translate("-o", &text)? {
             command.push(option);
         }
     }
-    targets(&mut command, &groups)?;
+    translate_targets(&mut command, &groups)?;
 
     let sudo = command.has("--sudo") || settings.is("password_prompt", false)?;
     let ssh_program = settings.get("ssh_path").map(PathBuf::from);
@@ -123,7 +123,7 @@ fn run(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
         return copy(command, sudo, &groups);
     }
 
-    let worst = command.has("-S") || settings.is("maxrc", false)?;
+    let returns_worst_status = command.has("-S") || settings.is("maxrc", false)?;
     let quiet = command.has("-q") || settings.get("verbosity") == Some("0");
     let headers = Headers {
         dashes: 15,
@@ -134,8 +134,8 @@ fn run(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
         hidden: command.has("-N"),
         ..Headers::default()
     };
-    output(&mut command, &settings, headers.hidden)?;
-    if worst && quiet {
+    translate_output(&mut command, &settings, headers.hidden)?;
+    if returns_worst_status && quiet {
         command.push("--quiet");
     }
 
@@ -148,10 +148,14 @@ fn run(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
         (false, _) => {}
     }
 
-    if worker(&command)? {
+    if runs_locally(&command)? {
         command.push("--local");
         command.push("--subst");
-        command.words = command.words.iter().map(parameters).collect::<Result<_, Fail>>()?;
+        command.words = command
+            .words
+            .iter()
+            .map(translate_placeholders)
+            .collect::<Result<_, Fail>>()?;
     }
     if command.words.is_empty() {
         command.push(super::interactive_option()?);
@@ -160,7 +164,7 @@ fn run(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
         command.push("--stdin");
     }
 
-    let status_rule = if worst {
+    let status_rule = if returns_worst_status {
         StatusRule::Command {
             unreachable: 255,
             timed_out: 255,
@@ -189,7 +193,7 @@ fn run(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
 }
 
 /// Fan-out, time limits and user, from the options or else the settings.
-fn limits(command: &mut CommandLine, settings: &Settings) -> Result<(), Fail> {
+fn translate_limits(command: &mut CommandLine, settings: &Settings) -> Result<(), Fail> {
     for (option, key, ours) in [
         ("-f", "fanout", "--fanout"),
         ("-t", "connect_timeout", "--connect-timeout"),
@@ -198,7 +202,7 @@ fn limits(command: &mut CommandLine, settings: &Settings) -> Result<(), Fail> {
         let Some(text) = command.value(option).or_else(|| settings.get(key).map(str::to_string)) else {
             continue;
         };
-        // Fractions of a second are for the limits of single commands; none is shorter than a second here.
+        // clush accepts fractions of a second. Our limits are whole seconds, so they are rounded up.
         let number: f64 = text
             .trim()
             .parse()
@@ -218,7 +222,7 @@ fn limits(command: &mut CommandLine, settings: &Settings) -> Result<(), Fail> {
 }
 
 /// The form of the output, and where it goes.
-fn output(command: &mut CommandLine, settings: &Settings, hidden: bool) -> Result<(), Fail> {
+fn translate_output(command: &mut CommandLine, settings: &Settings, hidden: bool) -> Result<(), Fail> {
     if hidden && !OUTPUT_OPTIONS.iter().any(|(theirs, _)| command.has(theirs)) {
         command.push("--no-prefix");
     }
@@ -247,7 +251,7 @@ fn output(command: &mut CommandLine, settings: &Settings, hidden: bool) -> Resul
 }
 
 /// Translates the options that select hosts; fails without any.
-fn targets(command: &mut CommandLine, groups: &GroupsOf) -> Result<(), Fail> {
+fn translate_targets(command: &mut CommandLine, groups: &GroupsOf) -> Result<(), Fail> {
     let source = command.value("-s");
     if let Some(source) = &source {
         let known = SystemSources::new(groups).groups.prefer(source);
@@ -258,7 +262,7 @@ fn targets(command: &mut CommandLine, groups: &GroupsOf) -> Result<(), Fail> {
         Some(source) => format!("@{source}:{names}"),
         None => format!("@{names}"),
     };
-    let all = |names: &str| {
+    let group_list = |names: &str| {
         names
             .split(',')
             .filter(|name| !name.is_empty())
@@ -267,11 +271,11 @@ fn targets(command: &mut CommandLine, groups: &GroupsOf) -> Result<(), Fail> {
             .join(",")
     };
 
-    let of_source = |list: &String| of_source(list, source.as_deref());
     let named = command.values("-w");
-    let mut lists: Vec<String> = named.iter().map(of_source).collect();
+    let with_source = |list: &String| add_source(list, source.as_deref());
+    let mut lists: Vec<String> = named.iter().map(with_source).collect();
     lists.extend(command.values("--hostfile").iter().map(|file| format!("^{file}")));
-    lists.extend(command.values("-g").iter().map(|names| all(names)));
+    lists.extend(command.values("-g").iter().map(|names| group_list(names)));
     if command.has("-a") {
         lists.push(group("*"));
     }
@@ -279,10 +283,10 @@ fn targets(command: &mut CommandLine, groups: &GroupsOf) -> Result<(), Fail> {
         return Err(Fail::usage("no hosts given").hint("specify them with -w, -g or -a"));
     }
     for list in command.values("-x") {
-        command.push_value("--exclude", of_source(&list));
+        command.push_value("--exclude", with_source(&list));
     }
     for names in command.values("-X") {
-        command.push_value("--exclude", all(&names));
+        command.push_value("--exclude", group_list(&names));
     }
 
     // An operator in one list changes that list alone, as on a line of a file.
@@ -302,7 +306,7 @@ fn targets(command: &mut CommandLine, groups: &GroupsOf) -> Result<(), Fail> {
 }
 
 /// Adds the source to groups that name none: `@a` becomes `@SOURCE:a`.
-fn of_source(list: &str, source: Option<&str>) -> String {
+fn add_source(list: &str, source: Option<&str>) -> String {
     let Some(source) = source else {
         return list.to_string();
     };
@@ -310,14 +314,14 @@ fn of_source(list: &str, source: Option<&str>) -> String {
     let mut out = String::new();
     let mut rest = list;
     while let Some(at) = rest.find('@') {
-        let begins = rest[..at]
+        let begins_word = rest[..at]
             .chars()
             .next_back()
             .map_or(out.is_empty(), |c| c.is_whitespace() || ",!&^".contains(c));
         out.push_str(&rest[..=at]);
         rest = &rest[at + 1..];
         let name = rest.split([',', '!', '&', '^', ' ']).next().unwrap_or_default();
-        if begins && !name.contains(':') && !name.starts_with('@') {
+        if begins_word && !name.contains(':') && !name.starts_with('@') {
             out.push_str(source);
             out.push(':');
         }
@@ -326,7 +330,7 @@ fn of_source(list: &str, source: Option<&str>) -> String {
 }
 
 /// Whether `-R exec` runs commands on this machine.
-fn worker(command: &CommandLine) -> Result<bool, Fail> {
+fn runs_locally(command: &CommandLine) -> Result<bool, Fail> {
     match command.value("-R").as_deref() {
         None | Some("ssh") => Ok(false),
         Some("exec") => Ok(true),
@@ -338,7 +342,7 @@ fn worker(command: &CommandLine) -> Result<bool, Fail> {
 }
 
 /// Translates placeholders of local commands to those of `--subst`.
-fn parameters(word: &OsString) -> Result<OsString, Fail> {
+fn translate_placeholders(word: &OsString) -> Result<OsString, Fail> {
     let mut out = Vec::new();
     let mut rest = word.as_bytes();
     while let Some((&byte, more)) = rest.split_first() {
@@ -385,8 +389,8 @@ fn wait_for_input(prog: &str) {
 
 /// `--copy` and `--rcopy`.
 fn copy(mut command: CommandLine, sudo: bool, groups: &GroupsOf) -> Result<Exit, Fail> {
-    let back = command.has("--rcopy");
-    if command.has("-c") && back {
+    let is_rcopy = command.has("--rcopy");
+    if command.has("-c") && is_rcopy {
         return Err(Fail::usage("--copy and --rcopy are mutually exclusive"));
     }
 
@@ -394,7 +398,7 @@ fn copy(mut command: CommandLine, sudo: bool, groups: &GroupsOf) -> Result<Exit,
         return Err(Fail::usage("no files to copy"));
     };
 
-    if worker(&command)? || sudo {
+    if runs_locally(&command)? || sudo {
         return Err(
             Fail::usage("files are copied over ssh as the login user").hint("use -l for another user, or 'ccp --sudo'")
         );
@@ -403,7 +407,7 @@ fn copy(mut command: CommandLine, sudo: bool, groups: &GroupsOf) -> Result<Exit,
     // Without --dest each file goes to its own path, and copies from hosts to the directory of the first file.
     let dest = match command.value("--dest") {
         Some(dest) => Some(dest.into()),
-        None if !back => None,
+        None if !is_rcopy => None,
         None => {
             let whole =
                 std::path::absolute(first).map_err(|e| Fail::usage("cannot determine the destination").because(e))?;
@@ -422,7 +426,7 @@ fn copy(mut command: CommandLine, sudo: bool, groups: &GroupsOf) -> Result<Exit,
     if command.has("-p") {
         command.push("--preserve");
     }
-    if back {
+    if is_rcopy {
         command.push("--rcopy");
     }
     ccp::run(&command.into_args(), groups)
@@ -434,15 +438,15 @@ mod tests {
 
     #[test]
     fn source_is_added_to_plain_groups() {
-        let of = |list: &str| of_source(list, Some("rack"));
+        let of = |list: &str| add_source(list, Some("rack"));
         assert_eq!(of("@a,n1,u@n2!@b:c&@*,@@"), "@rack:a,n1,u@n2!@b:c&@rack:*,@@");
         assert_eq!(of("n[1-3]"), "n[1-3]");
-        assert_eq!(of_source("@a", None), "@a");
+        assert_eq!(add_source("@a", None), "@a");
     }
 
     #[test]
     fn placeholders_are_translated_for_subst() {
-        let of = |text: &str| parameters(&OsString::from(text)).map(|text| text.into_string().unwrap());
+        let of = |text: &str| translate_placeholders(&OsString::from(text)).map(|text| text.into_string().unwrap());
         assert_eq!(of("%host-%rank %h%n %% %hosts").unwrap(), "%h-%n %h%n %% %H");
         assert!(of("%u").is_err() && of("5%").is_err());
     }

@@ -72,14 +72,14 @@ impl Settings {
 
         let is_main = |section: &&Section| section.name.eq_ignore_ascii_case("main");
         if let Some(mode) = mode {
-            let top = dirs.first().cloned().unwrap_or_default();
-            let more: Vec<String> = found
+            let config_dir = dirs.first().cloned().unwrap_or_default();
+            let mode_dirs: Vec<String> = found
                 .iter()
                 .filter(is_main)
                 .filter_map(|main| main.get("confdir"))
-                .map(|dirs| dirs.replace("$CFGDIR", &top.to_string_lossy()))
+                .map(|dirs| dirs.replace("$CFGDIR", &config_dir.to_string_lossy()))
                 .collect();
-            settings.add_mode(mode, &more.join(" "))?;
+            settings.add_mode(mode, &mode_dirs.join(" "))?;
         }
 
         for main in found.iter().filter(is_main) {

@@ -138,14 +138,16 @@ fn pdsh(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
         command.push_value("--env", format!("PATH={path}"));
     }
 
-    let status_rule = match command.has("-S") {
-        true => StatusRule::Command {
+    let status_rule = if command.has("-S") {
+        StatusRule::Command {
             unreachable: 255,
             timed_out: 254,
-        },
+        }
+    } else if command.contains("--halt") {
         // With -k, a failed host makes the whole run fail.
-        false if command.contains("--halt") => StatusRule::AnyFailed,
-        false => StatusRule::Ignore,
+        StatusRule::AnyFailed
+    } else {
+        StatusRule::Ignore
     };
     let profile = CompatProfile {
         prog: spelling.name,
@@ -160,7 +162,7 @@ fn pdsh(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
     cexec::run(&command.into_args(), &profile)
 }
 
-fn copy(spelling: &Spelling, items: Vec<ParsedArg>, more: &[&str]) -> Result<Exit, Fail> {
+fn copy(spelling: &Spelling, items: Vec<ParsedArg>, extra_options: &[&str]) -> Result<Exit, Fail> {
     let mut command = CommandLine::translate("ccp", items)?;
     if command.has("-L") {
         return modules();
@@ -178,34 +180,40 @@ fn copy(spelling: &Spelling, items: Vec<ParsedArg>, more: &[&str]) -> Result<Exi
             format!("{} needs a source and a target", spelling.name),
         ));
     }
-    for option in more {
+    for option in extra_options {
         command.push(option);
     }
     ccp::run(&command.into_args(), &GroupsOf::Pdsh)
 }
 
 /// Translates the options and variables that pdsh and pdcp share. Returns true if commands run on this machine.
-fn common_options(command: &mut CommandLine, commands: bool) -> Result<bool, Fail> {
-    for (name, ours, from) in [
+fn common_options(command: &mut CommandLine, is_pdsh: bool) -> Result<bool, Fail> {
+    for (name, ours, variable_name) in [
         ("-f", "--fanout", "FANOUT"),
         ("-t", "--connect-timeout", "PDSH_CONNECT_TIMEOUT"),
         ("-u", "--command-timeout", "PDSH_COMMAND_TIMEOUT"),
     ] {
         // pdcp does not read PDSH_COMMAND_TIMEOUT.
-        let from = Some(from).filter(|_| commands || name != "-u");
-        if let Some(number) = command.value(name).or_else(|| from.and_then(variable)) {
+        let reads_variable = is_pdsh || name != "-u";
+        let default = if reads_variable { variable(variable_name) } else { None };
+        if let Some(number) = command.value(name).or(default) {
             command.push_value(ours, number);
         }
     }
 
     let lists = command.values("-w");
-    let mut words = lists.iter().flat_map(|list| list.split(','));
+
     // `exec:` before each host is another way to write -R exec.
-    let all_exec = !lists.is_empty() && words.all(|word| word.starts_with("exec:"));
-    let rcmd = Some("exec".to_string())
-        .filter(|_| all_exec)
-        .or_else(|| command.value("-R"))
-        .or_else(|| variable("PDSH_RCMD_TYPE"));
+    let all_exec = !lists.is_empty()
+        && lists
+            .iter()
+            .flat_map(|list| list.split(','))
+            .all(|word| word.starts_with("exec:"));
+    let rcmd = if all_exec {
+        Some("exec".to_string())
+    } else {
+        command.value("-R").or_else(|| variable("PDSH_RCMD_TYPE"))
+    };
     let local = match rcmd.as_deref() {
         None | Some("ssh") => false,
         Some("exec") => true,
@@ -252,10 +260,10 @@ fn targets(command: &mut CommandLine, all_exec: bool) -> Result<(), Fail> {
     }
 
     for group in &groups {
-        command.push_value("--hosts", group_list("@", group)?);
+        command.push_value("--hosts", group_list(group)?);
     }
     for group in command.values("-X") {
-        command.push_value("--exclude", group_list("@", &group)?);
+        command.push_value("--exclude", group_list(&group)?);
     }
     if all {
         command.push("--hosts=@*");
@@ -266,8 +274,8 @@ fn targets(command: &mut CommandLine, all_exec: bool) -> Result<(), Fail> {
     Ok(())
 }
 
-/// Puts `before` before each group of a list.
-fn group_list(before: &str, list: &str) -> Result<String, Fail> {
+/// Turns a list of group names into a list of hosts: `a,b` becomes `@a,@b`.
+fn group_list(list: &str) -> Result<String, Fail> {
     if list.contains(['=', '|', '~', '(']) || list.contains("&&") || list.contains("--") {
         return Err(
             Fail::usage(format!("'{list}' is a genders query, which is not supported"))
@@ -277,7 +285,7 @@ fn group_list(before: &str, list: &str) -> Result<String, Fail> {
     Ok(list
         .split(',')
         .filter(|word| !word.is_empty())
-        .map(|word| format!("{before}{word}"))
+        .map(|word| format!("@{word}"))
         .collect::<Vec<_>>()
         .join(","))
 }
@@ -333,9 +341,9 @@ mod tests {
 
     #[test]
     fn genders_queries_are_refused() {
-        assert_eq!(group_list("@", "web,db").unwrap(), "@web,@db");
+        assert_eq!(group_list("web,db").unwrap(), "@web,@db");
         for query in ["a=b", "a||b", "~a", "a--b"] {
-            assert!(group_list("@", query).is_err(), "{query}");
+            assert!(group_list(query).is_err(), "{query}");
         }
     }
 }

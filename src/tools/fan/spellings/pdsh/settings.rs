@@ -25,11 +25,11 @@ pub fn print(prog: &str, command: CommandLine, local: bool) -> Result<Exit, Fail
     let is_of_targets = |arg: &OsString| {
         !["--recursive", "--preserve", "--no-prefix"]
             .iter()
-            .any(|own| *arg == **own)
+            .any(|option| *arg == **option)
     };
     let line: Vec<OsString> = command.ours.into_iter().filter(is_of_targets).collect();
-    let given: TargetOptions = crate::tools::options(&cexec::TOOL, &line)?;
-    let targets = Targets::from_args(&given, &GroupsOf::Pdsh)?;
+    let options: TargetOptions = crate::tools::options(&cexec::TOOL, &line)?;
+    let targets = Targets::from_args(&options, &GroupsOf::Pdsh)?;
     let user = nix::unistd::User::from_uid(nix::unistd::geteuid()).ok().flatten();
     let here = user.as_ref().map_or("?", |user| &user.name);
     let program = std::env::current_exe().unwrap_or_default();
@@ -85,9 +85,18 @@ pub fn print(prog: &str, command: CommandLine, local: bool) -> Result<Exit, Fail
     super::print(&lines)
 }
 
+/// Consecutive numbers at the end of host names.
+struct NumberRange {
+    first: u64,
+    last: u64,
+    /// The width to which leading zeros pad the numbers, or 0.
+    width: usize,
+}
+
 /// Folds neighbours that differ in the number at their end, in the order in which they were named: `n[3,1-2],m1`.
 fn folded(names: &[String]) -> String {
-    let mut parts: Vec<(&str, Vec<(u64, u64, usize)>)> = Vec::new();
+    // Each part is the text before the number, and its ranges. A name without a number has none.
+    let mut parts: Vec<(&str, Vec<NumberRange>)> = Vec::new();
     for name in names {
         let text = name.trim_end_matches(|c: char| c.is_ascii_digit());
         let digits = &name[text.len()..];
@@ -96,21 +105,26 @@ fn folded(names: &[String]) -> String {
             continue;
         };
 
-        match parts
-            .last_mut()
-            .filter(|(last, ranges)| *last == text && !ranges.is_empty())
-        {
-            Some((_, ranges)) => match ranges.last_mut() {
-                // 9 and 10 are neighbours, 09 and 10 too, but not 03 and 4.
-                Some((_, end, width)) if *end + 1 == number && format!("{number:0width$}") == digits => *end = number,
-                _ => ranges.push((number, number, width_of(digits))),
+        let single = NumberRange {
+            first: number,
+            last: number,
+            width: width_of(digits),
+        };
+        // 9 and 10 are neighbours, 09 and 10 too, but not 03 and 4.
+        let is_continued = |range: &NumberRange| {
+            range.last + 1 == number && format!("{number:0width$}", width = range.width) == digits
+        };
+        match parts.last_mut() {
+            Some((last_text, ranges)) if *last_text == text && !ranges.is_empty() => match ranges.last_mut() {
+                Some(range) if is_continued(range) => range.last = number,
+                _ => ranges.push(single),
             },
-            None => parts.push((text, vec![(number, number, width_of(digits))])),
+            _ => parts.push((text, vec![single])),
         }
     }
 
-    let part = |(text, ranges): &(&str, Vec<(u64, u64, usize)>)| {
-        let range = |&(first, last, width): &(u64, u64, usize)| {
+    let part = |(text, ranges): &(&str, Vec<NumberRange>)| {
+        let range = |&NumberRange { first, last, width }: &NumberRange| {
             if first == last {
                 format!("{first:0width$}")
             } else {
