@@ -162,14 +162,23 @@ fn unsafe_code_stays_in_sys() {
 #[test]
 fn no_test_file_is_forgotten() {
     for dir in ["tests/cli", "tests/lab", "tests/cases", "tests/packages"] {
-        let main = fs::read_to_string(root().join(dir).join("main.rs")).unwrap();
         for file in rust_files(&root().join(dir)) {
-            let name = file.file_stem().unwrap().to_str().unwrap();
-            let direct = file.parent() == Some(&root().join(dir));
-            assert!(
-                !direct || name == "main" || main.contains(&format!("mod {name};")),
-                "{dir}/{name}.rs is not compiled"
-            );
+            let module = if file.ends_with("mod.rs") {
+                file.parent().unwrap().to_path_buf()
+            } else {
+                file.with_extension("")
+            };
+            let name = module.file_name().unwrap().to_str().unwrap();
+            let parent = module.parent().unwrap();
+            let is_declared = [
+                parent.join("main.rs"),
+                parent.join("mod.rs"),
+                parent.with_extension("rs"),
+            ]
+            .iter()
+            .filter_map(|path| fs::read_to_string(path).ok())
+            .any(|text| text.contains(&format!("mod {name};")));
+            assert!(name == "main" || is_declared, "{} is not compiled", file.display());
         }
     }
 }
