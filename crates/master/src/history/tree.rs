@@ -10,6 +10,7 @@ use crate::shared::{Shared, dense_map};
 use dsau_base::sys::clock;
 use dsau_policy::data::{Layer, ValueFile, ValueNames};
 use dsau_policy::download::{installed_name, served_path};
+pub(crate) use dsau_policy::footprint::SECRET_SUFFIX;
 use dsau_policy::role_paths::{RolePath, rules_of_role};
 use dsau_transfer::fsx::{EntryRef, PERSON, Stamp};
 use dsau_transfer::state::key_of;
@@ -24,9 +25,6 @@ pub(crate) const RECIPIENTS: &str = "recipients";
 pub(crate) const MASTER_ONLY: [&str; 2] = [CLIENTS, RECIPIENTS];
 /// The members of groups, which a revision has and the working tree has not.
 pub(crate) const MEMBERS: &str = ".members";
-
-/// The end of the name of an encrypted file.
-pub(crate) const SECRET_SUFFIX: &str = ".age";
 
 /// The permissions that let every user read a file, and enter a directory.
 pub(crate) const WORLD_READ: u32 = 0o004;

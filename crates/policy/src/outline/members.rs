@@ -145,8 +145,7 @@ impl Outline {
             .bytes
             .lines_with_terminator()
             .enumerate()
-            .map(|(number, line)| without(line, spare.get(&number).map_or(&[], Vec::as_slice)))
-            .flatten()
+            .flat_map(|(number, line)| without(line, spare.get(&number).map_or(&[], Vec::as_slice)))
             .collect()
     }
 }

@@ -90,13 +90,9 @@ pub static ACTION: Action = Action {
 /// The pairs of source and destination of a rule. If both are lists, they iterate in step. A destination that begins with `home`
 /// stands for a path in each home directory.
 fn expand(query: &Query<'_>, rule: &Rule) -> Vec<(BString, BString)> {
-    let dest = rule
-        .attrs
-        .get("destination")
-        .map(|attr| attr.value.clone())
-        .unwrap_or_default();
+    let dest = rule.destination().unwrap_or_default();
     let mut pairs = Vec::new();
-    for (source, dest) in query.iterate_tied(rule.promiser.as_bstr(), dest.as_bstr()) {
+    for (source, dest) in query.iterate_tied(rule.promiser.as_bstr(), dest) {
         match dest.strip_prefix(b"home") {
             Some(rest) if rest.is_empty() || rest.starts_with(b"/") => {
                 for home in query.homes() {

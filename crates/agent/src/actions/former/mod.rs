@@ -12,8 +12,6 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 
-use bstr::ByteSlice;
-
 use crate::action::Promises;
 use crate::actions::removal::{self, Candidate, Cause, Remover};
 use crate::records::ledger::{Copied, Promised};
@@ -77,8 +75,8 @@ fn sweep(run: &mut Run<'_>, promises: &mut dyn Promises, current: &BTreeSet<Prom
         let failed: Vec<_> = observed
             .failed
             .iter()
-            .filter_map(|number| run.query.all_rules().get(*number)?.attrs.get("destination"))
-            .flat_map(|to| run.query.iterate(to.value.as_bstr()))
+            .filter_map(|number| run.query.all_rules().get(*number)?.destination())
+            .flat_map(|to| run.query.iterate(to))
             .collect();
         removal::select(&ledger, |path, entry| {
             let is_orphan =
@@ -130,14 +128,13 @@ fn add_skipped_copies(run: &Run<'_>, outlook: &mut Outlook) {
     let query = &run.query;
     let observed = run.effects.ledger.observed.borrow();
     for (number, rule) in query.all_rules().iter().enumerate() {
-        if let Some(to) = rule.attrs.get("destination")
+        if let Some(to) = rule.destination()
             && rule.section == Section::Copy
             && query.holds(&rule.class)
             && !observed.jobs.contains(&(number, 0))
         {
-            let is_class_dirs = rule.attrs.get("classdirs").is_some();
-            for to in query.iterate(to.value.as_bstr()) {
-                outlook.add(Section::Copy, is_class_dirs, to);
+            for to in query.iterate(to) {
+                outlook.add(Section::Copy, rule.has_class_dirs(), to);
             }
         }
     }

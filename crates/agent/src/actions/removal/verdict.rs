@@ -117,7 +117,7 @@ fn is_managed(run: &Run<'_>, path: &Path) -> bool {
 fn is_named(run: &Run<'_>, section: Section, path: &Path) -> bool {
     let query = &run.query;
     let names = |rule: &Rc<Rule>| {
-        let is_file = rule.section == Section::EditFiles || rule.attrs.get("destination").is_some();
+        let is_file = rule.section == Section::EditFiles || rule.destination().is_some();
         let is_local = is_file && rule.attrs.get("server").is_none() && query.could_hold(&rule.class);
         is_local
             && query

@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 use std::time::SystemTime;
 
-use bstr::{BString, ByteSlice};
+use bstr::BString;
 
 use super::rules;
 use crate::services::monotonic_now;
@@ -29,15 +29,10 @@ struct Writer {
 fn writers(run: &Run<'_>) -> Vec<Writer> {
     let mut writers = Vec::new();
     for (rule_number, rule) in run.query.all_rules().iter().enumerate() {
-        let destination = match rule.section {
-            Section::Copy => rule.attrs.get("destination").map(|attr| &attr.value),
-            Section::EditFiles | Section::Links => Some(&rule.promiser),
-            _ => None,
-        };
-        if let Some(text) = destination
+        if let Some(text) = rule.written_path()
             && run.applies(rule_number)
         {
-            for destination in run.query.iterate(text.as_bstr()) {
+            for destination in run.query.iterate(text) {
                 writers.push(Writer {
                     destination,
                     rule_number,

@@ -62,8 +62,8 @@ pub fn spec(query: &Query<'_>, job: &Job) -> Result<Spec, BadAttr> {
     };
 
     let mut watch = Vec::new();
-    for attr in job.rule.attrs.all("watch") {
-        for path in query.iterate(attr.value.as_bstr()) {
+    for watched in job.rule.watched_paths() {
+        for path in query.iterate(watched) {
             if !path.starts_with(b"/") || !path.is_utf8() {
                 return Err(invalid("watch", &path));
             }
@@ -104,9 +104,8 @@ fn only_paths(query: &Query<'_>, job: &Job) -> Option<Spec> {
     let name = job.object.to_str().ok().filter(|name| key_of_name(name).is_some())?;
     let paths = job
         .rule
-        .attrs
-        .all("watch")
-        .flat_map(|attr| query.iterate(attr.value.as_bstr()))
+        .watched_paths()
+        .flat_map(|path| query.iterate(path))
         .filter(|path| path.starts_with(b"/") && path.is_utf8());
     Some(Spec {
         name: name.into(),
@@ -210,17 +209,8 @@ fn changers<'q>(query: &'q Query<'_>, spec: &Spec) -> Vec<&'q Rule> {
     let scope = spec.scope(query.paths);
     let is_related = |path: &Path| scope.contains(path) || spec.watch.iter().any(|top| top.starts_with(path));
     let may_change = |rule: &&Rule| {
-        let written = match rule.section {
-            Section::Copy => rule.attrs.get("destination").map(|attr| &attr.value),
-            Section::Directories
-            | Section::Disable
-            | Section::EditFiles
-            | Section::Files
-            | Section::Links
-            | Section::Tidy => Some(&rule.promiser),
-            _ => None,
-        };
-        let paths = written.map(|text| query.iterate(text.as_bstr())).unwrap_or_default();
+        let written = rule.changed_path();
+        let paths = written.map(|text| query.iterate(text)).unwrap_or_default();
         paths.iter().any(|path| is_related(path.as_path()))
     };
     query.all_rules().iter().map(Rc::as_ref).filter(may_change).collect()

@@ -7,8 +7,8 @@ use bstr::{BStr, BString, ByteSlice};
 use super::{Warning, files_of_classes, golden_files};
 use crate::history::{Contents, MAX_POLICY, ObjectKind, SECRET_SUFFIX, TreeState, class_of, place_of};
 use crate::registry::access::Site;
-use dsau_policy::footprint::below_site;
 use dsau_policy::data::TEMPLATE_SUFFIX;
+use dsau_policy::footprint::below_site;
 use dsau_policy::role_paths::ROLES;
 use dsau_policy::{KnownHost, Membership, canonify};
 

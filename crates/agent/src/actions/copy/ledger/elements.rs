@@ -4,8 +4,6 @@
 use std::collections::HashSet;
 use std::path::Path;
 
-use bstr::ByteSlice;
-
 use super::provider::name_of_set;
 use crate::actions::removal::{self, Candidate, Cause, Remover};
 use crate::records::ledger::Copied;
@@ -27,8 +25,8 @@ pub fn remove_dropped(run: &mut Run<'_>, job: &Job) {
     let destinations: HashSet<_> = rules
         .iter()
         .filter(|rule| run.query.could_hold(&rule.class))
-        .filter_map(|rule| rule.attrs.get("destination"))
-        .flat_map(|attr| run.query.iterate(attr.value.as_bstr()))
+        .filter_map(|rule| rule.destination())
+        .flat_map(|destination| run.query.iterate(destination))
         .map(|path| path.as_path().to_path_buf())
         .collect();
     let is_dropped = |path: &Path, entry: &Copied| entry.provider == provider && !destinations.contains(path);

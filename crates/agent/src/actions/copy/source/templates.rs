@@ -58,12 +58,7 @@ impl<'s> Rendered<'s> {
     /// For a rule that names a template. If its paths contain a list variable, the template sees only the element of this job.
     pub fn of_rule(source: &'s mut dyn Source, mut context: Context, job: &Job) -> Self {
         let from = job.rule.promiser.as_bstr();
-        let to = job
-            .rule
-            .attrs
-            .get("destination")
-            .map(|attr| attr.value.as_bstr())
-            .unwrap_or_default();
+        let to = job.rule.destination().unwrap_or_default();
         let pair = (job.object.clone(), job.other.clone());
         for reference in [variables_in(to), variables_in(from)].concat() {
             let elements = context.iterate(reference);
