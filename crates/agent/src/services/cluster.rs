@@ -160,6 +160,7 @@ pub fn consult(
     let name = format!("{service}{WAITING}");
     let record = History::dir(paths).join(&name);
     let earlier = Store::peek::<Waiting>(&record).ok().flatten();
+    // If the same changes have waited in an earlier run, the wait goes on from then.
     let (since, causes) = match earlier {
         Some(earlier) if earlier.files == files => (earlier.since, earlier.causes),
         _ => (watch.since, watch.journal.causes()),
@@ -224,12 +225,14 @@ struct Evidence {
 }
 
 impl Evidence {
+    /// The first case that fits decides. `node` is the name of the owner.
     fn verdict(self, node: &str) -> Verdict {
         match self.rejection {
             _ if self.is_busy => {
                 Verdict::Untried(format!("the agent of {node}, which runs its package, has not finished"))
             }
             _ if self.has_same_files => Verdict::Accepted,
+            // Files such as templates differ between the nodes. Then only a run with the same policy says anything about the change.
             Some((cause, is_same)) if is_same || self.has_run => Verdict::Rejected(format!(
                 "{node}, which runs its package, has rejected the change: {cause}"
             )),
@@ -242,12 +245,16 @@ impl Evidence {
 impl LastRun {
     /// Whether this run had the policy of the standby or a later one, and has checked all the promises that made the changes.
     fn covers(&self, question: &Question, now: Duration) -> bool {
-        let since = now.saturating_sub(question.waited);
-        self.unchecked.is_disjoint(&question.causes)
-            && match (&self.revision, &question.revision) {
-                (Some((number, id)), Some((wanted, wanted_id))) => id == wanted_id || number > wanted,
-                _ => self.ended >= since && self.began + SAME_PUSH >= since,
+        let has_checked_all = self.unchecked.is_disjoint(&question.causes);
+        let has_had_policy = match (&self.revision, &question.revision) {
+            (Some((number, id)), Some((wanted, wanted_id))) => id == wanted_id || number > wanted,
+            // Without revisions, only the time can tell: this run must belong to the push that changed the standby, or be later.
+            _ => {
+                let changed_at = now.saturating_sub(question.waited);
+                self.ended >= changed_at && self.began + SAME_PUSH >= changed_at
             }
+        };
+        has_checked_all && has_had_policy
     }
 }
 

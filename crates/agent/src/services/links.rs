@@ -63,6 +63,8 @@ impl Route {
                     }
                     None
                 });
+                // At a link, begin again with its target and the remaining components. An absolute target replaces `route.end` when it is
+                // pushed.
                 if let Some(target) = target
                     && route.links.len() < MAX_LINKS
                 {
@@ -82,7 +84,7 @@ pub fn with_links(patterns: &[PathBuf]) -> impl Iterator<Item = Pattern> + use<>
     scope_of(patterns, false)
 }
 
-/// As [`with_links`], also with the links that do not exist yet.
+/// As [`with_links`], and also the missing directories on the way, each of which may appear as a link.
 pub fn with_future_links(patterns: &[PathBuf]) -> impl Iterator<Item = Pattern> + use<> {
     scope_of(patterns, true)
 }
@@ -94,11 +96,17 @@ fn scope_of(patterns: &[PathBuf], has_future_links: bool) -> impl Iterator<Item 
         let Some(first_wildcard) = pattern.iter().position(|part| is_wildcard(part.as_bytes())) else {
             continue;
         };
-        // The links among the directories of a pattern count even while nothing matches below them.
+        // For `/srv/*/conf/app.ini`, the links among `/srv/*` and `/srv/*/conf` count even while no `app.ini` exists below them. The
+        // pattern is split at each such directory into `prefix` and `rest`.
         for length in first_wildcard..pattern.iter().count() {
             let prefix: PathBuf = pattern.iter().take(length).collect();
             let rest: PathBuf = pattern.iter().skip(length).collect();
-            routes.extend(expand(&prefix).iter().map(|dir| (Route::of(&dir.join(&rest)), false)));
+            let is_end_watched = false;
+            routes.extend(
+                expand(&prefix)
+                    .iter()
+                    .map(|dir| (Route::of(&dir.join(&rest)), is_end_watched)),
+            );
             if has_future_links && length != first_wildcard {
                 all.insert(Pattern::FutureLink { path: prefix, rest });
             }
@@ -143,19 +151,22 @@ fn leads_to_file(route: &Route) -> bool {
 /// directories are left out: some lead to logs or modules, such as those in `/etc/httpd`.
 fn routes(patterns: &[PathBuf]) -> Vec<(Route, bool)> {
     let mut pending: Vec<PathBuf> = patterns.iter().flat_map(|pattern| expand(pattern)).collect();
-    // The possible unit files of a service are dozens of paths in the same few directories.
-    let mut seen = BTreeMap::new();
-    let of_match = |path: &PathBuf| {
+    // First the matches themselves. Their links are cached, because the possible unit files of a service are dozens of paths in the same
+    // few directories.
+    let mut link_cache = BTreeMap::new();
+    let route_of_match = |path: &PathBuf| {
         let route = Route::follow(path, |link| {
-            seen.entry(link.as_os_str().to_owned())
+            link_cache
+                .entry(link.as_os_str().to_owned())
                 .or_insert_with(|| target_of(link))
                 .clone()
         });
         let is_end_watched = leads_to_file(&route) || !path.is_symlink();
         (route, is_end_watched)
     };
-    let mut routes: Vec<(Route, bool)> = pending.iter().map(of_match).collect();
+    let mut routes: Vec<(Route, bool)> = pending.iter().map(route_of_match).collect();
 
+    // Then the links to files in the trees below them.
     while let Some(directory) = pending.pop() {
         for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
             match entry.file_type() {

@@ -40,7 +40,7 @@ pub struct Neighbours {
     new_links: BTreeSet<PathBuf>,
 }
 
-/// Units, each with the one that keeps it in its state.
+/// Pairs of a unit that cannot take its step, and the unit that prevents it.
 type Ties = Vec<(String, String)>;
 
 /// The result of [`Neighbours::restore`], by unit.
@@ -92,6 +92,7 @@ impl Survey {
         let toggled = &self.active ^ &now.active;
         let relinked = &self.enabled ^ &now.enabled;
         let mut new_links = &now.links - &self.links;
+        // Only the links of the service itself count: those that lead to one of its units, or have the name of one.
         new_links.retain(|link| {
             spec.units().contains(&unit_of(&link.read_link().unwrap_or_default()))
                 || spec.units().contains(&unit_of(link))
@@ -129,7 +130,8 @@ impl Survey {
         let changed = &toggled | &relinked;
         let mut units = show(&changed)?;
 
-        // A job that has ended since may have pulled in others.
+        // The service may have pulled in a unit through a job that has ended since, and so does not appear as changed. Such inactive
+        // units are added, level by level, so that `connected` can follow the chain through them.
         let mut seen = changed;
         let mut level: Vec<_> = family.all().chain(&units).cloned().collect();
         while !level.is_empty() && !units.is_empty() {
@@ -171,21 +173,22 @@ fn connected(family: &Family, spec: &Spec, mut changed: Vec<Unit>) -> Vec<Unit> 
     ];
 
     let links = |unit: &Unit| [unit.names(LINKS), unit.install_setting("Also")].concat();
-    let mut reached: BTreeSet<_> = spec
+    let mut connected_names: BTreeSet<_> = spec
         .units()
         .into_iter()
         .chain(family.all().flat_map(|unit| unit.names(&["Names"])))
         .collect();
-    let mut named: BTreeSet<_> = family.all().flat_map(links).collect();
+    let mut their_dependencies: BTreeSet<_> = family.all().flat_map(links).collect();
     let mut found = Vec::new();
+    // A unit is connected if a connected unit depends on it, if it is a unit of the service, or if it depends on a connected unit.
     while let Some(index) = changed.iter().position(|unit| {
-        named.contains(unit.id())
-            || reached.contains(unit.id())
-            || links(unit).iter().any(|name| reached.contains(name))
+        their_dependencies.contains(unit.id())
+            || connected_names.contains(unit.id())
+            || links(unit).iter().any(|name| connected_names.contains(name))
     }) {
         let unit = changed.swap_remove(index);
-        reached.insert(unit.id().into());
-        named.extend(links(&unit));
+        connected_names.insert(unit.id().into());
+        their_dependencies.extend(links(&unit));
         found.push(unit);
     }
     found
@@ -195,12 +198,12 @@ impl Neighbours {
     /// Adds the units of a later step. The earliest state of a unit counts.
     pub fn add_later(&mut self, later: Neighbours) {
         self.new_links.extend(later.new_links);
-        for (own, more) in [
+        for (states, later_states) in [
             (&mut self.was_active, later.was_active),
             (&mut self.was_enabled, later.was_enabled),
         ] {
-            for (unit, state) in more {
-                own.entry(unit).or_insert(state);
+            for (unit, state) in later_states {
+                states.entry(unit).or_insert(state);
             }
         }
     }
@@ -220,7 +223,8 @@ impl Neighbours {
 
         let now = Survey::take(paths)?;
         let mut steps = Vec::new();
-        // A unit that is still enabled would count as needed, and `Also=` makes each of these steps reach further.
+        // Each row is a step, and the earlier state (`wanted`) for which a unit needs it. Disabling comes first: a unit that is still
+        // enabled would count as needed, and through `Also=` that step may reach units that must then be enabled again.
         for (step, earlier_states, present_units, wanted) in [
             (Step::Disable, &self.was_enabled, &now.enabled, false),
             (Step::Enable, &self.was_enabled, &now.enabled, true),
@@ -260,11 +264,12 @@ impl Neighbours {
         let mut restored = Restored::default();
         restored.relink(Step::Disable, &self.due(Step::Disable, paths)?);
         let needers = ["RequiredBy", "WantedBy", "BoundBy", "ConsistsOf", "TriggeredBy"];
-        let counts = |other: &Unit| {
+        // A unit that needs one of these keeps it running, unless it is stopped or ignored. A socket, timer or path is never ignored.
+        let keeps_running = |other: &Unit| {
             let is_ignored = key_of_name(other.id()).is_some_and(|key| ignored.contains(key));
             !other.is_stopped() && (!is_ignored || other.kind() == Kind::Trigger)
         };
-        let (unused, _) = without_ties(self.due(Step::Stop, paths)?, &needers, counts)?;
+        let (unused, _) = without_ties(self.due(Step::Stop, paths)?, &needers, keeps_running)?;
         restored.perform(Step::Stop, &Vec::from_iter(unused.iter().map(Unit::id)));
         Ok(restored)
     }
@@ -280,6 +285,7 @@ impl Neighbours {
                 .map(|unit| format!("{} still runs, without its unit file", unit.id())),
         );
 
+        // Start what was active. Units that run already are looked at too, because they may need a restart; see `revive`.
         let were_active = self.was_active.iter().filter(|(_, was)| **was).map(|(unit, _)| unit);
         let mut wanted = show(were_active)?;
         wanted.retain(|unit| unit.exists() && !unit.is_masked());
@@ -301,8 +307,11 @@ impl Neighbours {
     }
 }
 
-/// Splits units into the free and the tied ones. A unit is tied if one of these properties names an obstacle that is not among the free
-/// units. Each tied unit comes with the name of its obstacle.
+/// Finds out which of the `units` can take a step together. For a stop, `properties` are those such as `RequiredBy`, and a running unit
+/// is an obstacle: `db` cannot be stopped while `web` runs and requires it. If `web` is among the `units`, it is no obstacle, because it
+/// stops too.
+///
+/// Returns the units that can take the step, and the *tied* ones, which cannot, each with its obstacle.
 fn without_ties(
     mut units: Vec<Unit>,
     properties: &[&str],
@@ -311,6 +320,7 @@ fn without_ties(
     let named: BTreeSet<_> = units.iter().flat_map(|unit| unit.names(properties)).collect();
     let others = show(&named)?;
     let mut tied = Vec::new();
+    // A tied unit keeps its state, and so may become an obstacle itself. The search is therefore repeated after each one.
     loop {
         let is_outside = |other: &&Unit| units.iter().all(|unit| unit.id() != other.id());
         let obstacles: BTreeSet<_> = others

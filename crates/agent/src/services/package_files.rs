@@ -1,4 +1,7 @@
 //! Compares the files that the services of a cluster package watch, between the node that runs it and a standby.
+//!
+//! The node that runs the package is its *owner*. Each node makes a [`Listing`] of its files. A file has a *provision* if a run has left
+//! it as it is now, and the *origin* of that is the class directory from which it came: that of all hosts, of a group or of one host.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
@@ -181,6 +184,7 @@ impl Listing {
                 continue;
             }
             let is_arriving = busy_since.is_some_and(|since| self.changed(path).max(owner.changed(path)) >= since);
+            // A difference that a push is just bringing is left out, unless a node is paused and so will not catch up.
             if !is_arriving || self.is_paused || owner.is_paused {
                 found.entry(self.deviation(owner, path)).or_default().push(path.clone());
             }
@@ -209,14 +213,17 @@ impl Listing {
         self.revision.is_some() && self.revision < other.revision
     }
 
+    /// Whether the two nodes are as the policy wants them in this path, which at least one of them has.
     fn agrees(&self, other: &Listing, path: &str) -> bool {
         match (self.files.get(path), other.files.get(path)) {
-            (Some(own), Some(theirs)) => {
-                let provisions = own.provision.as_ref().zip(theirs.provision.as_ref());
-                own.access == theirs.access
-                    && (own.digest == theirs.digest || provisions.is_some_and(|(own, theirs)| own.matches(theirs)))
+            // The contents may differ if one policy has provided both, as with a template.
+            (Some(ours), Some(theirs)) => {
+                let provisions = ours.provision.as_ref().zip(theirs.provision.as_ref());
+                ours.access == theirs.access
+                    && (ours.digest == theirs.digest || provisions.is_some_and(|(ours, theirs)| ours.matches(theirs)))
             }
-            // A node that is behind may have missed a file of its own.
+            // Only one node has the file. That is right if the file is meant for that host alone, unless the other node is behind: then
+            // it may have missed a file of its own.
             (Some(_), None) => self.origin(path) == Some(Origin::Host) && !other.is_behind(self),
             (None, _) => other.origin(path) == Some(Origin::Host) && !self.is_behind(other),
         }
@@ -229,21 +236,30 @@ impl Listing {
             standby.or_else(|| fits(owner, self).then_some((Side::Owner, cause)))
         };
         let is_managed = |node: &Listing| node.files.get(path).is_some_and(|file| file.is_managed);
-        find(Cause::Unmanaged, &|own, other| !is_managed(own) && !is_managed(other))
+        // No run has provided the file on either node.
+        find(Cause::Unmanaged, &|node, other| !is_managed(node) && !is_managed(other))
             .or_else(|| {
-                find(Cause::Paused, &|own, other| {
-                    own.is_paused && !other.is_behind(own) && (other.origin(path).is_some() || !other.has(path))
+                // The node is paused and not ahead, and the other one has the file from a run, or does not have it at all.
+                find(Cause::Paused, &|node, other| {
+                    node.is_paused && !other.is_behind(node) && (other.origin(path).is_some() || !other.has(path))
                 })
             })
-            .or_else(|| find(Cause::Edited, &|own, _| is_managed(own) && own.origin(path).is_none()))
+            // A run has provided the file, but not the version that is there now.
+            .or_else(|| {
+                find(Cause::Edited, &|node, _| {
+                    is_managed(node) && node.origin(path).is_none()
+                })
+            })
             .or_else(|| find(Cause::Behind, &Listing::is_behind))
             .or_else(|| {
-                find(Cause::OutsideGroup, &|own, other| {
-                    other.origin(path) == Some(Origin::Group) && matches!(own.origin(path), None | Some(Origin::All))
+                // The other node has the version of a group, and this one has none, or that of all hosts.
+                find(Cause::OutsideGroup, &|node, other| {
+                    other.origin(path) == Some(Origin::Group) && matches!(node.origin(path), None | Some(Origin::All))
                 })
             })
-            .or_else(|| find(Cause::Behind, &|own, _| !is_managed(own)))
-            .or_else(|| find(Cause::Behind, &|own, other| own.changed(path) < other.changed(path)))
+            // The revisions do not tell. So the node is behind that has never got the file, or else the one with the older change.
+            .or_else(|| find(Cause::Behind, &|node, _| !is_managed(node)))
+            .or_else(|| find(Cause::Behind, &|node, other| node.changed(path) < other.changed(path)))
             .unwrap_or((Side::Standby, Cause::Behind))
     }
 }

@@ -45,6 +45,7 @@ impl Sources {
 
         for unit in family.all() {
             names.extend(unit.names(&["Id", "Names"]));
+            // A socket with `Accept=` starts instances of the template with its name.
             if unit.flag("Accept") {
                 names.extend(unit.id().strip_suffix(".socket").map(|stem| format!("{stem}@.service")));
             } else {
@@ -59,7 +60,8 @@ impl Sources {
             .filter(|unit| unit.exists() && !unit.is_masked())
             .map(|unit| unit.file().to_path_buf());
 
-        // systemd generates a unit from a start script.
+        // systemd generates a unit from a start script. A service that does not exist yet may come from one, or from a file of Podman's
+        // Quadlet.
         let is_generated = systemd::is_booted(paths) && (!family.main.exists() || family.main.script().is_some());
         if is_generated {
             units.extend(spec.names().into_iter().map(|name| paths.at("/etc/init.d").join(name)));
@@ -98,7 +100,8 @@ impl Spec {
         has_any(Sources::of(self, paths).units, changed)
     }
 
-    /// Whether `onchange=restart` applies to one of the changed files.
+    /// Whether `onchange=restart` applies to one of the changed files. If a rule of the service has it, it applies to all files except
+    /// those that a rule with `onchange=reload` watches and no rule with `onchange=restart` does.
     pub fn restarts_for(&self, changed: &BTreeSet<PathBuf>) -> bool {
         let [reload, restart] =
             [&self.onchange.reload, &self.onchange.restart].map(|tops| Scope::below(with_future_links(tops)));
@@ -138,8 +141,15 @@ pub(super) struct RestartScope {
     units: Scope,
     /// The paths of `watch=`; `None` if all of them need only a reload.
     watched: Option<Scope>,
-    /// The paths of `onchange=reload` and of `onchange=restart`, if the service can reload.
-    onchange: Option<[Scope; 2]>,
+    /// `None` if the service cannot reload, so that `onchange=reload` saves no restart.
+    onchange: Option<OnChange>,
+}
+
+/// The watched paths of the rules with `onchange=reload`, and of those with `onchange=restart`.
+#[derive(Debug)]
+struct OnChange {
+    reload: Scope,
+    restart: Scope,
 }
 
 impl RestartScope {
@@ -154,14 +164,22 @@ impl RestartScope {
         RestartScope {
             units: Scope::below(units.into_iter().chain(environment)),
             watched: (spec.restart || !can_reload).then(|| below(&spec.watch)),
-            onchange: can_reload.then(|| [&spec.onchange.reload, &spec.onchange.restart].map(below)),
+            onchange: can_reload.then(|| OnChange {
+                reload: below(&spec.onchange.reload),
+                restart: below(&spec.onchange.restart),
+            }),
         }
     }
 
     pub fn contains(&self, path: &Path) -> bool {
-        let has = |scope: &Scope| scope.contains(path) && scope.awaited_below(path).is_none();
-        let is_exempt = |[reload, restart]: &[Scope; 2]| has(reload) && !has(restart);
-        has(&self.units) || (self.watched.as_ref().is_some_and(has) && !self.onchange.as_ref().is_some_and(is_exempt))
+        // A scope also contains the missing directories above its paths, but their creation restarts nothing.
+        let covers_path = |scope: &Scope| scope.contains(path) && scope.awaited_below(path).is_none();
+        if covers_path(&self.units) {
+            return true;
+        }
+
+        let is_reload_enough = |onchange: &OnChange| covers_path(&onchange.reload) && !covers_path(&onchange.restart);
+        self.watched.as_ref().is_some_and(covers_path) && !self.onchange.as_ref().is_some_and(is_reload_enough)
     }
 }
 

@@ -1,5 +1,7 @@
 //! Draining within a phase (see `services/drain`). [`watch`] finds the services that must be drained before their files change, and
 //! [`finish`] undrains them at the end. A service is retired if it was drained in order to be stopped for good.
+//!
+//! To drain a service is to run the `drain=` commands of its rule, which take the host out of its load balancer.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -88,6 +90,7 @@ pub(super) fn finish(run: &mut Run<'_>) {
 fn forecast(run: &mut Run<'_>) {
     let state = &run.effects.state;
     let states = drain::states(&run.query.paths.state());
+    // After `cfagent --drain`, no run undrains anything.
     if states.values().any(|state| *state == DrainState::Held) {
         return;
     }
@@ -96,6 +99,7 @@ fn forecast(run: &mut Run<'_>) {
         .iter()
         .filter(|(_, state)| **state == DrainState::Drained)
         .map(|(key, _)| key);
+    // A real run undrains what earlier runs have left drained, and what it drains or starts itself, except the retired services.
     let mut keys: BTreeSet<_> = owed.chain(state.drains.results.keys()).cloned().collect();
     let is_retiring = state
         .drainers
@@ -144,6 +148,7 @@ fn undrain(run: &mut Run<'_>) -> io::Result<()> {
         }
     }
 
+    // Report the services that this run has retired.
     for (key, _) in drain::states(&state)
         .iter()
         .filter(|(_, state)| **state == DrainState::Retired)

@@ -70,6 +70,7 @@ pub fn unsettled(run: &mut Run<'_>) -> Vec<PromiseId> {
     let watches = &mut run.effects.state.services;
     let mut promises = Vec::new();
     for watch in watches.by_key.values_mut() {
+        // If something has acted since the service was last observed, it is observed again. With changed files it is due anyway.
         if !watch.is_outdated()
             && let Some(observed) = watch
                 .observed
@@ -98,6 +99,7 @@ pub(super) fn settle_for_methods(run: &mut Run<'_>) -> BTreeSet<String> {
             continue;
         };
 
+        // The changes are left to this function if no rule of this agent has settled them, and no caller will.
         let is_left = watch.promises.is_empty() && !watch.belongs_to_caller() && watch.is_pending();
         let specs = other_rules(run, &watch).of_methods(&run.effects.state.services.calls);
         let merge = |mut all: Spec, later| {

@@ -2,6 +2,9 @@
 //! the passes. `rules` reads the attributes, `queue` orders a round of services, `settle` carries out the promise of one,
 //! `report` has its messages, `finish` ends the round, and `sharing` combines the rules of a policy and its methods. `draining`
 //! finds the services with `drain=`, and undrains them at the end. `provided` records for a cluster which watched files are current.
+//!
+//! Each service has a [`Watch`]: a journal of the changes to its watched files, and a record of what earlier runs have left. A *method*
+//! is a policy that another one calls, in an agent of its own; both may have rules for the same service.
 
 mod draining;
 mod finish;
@@ -60,12 +63,14 @@ pub fn watch(run: &mut Run<'_>) {
             }
         }
 
+        // An earlier run has left work for the service. Its rule may depend on a class that only the changes of that run have defined.
         if watch.inherited != Inherited::Nothing {
             for (rule, classes) in rules::triggers(&run.query, &spec) {
                 run.effects.state.services.resumed.insert(rule, classes);
             }
         }
 
+        // A change that the service has rejected is held back as long as the rules are the same. A push gives it another try.
         watch.note_methods(other_rules(run, &watch).digest_of_methods());
         if !run.is_pushed() {
             let others = other_rules(run, &watch);
@@ -213,6 +218,7 @@ fn forget_unused(run: &Run<'_>) -> io::Result<()> {
     forget_calls(run, &|call| !named_calls.iter().any(|named| named.is_same_method(call)))?;
 
     for (key, watch) in &run.effects.state.services.by_key {
+        // The journal is cleared only if no rule applies, its changes are from this run alone, and no other agent has a use for them.
         let applies = jobs_of(key).iter().any(|job| run.applies(job.id.0));
         let is_shared = || watch.journal.is_borrowed() || !other_rules(run, watch).all().is_empty();
         if !applies && watch.journal.is_touched() && watch.inherited != Inherited::Journal && !is_shared() {
@@ -220,7 +226,7 @@ fn forget_unused(run: &Run<'_>) -> io::Result<()> {
         }
     }
 
-    // The rules of methods are not known here.
+    // Only the main phase of the host's own policy knows all services, and only if it has no methods, which may have rules of their own.
     if run.query.phase != Phase::Main || run.query.options.is_named() || !run.query.rules(Section::Methods).is_empty() {
         return Ok(());
     }
@@ -252,7 +258,8 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
         failure
     });
 
-    // A revert of a shared file sends a service into the next round, where its own revert may concern any other.
+    // If a shared file was reverted after a service had loaded it, that service gets another round. There it may revert further shared
+    // files, so nothing is accepted before that.
     if !run.effects.state.services.by_key.values().any(Watch::is_outdated) {
         finish::commit_all(run);
     }
@@ -272,7 +279,8 @@ fn survey(run: &Run<'_>, services: &mut [Service]) -> Vec<Member> {
         if may_interfere && !service.warns {
             let mut manager = manager_of(&service.spec, run.query.paths);
             let status = manager.status().ok().filter(|status| status.installed);
-            service.spec.stopped_before = status.map(|_| manager.stopped_parts());
+            service.spec.stopped_before = status.is_some().then(|| manager.stopped_parts());
+            // A service that was off and has rejected its first files is not started, although its rule asks for that.
             let stays_off = watches
                 .get(service.spec.key())
                 .is_some_and(|watch| watch.record.was_off && watch.has_held());
@@ -357,6 +365,7 @@ fn keep_promises(
 ) -> Option<Failure> {
     let Service { spec, warns, jobs, .. } = service;
     let key = spec.key();
+    // A rule that only warns must leave the state of the service alone, so it gets a watch of its own, which is dropped at the end.
     let watch = if *warns {
         None
     } else {
@@ -370,6 +379,7 @@ fn keep_promises(
         run.effects.state.trial.note_service(spec);
     }
 
+    // `None` until a promise has done the work. `Some(None)` means that it was skipped.
     let mut earlier_outcome = None;
     let mut postponed = None;
     for (index, job) in jobs.iter().enumerate() {
@@ -398,6 +408,7 @@ fn keep_promises(
             Some(outcome) => Settled::Done(outcome),
             None if *warns => Settled::Done(report::warn(run, spec)),
             None => {
+                // Only the first job is resumed in a later turn, so another one must not be postponed.
                 let turn = if index == 0 { turn } else { Turn::Alone };
                 settle::settle(run, &combined, watched, &mut watch, turn)
             }

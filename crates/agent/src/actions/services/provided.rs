@@ -53,6 +53,8 @@ pub fn record(run: &Run<'_>) -> io::Result<()> {
 
     let writers = writers(run);
     let revision = run.effects.state.trial.revision();
+    // The class directory that a file comes from, or `None` if this run cannot vouch for the file: no rule writes it, or such a rule was
+    // skipped or has failed. `earlier` is the record before this run, and `begun` the time at which the run began.
     let origin_of = |path: &Path, earlier: &Provisions, begun: SystemTime| {
         let rules: Vec<_> = writers
             .iter()
@@ -65,6 +67,7 @@ pub fn record(run: &Run<'_>) -> io::Result<()> {
             return None;
         }
         let has_only_copies = rules.iter().all(|writer| writer.section == Section::Copy);
+        // The file must equal what a copy has installed if only copies of a revision provide it, or if somebody has edited it.
         if (revision.is_some() && has_only_copies) || earlier.is_edited(path, begun) {
             origin_of_copy(run, path)
         } else {
@@ -88,6 +91,7 @@ pub fn record(run: &Run<'_>) -> io::Result<()> {
             if watch.record.rejection.is_some() {
                 return None;
             }
+            // With staging, the revision says which policy has provided the file. Without staging, the time of this run does.
             Some(Provision {
                 origin,
                 revisions: Vec::from_iter(revision.map(|revision| revision.id.clone())),

@@ -7,7 +7,7 @@ use crate::Run;
 use crate::run::possible_and_certain;
 use crate::services::{Retiring, Spec};
 
-/// Sets [`crate::services::Spec::has_socket_rule`].
+/// Sets [`Spec::has_socket_rule`] for each service that is to be disabled while another rule enables its socket.
 pub(super) fn note_socket_rules(run: &Run<'_>, services: &mut [Service]) {
     if services.iter().any(|service| !service.spec.enabled) {
         let jobs = rules::all_jobs(&run.query);
@@ -26,12 +26,14 @@ pub(super) fn note_socket_rules(run: &Run<'_>, services: &mut [Service]) {
 
 /// Moves stops ahead of the steps that would spoil them. Otherwise the order is that of the policy.
 pub(super) fn order(run: &Run<'_>, services: &mut [Service]) {
-    // The daemon-reload of another service would make systemd forget the stop command of a removed unit.
+    // The services that are stopped and lose files come first. Otherwise the daemon-reload of another service would make systemd forget
+    // the stop command of a removed unit.
     let has_removals = |key: &str| {
         let watch = run.effects.state.services.by_key.get(key);
         watch.is_some_and(|watch| watch.journal.has_touched(|path| !path.is_file() && !path.is_dir()))
     };
     let stays = |Service { spec, .. }: &Service| spec.running || !has_removals(spec.key());
+    // The sort is stable, and `false` comes first.
     services.sort_by_cached_key(stays);
 
     // Of the services that are stopped and lose files, only the last one does the daemon-reload.
@@ -39,7 +41,7 @@ pub(super) fn order(run: &Run<'_>, services: &mut [Service]) {
     for service in &mut services[..retired.saturating_sub(1)] {
         service.spec.leaves_daemon_reload = true;
     }
-    // A daemon that restarts before its socket stops would keep the descriptors.
+    // A socket that is to stop moves in front of its daemon. A daemon that restarts before its socket stops would keep the descriptors.
     for index in 0..services.len() {
         let socket = &services[index].spec;
         if !socket.running
@@ -69,6 +71,7 @@ pub(super) fn retiring(run: &Run<'_>) -> Vec<Retiring> {
     {
         let (may_apply, will_apply) = possible_and_certain(&job.rule.class, &|name| query.has(name), &may_be_defined);
         match rules::spec(query, job) {
+            // A rule that may run the service cancels the earlier rules that stop it. A stop counts only if its class is certain to hold.
             Ok(spec) if spec.running && may_apply => keys.retain(|key| key != spec.key()),
             Ok(spec) if will_apply => keys.push(spec.key().to_string()),
             _ => {}

@@ -19,6 +19,8 @@ pub(super) fn say(run: &mut Run<'_>, spec: &Spec, watch: &Watch, report: Report)
             }
             return Some(if is_repaired { Outcome::Repaired } else { Outcome::Kept });
         }
+        // These two arms are for a dry run, in which the service is missing only because nothing was done: a withdrawal would have
+        // restored it, or an earlier rule may have installed it.
         Report::Failure(Failure::NotInstalled) if effects.state.services.restored.contains(spec.key()) => {
             return Some(Outcome::Kept);
         }

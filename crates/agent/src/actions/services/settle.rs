@@ -1,4 +1,7 @@
 //! Carries out the actions of `services::machine` for the promise of one service. It decides nothing itself.
+//!
+//! A *turn* is one attempt to bring the service to its state. The machine names an action, such as `Activate` or `Revert`;
+//! [`Promise::perform`] carries it out, and answers with an event. A *method* is a policy that another one calls, in an agent of its own.
 
 mod first_start;
 mod inspect;
@@ -30,6 +33,7 @@ pub fn settle(run: &mut Run<'_>, spec: &Spec, watched: &Spec, watch: &mut Watch,
     }
 
     let is_touched = watch.journal.is_touched();
+    // A service with work is locked against other agents. In a method, its changes may be the caller's to accept or revert.
     if !run.effects.dry && watch.is_pending() {
         if let Err(error) = watch.lock() {
             return Settled::Done(Some(report::state_error(run, &spec.name, watch, &error)));
@@ -42,8 +46,10 @@ pub fn settle(run: &mut Run<'_>, spec: &Spec, watched: &Spec, watch: &mut Watch,
     }
 
     let settled = drive(run, spec, watched, watch, Event::Turn { turn, is_touched });
+    // A path that stays marked as touched gives the service another turn, so the marks are cleared once a turn has dealt with them.
     match (&settled, turn) {
         (Settled::Postponed(_), _) | (_, Turn::Revive) => {}
+        // The caller has yet to judge these paths, and gets them at the end of the method.
         (_, Turn::ForCaller { .. }) => {
             watch.observed = None;
             watch.journal.set_touched_aside();
@@ -76,6 +82,7 @@ pub(super) fn drive(run: &mut Run<'_>, spec: &Spec, watched: &Spec, watch: &mut 
     });
 
     let Promise { outcome, error, .. } = promise;
+    // A claim keeps a cluster package from reacting while its service is down. Only a postponed service still needs it.
     if !matches!(state, State::Postponed(..)) {
         run.effects.state.services.claims.remove(spec.key());
     }
@@ -153,6 +160,7 @@ impl Promise<'_, '_> {
                 self.watch.observed = self.activated.take().map(|spec| Observed { spec, at, holds: true });
             }
             Action::SetEarlyLoad(load) => self.watch.journal.set_early_load(load),
+            // After one write has failed, the later ones are left out, so that the journal stays for the next run.
             Action::Write(_) if self.error.is_some() => {}
             Action::Write(write) => self.write(write)?,
         }
@@ -193,6 +201,7 @@ impl Promise<'_, '_> {
         }
     }
 
+    /// Validates the files, and starts, stops or reloads the service. `files` says which version of them is on the disk.
     fn activate(&mut self, Load { change, restart }: Load, files: Files) -> Activated {
         let mut spec = Spec {
             restart,
@@ -217,6 +226,7 @@ impl Promise<'_, '_> {
             self.attempt(noted);
         }
 
+        // New files are not loaded while a part of their download is missing, or a command that they need has not succeeded.
         if files == Files::New
             && spec.running
             && let Some(failure) = self.unfinished_release()
@@ -227,6 +237,7 @@ impl Promise<'_, '_> {
             };
         }
 
+        // The run may have stopped the service already, before it removed its files. That is reported with the steps below.
         let early_stop = self
             .run
             .effects
@@ -236,16 +247,17 @@ impl Promise<'_, '_> {
             .remove(spec.key())
             .unwrap_or_default();
 
+        // A service may rewrite its own files when it loads them. A look at them before and after the steps shows that.
         let scope = self.watch.journal.scope();
-        let before = if files == Files::New {
+        let files_before = if files == Files::New {
             self.run.before_load(&spec, &scope)
         } else {
             self.run.before_step(|path| scope.contains(path))
         };
         let mut result = self.run.effects.activate(&spec, self.run.query.paths, change, files);
-        self.run.follow_rewrites(&before);
+        self.run.follow_rewrites(&files_before);
         if files != Files::Previous && result.steps.iter().any(|step| step.loads()) {
-            self.run.note_service_rewrites(&before, &spec, &scope);
+            self.run.note_service_rewrites(&files_before, &spec, &scope);
         }
         if spec.drains() && result.failure.is_none() && result.steps.contains(&Step::Start) {
             let owed = self.run.effects.owe_undrain_after_start(&spec, self.run.query.paths);

@@ -1,5 +1,7 @@
 //! A service for which a policy and its methods have rules. The outermost agent with a rule for it owns its changes: only that
 //! agent accepts or reverts them, at its end and by the checks of all. A method may load them earlier (`Turn::ForCaller`).
+//!
+//! A *method* is a policy that another one calls. It runs in an agent of its own, so the agents exchange their rules through files.
 
 use std::collections::BTreeSet;
 use std::fs::Metadata;
@@ -55,7 +57,8 @@ pub fn forget_calls(run: &Run<'_>, is_obsolete: &dyn Fn(&AgentId) -> bool) -> io
         .try_for_each(|dir| OtherRules::new(dir, &own).forget_calls(is_obsolete))
 }
 
-/// `own` with the rules of other agents that concern the pending changes.
+/// Adds to this agent's spec, `own`, the paths and checks from the rules of other agents that concern the pending changes. Whether the
+/// service runs and is enabled stays as `own` says.
 pub(super) fn combine(run: &Run<'_>, own: &Spec, watch: &Watch) -> Spec {
     let mut all = own.clone();
     if !run.has_other_agents() || !watch.has_changes() {
@@ -66,12 +69,13 @@ pub(super) fn combine(run: &Run<'_>, own: &Spec, watch: &Watch) -> Spec {
     let mut specs = others.of_methods(&run.effects.state.services.calls);
     if watch.belongs_to_caller() {
         // The health checks of a caller may need files that it has yet to change.
-        let early = |spec| Spec {
+        let without_health = |spec| Spec {
             health: Vec::new(),
             ..spec
         };
-        specs.extend(others.of_callers().into_iter().map(early));
+        specs.extend(others.of_callers().into_iter().map(without_health));
     } else if watch.inherited == Inherited::Journal {
+        // An interrupted call of another method may have left changes, which its checks must judge.
         let left = watch.journal.earlier_paths().unwrap_or_default();
         specs.extend(others.of_interrupted(&left, run.query.paths));
     }
@@ -152,6 +156,8 @@ pub fn watch_after_method(run: &mut Run<'_>, start: SystemTime) {
         let methods = OtherRules::new(watch.journal.dir(), &own).of_all_methods();
         let watched = unwatched(methods.into_iter().flat_map(|spec| spec.watch).collect());
 
+        // An environment file counts if it has changed since the method began. A newly watched path counts if this run has changed it
+        // before the method, whose own journal has the changes from then on.
         let owed = if environment
             .iter()
             .any(|file| has_changed(file, &(start..SystemTime::now())))

@@ -1,5 +1,8 @@
 //! Brings a service to its state and has it load its configuration: validate, start or reload, health check. Every effect and
 //! every wait goes through a [`Manager`], so a dry run and the tests execute the same code.
+//!
+//! A *group* is a unit such as a target, which stands for other units, its *parts*. *Probation* is the time for which a service must stay
+//! up after a step, because it has ended early before.
 
 use std::time::Duration;
 
@@ -55,7 +58,8 @@ impl Activation<'_> {
             return self.clean_up(status);
         }
 
-        // A part of a group that is down already neither judges a change nor causes a restart of the others.
+        // One pass is enough, unless a running group has a change to load while some of its parts are down already. These parts are then
+        // excused: their failure must not be blamed on the change, nor cause a restart of the others.
         if self.change.is_none() || !self.spec.running || !self.manager.excuse_stopped_parts() {
             return self.take_steps(status);
         }
@@ -111,6 +115,7 @@ impl Activation<'_> {
                 self.perform(Step::Stop, status, Duration::ZERO)?;
                 self.result.steps.push(Step::Stop);
             }
+            // A later service does the daemon-reload. Until then, this one is treated as if systemd had forgotten it.
             if status.has_lost_file && self.spec.leaves_daemon_reload {
                 return Ok(Status {
                     installed: false,
@@ -120,16 +125,13 @@ impl Activation<'_> {
             }
         }
 
+        // Unit files that somebody else has changed are read only if the service needs a step anyway.
         if self.may_have_new_units(status) || (status.is_stale && !steps.is_empty()) {
             self.manager.reload_units().map_err(Failure::Status)?;
             let after = self.status()?;
             // A generator skips a source that it rejects. That is a bad change, not the removal of the service.
-            if status.is_generated
-                && !status.has_lost_file
-                && !after.installed
-                && self.spec.running
-                && self.files == Files::New
-            {
+            let is_skipped_by_generator = status.is_generated && !status.has_lost_file && !after.installed;
+            if is_skipped_by_generator && self.spec.running && self.files == Files::New {
                 self.validate()?;
                 let text = "its generator makes no unit of the changed files";
                 let exit = Exit::Status(1);
@@ -162,14 +164,17 @@ impl Activation<'_> {
 
     fn take_steps(&mut self, status: Status) -> Result<(), Failure> {
         let steps = plan(self.spec, status, self.change);
-        // A service that is down with its old files has nothing to lose, and a validator must not keep it down.
-        if self.files == Files::New || ((self.change.is_some() || status.is_outdated) && status.is_up) {
+        // New files are always validated. Old ones are validated only before a running service loads them: a service that is down has
+        // nothing to lose, and a validator must not keep it down.
+        let has_files_to_load = self.change.is_some() || status.is_outdated;
+        if self.files == Files::New || (has_files_to_load && status.is_up) {
             self.validate()?;
         }
         if !steps.is_empty() {
             (self.begin)(status);
         }
 
+        // A failure of the units that need the service is reported only after all steps.
         let mut dependents = Ok(());
         for &step in &steps {
             self.check_obstacle(step, status)?;
@@ -193,6 +198,7 @@ impl Activation<'_> {
 
         dependents.map_err(Failure::Dependents)?;
         self.finish_enabling(status, steps.contains(&Step::Enable))?;
+        // A start or reload has had its health check. A service that was running already gets one now.
         let has_loaded = steps.iter().any(|step| step.loads());
         let is_left_running = !has_loaded && self.spec.running && status.is_up;
         if is_left_running {
@@ -273,6 +279,7 @@ impl Activation<'_> {
             let begun = self.manager.now();
             let is_younger = |age: Duration| before.started_at.is_some_and(|at| begun < at + age);
             let result = self.perform(Step::Reload, before, probation);
+            // The result stands, unless the daemon is young and the reload has failed or ended it.
             if !is_younger(START_TIME) || !matches!(result, Err(Failure::Died(..) | Failure::Step(..))) {
                 return (Step::Reload, result);
             }

@@ -41,6 +41,8 @@ struct DryManager<'a> {
 impl Manager for DryManager<'_> {
     fn status(&mut self) -> Result<Status, Failed> {
         let mut status = self.status.map_or_else(|| self.real.status(), Ok)?;
+        // The unit file or Quadlet source that the run would have installed is not on the disk, so the real manager does not know the
+        // service.
         if self.spec.running && !status.installed {
             if self.spec.changed.iter().any(|path| quadlet::service_of(path).is_some()) {
                 // A generated unit cannot be enabled.

@@ -26,12 +26,14 @@ fn settle_time(spec: &Spec) -> Duration {
     spec.settle.unwrap_or(default)
 }
 
-/// How long a service must stay up after its next start, because it has ended early before.
+/// How long a service must stay up after its next start to count as running. If it has last ended after 4 seconds, a check after one
+/// second would prove nothing. `before` is its status before the step.
 pub fn probation(spec: &Spec, before: Status) -> Duration {
     // A clean exit looks like a stop by a command, so it is suspect only if no run has found the service running since its start.
     let is_suspect = before.has_crashed || (before.is_unproven && !before.is_up);
     let lifetime = if is_suspect { before.last_lifetime } else { None };
     match lifetime.or(before.restarts.and_then(|restarts| restarts.interval)) {
+        // Its last process has ended early, or systemd has restarted it at such intervals. A longer life is not waited for.
         Some(lifetime) if lifetime < spec.health_timeout => outliving(lifetime),
         // Nothing records when the daemon of a start script has ended.
         None if before.is_unproven && before.has_crashed => spec.health_timeout,
@@ -102,6 +104,7 @@ pub fn running(spec: &Spec, manager: &mut dyn Manager, status: Status) -> Result
             .saturating_sub(restarts.uptime)
     });
 
+    // Probe until the health checks pass and the probation is over. Without either, nothing is to be done.
     while !spec.health.is_empty() || manager.now() - start < probation_left {
         match probe(spec, manager, &mut counter) {
             Ok(()) if manager.now() - start >= probation_left => break,

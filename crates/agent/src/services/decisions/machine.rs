@@ -15,6 +15,9 @@
 //!
 //! The state is lost when the agent is killed, so the actions keep one rule: **while the service may run with other files than
 //! those on the disk, its journal is not empty or its record has an owed reload.**
+//!
+//! A *method* is a policy that another one, its *caller*, runs in an agent of its own. In a cluster, the *owner* is the node that runs a
+//! package, and the others are *standbys*. `ConfigChange` is ordered, so `max` gives the change that covers both.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -319,6 +322,7 @@ fn accept(passed: Option<Passed>) -> Vec<Action> {
     actions
 }
 
+/// Begins a turn. A service that is still waiting for a commit from its last turn first accepts that change, or owes its load again.
 fn begin(state: State, turn: Turn, is_touched: bool) -> Next {
     let (mut actions, postponed) = match state {
         State::Loaded(..) if turn == Turn::Revive => return (state, Vec::new()),
@@ -332,9 +336,10 @@ fn begin(state: State, turn: Turn, is_touched: bool) -> Next {
     (State::Inspecting(turn, postponed), actions)
 }
 
+/// Decides what a turn does: load the files, revert them, or nothing. `postponed` has the paths and the failure of the last try.
 fn inspected(turn: Turn, postponed: Option<(BTreeSet<PathBuf>, Failure)>, facts: Facts) -> Next {
     let is_repeated = facts.rejected.is_some_and(|rejected| rejected.is_repeated);
-    // Version 0.3.0 records only the owed reload.
+    // Whether it has failed with its previous files too, after an earlier rejection. Version 0.3.0 records that only as an owed reload.
     let was_failing = facts
         .rejected
         .is_some_and(|rejected| rejected.is_doubtful || facts.owed.is_some());
@@ -344,12 +349,14 @@ fn inspected(turn: Turn, postponed: Option<(BTreeSet<PathBuf>, Failure)>, facts:
         was_failing,
     });
     let actions = match (turn, postponed) {
+        // The other services have settled since, so the previous files may work now. The revert leads to their activation.
         (Turn::Revive, _) if was_failing => return (reverting, vec![Action::Revert]),
         (Turn::Revive, _) => return (State::Idle, Vec::new()),
         // Each attempt with a rejected change would interrupt the service.
         (Turn::ForCaller { has_work }, _) if is_repeated || !has_work => {
             return (State::Idle, vec![Action::Report(Report::LeftToCaller(None))]);
         }
+        // The run wants the change that was rejected before. It is reported and reverted without another try.
         _ if is_repeated => {
             let mut actions = vec![Action::Report(Report::Rejection)];
             if facts.change.is_some() {
@@ -358,7 +365,8 @@ fn inspected(turn: Turn, postponed: Option<(BTreeSet<PathBuf>, Failure)>, facts:
             actions.push(Action::Revert);
             return (reverting, actions);
         }
-        // If another service has reverted some of the paths meanwhile, the rest gets another try.
+        // With the same paths as in its last try, that failure is final. If another service has reverted some of them, the rest gets
+        // another try.
         (Turn::GiveUp, Some((paths, failure))) if paths == facts.paths => return failed(facts, failure),
         (Turn::ForCaller { .. }, _) => vec![owe(facts.whole_load()), facts.activation()],
         _ => match facts.aborted_by.clone() {
@@ -369,6 +377,7 @@ fn inspected(turn: Turn, postponed: Option<(BTreeSet<PathBuf>, Failure)>, facts:
     (State::Loading(turn, facts), actions)
 }
 
+/// In a method, after the activation. The journal stays in any case, because the caller accepts or reverts the changes.
 fn loaded_for_caller(facts: &Facts, result: Activated) -> Next {
     let Some(failure) = result.failure else {
         let load = match facts.early_load {
@@ -382,6 +391,7 @@ fn loaded_for_caller(facts: &Facts, result: Activated) -> Next {
     };
 
     let mut actions = vec![Action::SetEarlyLoad(None)];
+    // The service has not got the files, so the reload that this turn has recorded as owed is taken back.
     if failure.precedes_load() {
         actions.push(owe(facts.load(facts.owed)));
     }
@@ -411,7 +421,9 @@ fn await_owner(facts: &Facts, result: Activated, why: String) -> Next {
     (State::Reverting(recovery), actions)
 }
 
+/// After the activation: accepts the change, postpones it, or begins its revert.
 fn loaded(turn: Turn, facts: Facts, mut result: Activated) -> Next {
+    // A standby cannot try the change, because the service does not run there. It asks the owner.
     if let Some(permit) = result.standby.take()
         && result.failure.is_none()
         && facts.change.is_some()
@@ -422,7 +434,8 @@ fn loaded(turn: Turn, facts: Facts, mut result: Activated) -> Next {
     let load = facts.whole_load();
     let may_wait = turn == Turn::Early && facts.change.is_some();
     let (passed, report) = match result.failure {
-        // It may have loaded files that another service reverts.
+        // It may need the new files of a service that follows, so it is tried again later. Meanwhile a reload is owed, because it may
+        // have loaded files that another service reverts.
         Some(failure) if failure.blames_files() && may_wait && !failure.precedes_load() => {
             return (State::Postponed(facts.paths, failure), vec![owe(load)]);
         }
@@ -431,6 +444,7 @@ fn loaded(turn: Turn, facts: Facts, mut result: Activated) -> Next {
         Some(failure @ Failure::NotInstalled) if !facts.is_optional && load.change != Some(ConfigChange::Unit) => {
             return (State::Idle, vec![Action::Report(Report::Failure(failure))]);
         }
+        // The files are not to blame, so they are accepted in spite of the failure.
         Some(failure) => (None, Action::Report(Report::Failure(failure))),
         None => {
             let validate = facts.change.is_some();
@@ -462,6 +476,7 @@ fn failed(facts: Facts, failure: Failure) -> Next {
     (State::Assessing(facts, failure), vec![report, Action::Assess])
 }
 
+/// After a failure: reverts the files if any can be reverted. Otherwise they stay, and a reload may be owed.
 fn assessed(facts: &Facts, failure: Failure, assessment: Assessment) -> Next {
     let backlog = facts.backlog().max(assessment.staying);
     if !assessment.can_revert {
@@ -498,12 +513,14 @@ fn assessed(facts: &Facts, failure: Failure, assessment: Assessment) -> Next {
     (State::Reverting(recovery), actions)
 }
 
+/// After the service was activated with its previous files; `failure` is the result of that. Records what later runs must know.
 fn recovered(recovery: Recovery, reverted: Reverted, failure: Option<Failure>) -> Next {
     let Recovery {
         load,
         unresolved,
         was_failing,
     } = recovery;
+    // A reload stays owed if the previous files could not be loaded, or if nothing was left to reject, so that the new files stay.
     let mut owed = None;
     if failure.as_ref().is_some_and(Failure::leaves_reload) {
         owed = load.change;
@@ -511,6 +528,7 @@ fn recovered(recovery: Recovery, reverted: Reverted, failure: Option<Failure>) -
     if !reverted.has_rejection {
         owed = owed.max(unresolved);
     }
+    // If the service fails with its previous files too, the rejected change may not be the cause.
     let is_doubtful = (load.change.is_some() || was_failing) && failure.as_ref().is_some_and(Failure::blames_files);
 
     let mut actions = Vec::new();

@@ -25,6 +25,7 @@ pub enum Files {
 
 /// The steps from a status to the spec. A service is enabled last, so that one that fails does not start at boot.
 pub fn plan(spec: &Spec, status: Status, change: Option<ConfigChange>) -> Vec<Step> {
+    // The step by which a running service would get its files: a reload if that is enough and allowed, and otherwise a restart.
     let load = match change {
         Some(ConfigChange::Files) if status.is_up && status.can_reload && !spec.restart && !status.is_outdated => {
             Some(Step::Reload)
@@ -41,13 +42,13 @@ pub fn plan(spec: &Spec, status: Status, change: Option<ConfigChange>) -> Vec<St
         };
     }
 
-    let now = if !spec.running {
+    let state_step = if !spec.running {
         (!status.stopped).then_some(Step::Stop)
     } else if status.is_up && !status.stopped {
         load
     } else if status.is_up {
         // A oneshot that has succeeded runs again only if it has something to load.
-        load.map(|_| Step::Start)
+        load.is_some().then_some(Step::Start)
     } else if status.stopped && !status.has_triggered {
         Some(Step::Start)
     } else {
@@ -60,7 +61,7 @@ pub fn plan(spec: &Spec, status: Status, change: Option<ConfigChange>) -> Vec<St
         (Some(true), false) => Some(Step::Disable),
         _ => None,
     };
-    now.into_iter().chain(at_boot).collect()
+    state_step.into_iter().chain(at_boot).collect()
 }
 
 /// Whether the steps of [`plan`] end the processes of the service.

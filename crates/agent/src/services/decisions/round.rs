@@ -1,5 +1,8 @@
 //! The order of turns in a round of services. A service that fails with its new files waits for the others that have work, and is
 //! tried again after each of them. When all are stuck, the one that is most likely at fault gives up.
+//!
+//! A service has *settled* its work when a turn has ended without a postponement. The number of such services serves as a clock: a
+//! postponed service is *stuck* if that number has not risen since its last try.
 
 use std::collections::VecDeque;
 
@@ -39,13 +42,14 @@ impl Entry {
         (has_started, self.member.place)
     }
 
-    /// `None` if it has to wait for one of the others.
+    /// The kind of turn that this service gets now, or `None` if it has to wait for one of the `others` in the queue.
     fn turn(&self, others: &VecDeque<Entry>, settled: usize) -> Option<Turn> {
         let mut working = others.iter().filter(|other| other.member.has_work);
         if !self.member.has_work {
             // It is judged when no other service is down with files that may yet be reverted.
             working.all(|other| other.postponed.is_none()).then_some(Turn::Alone)
         } else if self.is_stuck(settled) {
+            // Another try would fail again. It gives up if all others are stuck too, and none of them is more likely at fault.
             working
                 .all(|other| other.is_stuck(settled) && other.rank() >= self.rank())
                 .then_some(Turn::GiveUp)

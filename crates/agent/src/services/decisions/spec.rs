@@ -43,7 +43,8 @@ pub struct Spec {
     /// The watched paths that have changed since it loaded its files.
     #[serde(skip)]
     pub changed: BTreeSet<PathBuf>,
-    /// If a run changes several services: the parts that were down before its first step. The changes are to blame for others.
+    /// If a run changes several services: those units of this group that were down before the first step of the round. If another unit is
+    /// down later, the changes are to blame.
     #[serde(skip)]
     pub stopped_before: Option<BTreeSet<String>>,
     /// The daemon-reload is left to a later service of this round, whose unit file may be removed too.
@@ -95,7 +96,8 @@ impl Spec {
         }
     }
 
-    /// `red` for `shop@red`; empty for the template itself.
+    /// The instance in the name of a unit: `red` for `shop@red` or `shop@red.socket`, empty for the template `shop@`, and `None` without
+    /// `@`.
     pub fn instance(&self) -> Option<&str> {
         let (_, rest) = self.key().split_once('@')?;
         Some(
@@ -161,14 +163,14 @@ impl Spec {
         self.running = later.running;
         self.enabled = later.enabled;
         self.watch.extend(later.watch);
-        for (own, more) in [
+        for (commands, later_commands) in [
             (&mut self.validate, later.validate),
             (&mut self.health, later.health),
             (&mut self.drain, later.drain),
             (&mut self.undrain, later.undrain),
         ] {
-            own.retain(|command| !more.contains(command));
-            own.extend(more);
+            commands.retain(|command| !later_commands.contains(command));
+            commands.extend(later_commands);
         }
 
         self.restart |= later.restart;

@@ -1,4 +1,6 @@
 //! Draining outside of a run, by the rules of the last one. The caller holds the lock of the agent.
+//!
+//! A drained service is *held* if `cfagent --drain` has drained it, and *retired* if it was drained to be stopped for good.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -47,6 +49,7 @@ pub fn before_undo(paths: &Paths, restored: &[PathBuf]) -> io::Result<Results> {
 /// `cfagent --dismiss`: forgets the owed undrain of services that are retired or have lost `drain=`, and returns their keys.
 pub fn dismiss(state: &Path) -> io::Result<Vec<String>> {
     let Record { rules, mut drained } = Record::read(state)?;
+    // What is left in `drained` is dismissed: the retired services, and those that have no rule and are not held by `cfagent --drain`.
     drained.retain(|key, drained| drained.is_retired || !(rules.contains_key(key) || drained.is_held));
     Record::update(state, |record| {
         record.drained.retain(|key, _| !drained.contains_key(key))

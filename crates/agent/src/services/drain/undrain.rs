@@ -1,4 +1,7 @@
 //! Brings drained services back: those that have loaded their files and are healthy.
+//!
+//! A drained service is *held* if `cfagent --drain` has drained it, and *retired* if it was drained to be stopped for good. A run
+//! undrains neither kind.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -96,6 +99,8 @@ fn note_retired(paths: &Paths) -> io::Result<()> {
 fn check_readiness(drained: &Drained, rule: Option<&Spec>, watch: &mut Watch, paths: &Paths) -> Result<(), DrainError> {
     // Another agent holds this lock from its drain to the end of its run.
     watch.lock()?;
+    // After a rejection the service runs with its previous files, which the checks of the present rule may not fit. So the checks that
+    // have accepted those files are used, as they are without a rule.
     let spec = match rule {
         Some(rule) if watch.record.rejection.is_none() => rule.clone(),
         _ => watch.with_accepted_checks(&drained.spec),
@@ -110,7 +115,7 @@ fn check_readiness(drained: &Drained, rule: Option<&Spec>, watch: &mut Watch, pa
 
 pub(super) fn undrain(drained: &Drained, rule: &Spec, paths: &Paths) -> Result<(), DrainError> {
     let run = |command: &String| quiet_command::shell(command.as_str(), rule.timeout);
-    // The command of an earlier rule may have been replaced because it fails.
+    // The commands of earlier rules run first. Their failure is ignored, because it may be the reason why they were replaced.
     for command in drained.owed.iter().filter(|command| !rule.undrain.contains(command)) {
         let _ = run(command);
     }

@@ -110,9 +110,11 @@ impl Family {
     /// `candidates`: the units that the name may mean, the preferred one first.
     pub fn load(candidates: &[String], timeout: Duration) -> Result<Family, Failed> {
         let units = show(candidates, timeout)?;
+        // A rule that names a socket has only one candidate, and that socket is then the main unit.
         let is_socket = |unit: &&Unit| candidates.len() > 1 && unit.is_socket();
         let main = units.iter().find(|unit| !is_socket(unit)).cloned().unwrap_or_default();
         let socket = units.iter().find(is_socket).cloned();
+        // The units that these properties of the main unit name, and that end in `suffix`, except the socket above.
         let related = |properties: &[&str], suffix: &str| {
             let names: BTreeSet<String> = main.names(properties).into_iter().collect();
             let is_new = |name: &String| socket.as_ref().is_none_or(|socket| socket.id() != name);
@@ -167,7 +169,7 @@ impl Family {
     pub fn activating_socket(&self) -> Option<&Unit> {
         let service = &self.main;
         let socket = self.socket.as_ref()?;
-        // A service that is enabled itself is expected to run.
+        // A service that is enabled itself is expected to run, and so is one whose socket has lost its unit file.
         if service.is_enabled() || (service.exists() && !socket.exists()) {
             return None;
         }

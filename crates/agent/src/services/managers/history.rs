@@ -84,6 +84,7 @@ impl History {
         let counter = self.counters.get(unit.id());
         let since = unit.active_since()?;
         let count = match counter {
+            // systemd gives each start of a unit a new invocation ID, so this is still the same process.
             Some(old) if old.invocation == unit.invocation() => 0,
             Some(old) if old.restarts < unit.restarts() => unit.restarts() - old.restarts,
             // A start by a command has reset the counter.

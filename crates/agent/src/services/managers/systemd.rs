@@ -1,4 +1,9 @@
-//! A service under systemd, through systemctl(1). `family` explains groups and their parts.
+//! A service under systemd, through systemctl(1).
+//!
+//! One service may consist of several units, its [`Family`]. A *group* is a unit without a process of its own, such as
+//! `postgresql.service`, and its *parts* are the units that do the work, such as `postgresql@16-main.service`. The *leader* is the unit
+//! that is started and enabled: the socket if that starts the service on demand, and otherwise the main unit. The [`History`] has what
+//! earlier runs since the boot have seen.
 
 mod boot;
 mod load;
@@ -30,12 +35,12 @@ pub struct Systemd {
     family: Family,
     history: History,
     /// The sockets as they were before the unit files were read again; `None` if they were not.
-    before_reload: Option<Vec<Unit>>,
+    sockets_before_reload: Option<Vec<Unit>>,
     /// The daemons that were restarted with their trigger.
     restarted: BTreeSet<String>,
-    /// The parts that were needed before the last step, without those that only the history names.
-    own_parts: BTreeSet<String>,
-    /// See [`Manager::excuse_stopped_parts`].
+    /// The parts that the group needed before the last step, without those that only the history names.
+    parts_before_step: BTreeSet<String>,
+    /// The parts that were down before the change, and so do not count in the status; see [`Manager::excuse_stopped_parts`].
     excused: BTreeSet<String>,
     /// The parts that the group no longer wants since the unit files were read again.
     retired: BTreeSet<String>,
@@ -62,9 +67,9 @@ impl Systemd {
             since: format!("@{}.{:06}", now.as_second(), now.subsec_microsecond()),
             family: Family::default(),
             history: History::read(&History::dir(paths), spec.key()),
-            before_reload: None,
+            sockets_before_reload: None,
             restarted: BTreeSet::new(),
-            own_parts: BTreeSet::new(),
+            parts_before_step: BTreeSet::new(),
             excused: BTreeSet::new(),
             retired: BTreeSet::new(),
             added: BTreeSet::new(),
@@ -110,14 +115,15 @@ impl Systemd {
         !self.excused.contains(part.id()) && !self.retired.contains(part.id())
     }
 
-    /// After a step: tries the excused parts, and stops retired ones that have lost their files or their process.
+    /// After a step, attends to the parts that do not count in the status. The excused ones are started if possible. The retired ones are
+    /// stopped if the change has removed files, or if they are not active anyway.
     fn tend_other_parts(&mut self) -> Result<(), Failed> {
         if self.excused.is_empty() && self.retired.is_empty() {
             return Ok(());
         }
         self.status()?;
         for part in &self.family.parts {
-            // The next status shows what is still wrong.
+            // Errors are ignored, because the next status shows what is still wrong.
             if self.excused.contains(part.id()) {
                 let _ = self.start("start", part);
             } else if self.retired.contains(part.id()) && (self.spec.has_removals() || !part.is_active()) {
@@ -134,9 +140,10 @@ impl Systemd {
     /// The units whose processes are the service.
     fn workers(&self) -> impl Iterator<Item = &Unit> {
         let main = &self.family.main;
-        // What a path starts may be a job, whose result is not that of the rule.
-        let counts = |unit: &&Unit| main.is_socket() || self.restarted.contains(unit.id());
-        let triggered = self.family.triggered_daemons().filter(counts);
+        // A unit that the main unit has triggered counts if that is a socket, or if this run has restarted both. What a path unit starts
+        // may be a job, whose result is not that of the rule.
+        let is_worker = |unit: &&Unit| main.is_socket() || self.restarted.contains(unit.id());
+        let triggered = self.family.triggered_daemons().filter(is_worker);
         std::iter::once(main).chain(self.needed_parts()).chain(triggered)
     }
 
@@ -152,6 +159,7 @@ impl Systemd {
         }
         match (main.kind(), main.state()) {
             (Kind::Oneshot, State::Starting) => true,
+            // A oneshot is up once it has run. The history knows whether that was with the current files; failing that, any run counts.
             (Kind::Oneshot, State::Inactive) => {
                 !main.is_skipped() && self.history.has_run.unwrap_or_else(|| main.has_exited())
             }
@@ -190,6 +198,7 @@ impl Manager for Systemd {
     fn status(&mut self) -> Result<Status, Failed> {
         self.family = Family::load(&self.spec.units(), self.timeout)?;
         self.family.ask_scripts(self.timeout);
+        // A forking unit whose daemon has ended looks like one that never had a process, so the history remembers that it had one.
         self.history.has_forked_daemon |= self.family.main.has_forked_daemon();
         self.family.main.had_process = self.history.has_forked_daemon;
         let family = &self.family;
@@ -218,6 +227,7 @@ impl Manager for Systemd {
             is_on_demand: family.activating_socket().is_some(),
             is_clustered: main.is_clustered() || family.leader().is_clustered(),
             restart_counter: daemons().map(Unit::restarts).sum(),
+            // Those of the daemon that is worst off.
             restarts: restarts.max_by_key(|restarts| (restarts.is_loop(), restarts.may_continue())),
             last_lifetime: daemons().filter_map(Unit::last_lifetime).min(),
             has_crashed: daemons().any(Unit::has_crashed),
@@ -253,8 +263,9 @@ impl Manager for Systemd {
     }
 
     fn perform(&mut self, step: Step) -> Result<(), Failed> {
+        // First note what has to run after the step, so that a later run can complete it if it fails.
         if step.loads() {
-            self.own_parts = self
+            self.parts_before_step = self
                 .family
                 .parts
                 .iter()
@@ -262,10 +273,10 @@ impl Manager for Systemd {
                 .map(|part| part.id().into())
                 .collect();
             // New unit files may have removed a part.
-            if self.before_reload.is_some() {
+            if self.sockets_before_reload.is_some() {
                 self.history.parts.clear();
             }
-            self.history.parts.extend(self.own_parts.iter().cloned());
+            self.history.parts.extend(self.parts_before_step.iter().cloned());
             self.history.has_run = Some(false);
         }
 
@@ -295,6 +306,8 @@ impl Manager for Systemd {
 
     fn stopped_parts(&self) -> BTreeSet<String> {
         let (running, stopped): (Vec<_>, Vec<_>) = self.needed_parts().partition(|part| part.is_active());
+        // Parts count as stopped only while the group as such works: it is active, a real part of it runs, and none has been unloaded.
+        // Otherwise the whole service is down.
         let is_partial =
             running.iter().any(|part| !part.is_target()) && self.family.main.is_active() && !self.has_lost_part();
         if !is_partial {
@@ -370,6 +383,7 @@ impl Manager for Systemd {
     fn stop_companions(&self, is_new: &dyn Fn(&Path) -> bool) -> Result<(), Failed> {
         let has_new_file = |unit: &&Unit| is_new(unit.file());
         self.systemctl("stop", self.family.triggered.iter().filter(has_new_file))?;
+        // If its file is a template such as `shop@.service`, all instances are stopped: `shop@*.service`.
         let file = self.family.main.text("FragmentPath").rsplit('/').next();
         match file.and_then(|name| name.split_once("@.")) {
             Some((prefix, kind)) => family::systemctl("stop", &[&format!("{prefix}@*.{kind}")], self.timeout).map(drop),
@@ -395,7 +409,7 @@ impl Manager for Systemd {
             return None;
         }
 
-        // Not every message names the condition; then all of them are listed.
+        // The message may end in ` (ConditionPathExists=/x).`. If it names no condition, all conditions of the unit are listed.
         let named = message
             .as_deref()
             .and_then(|line| line.rsplit_once(" (Condition")?.1.strip_suffix(")."));
@@ -433,17 +447,17 @@ impl Manager for Systemd {
                 };
             }
             ServiceCondition::Outdated => history.outdated = Some(self.invocation().into()),
-            // A part that the history names gets one attempt: it may have been removed since.
-            ServiceCondition::Failed => history.parts.clone_from(&self.own_parts),
+            // A part that only the history names has had its one attempt, and is dropped: it may have been removed since.
+            ServiceCondition::Failed => history.parts.clone_from(&self.parts_before_step),
         }
         self.history = history;
         self.history.write(&History::dir(&self.paths), self.spec.key())
     }
 
     fn reload_units(&mut self) -> Result<(), Failed> {
-        self.before_reload = Some(self.family.sockets().cloned().collect());
+        self.sockets_before_reload = Some(self.family.sockets().cloned().collect());
         let wanted = self.family.wanted_parts();
-        // The new unit may have no process.
+        // If the unit has changed, what is known about its process no longer holds.
         self.history.has_forked_daemon &= !self.family.main.flag("NeedDaemonReload");
         // Parts that have lost their files are stopped first. After the daemon-reload they would be unlisted, and have no stop command.
         let is_removed = |part: &&Unit| part.has_lost_file() && !part.is_stopped() && !part.is_clustered();

@@ -71,8 +71,8 @@ pub fn unit_files<'a>(paths: &Paths, units: impl IntoIterator<Item = &'a str>) -
         .collect()
 }
 
-/// The files and drop-in directories from which Quadlet would generate a unit. `source` is the file of one that exists; a new one
-/// may come from a subdirectory.
+/// The files and drop-in directories from which Podman's Quadlet would generate a unit. `source` is the file from which it has generated
+/// the unit, if it has. Without one, any type of file in any subdirectory may become the source.
 pub fn quadlet_files(paths: &Paths, unit: &str, source: Option<&Path>) -> Vec<PathBuf> {
     let mut names = quadlet::file_names(unit);
     let mut dirs = quadlet::dirs(paths).to_vec();

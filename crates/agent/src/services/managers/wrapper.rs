@@ -1,6 +1,9 @@
 //! A wrapper is a unit that only stands for units of cluster packages, as Debian's postgresql.service does for its instance. It belongs
 //! to the cluster as they do. Its own state says nothing: it may be active on a standby, and inactive on the owner. So the status and
 //! the steps are those of the wrapped units that run on this node.
+//!
+//! The *owner* is the node that runs a package, and the others are *standbys*. A *permit* is the file whose existence lets a unit run on
+//! a node.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -26,8 +29,8 @@ pub struct Wrapper {
 impl Wrapper {
     /// `None` for any other unit, and if systemd does not answer. The status of the unit itself then reports that.
     pub fn find(spec: &Spec, paths: &Paths) -> Option<Wrapper> {
-        let guarded = Vec::from_iter(package_services(paths).map(|(name, _)| name));
-        if guarded.is_empty() || !family::show(&spec.units(), spec.timeout).ok()?.iter().any(does_no_work) {
+        let package_units = Vec::from_iter(package_services(paths).map(|(name, _)| name));
+        if package_units.is_empty() || !family::show(&spec.units(), spec.timeout).ok()?.iter().any(does_no_work) {
             return None;
         }
 
@@ -38,7 +41,7 @@ impl Wrapper {
         family.parts.extend(family::show(&wanted, spec.timeout).ok()?);
 
         // On a standby, systemd may have unloaded a part, and then does not list it.
-        let mut unlisted = family::show(&guarded, spec.timeout).ok()?;
+        let mut unlisted = family::show(&package_units, spec.timeout).ok()?;
         unlisted.retain(|unit| is_part_of(unit, &family.main));
         family.parts.extend(unlisted);
 
@@ -77,6 +80,7 @@ fn is_socket_of(unit: &Unit, service: &Unit) -> bool {
 
 /// Whether a unit does no work of its own. One that does, such as a firewall, has to run on a standby too.
 fn does_no_work(unit: &Unit) -> bool {
+    // systemctl shows a command as `{ path=/bin/true ; argv[]=... }`. Only true(1) counts as no work.
     let is_no_op = |command: &String| {
         let program = command.strip_prefix("{ path=").and_then(|rest| rest.split(' ').next());
         command.is_empty() || program.is_some_and(|path| path.rsplit('/').next() == Some("true"))

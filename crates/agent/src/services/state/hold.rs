@@ -1,5 +1,8 @@
 //! Keeps a run from repeating the changes that a service has rejected. Such a change is *held*: it is not made. If the run turns out to
 //! want other changes than the rejected ones, the held promises are *released* and run again. `rejection` has the stored form.
+//!
+//! An [`Intent`] is what a promise is about to do to a path. The *baseline* is a digest of the rules and the watched files at the time of
+//! the rejection.
 
 use std::collections::{BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
@@ -13,7 +16,8 @@ use crate::services::decisions::round::PromiseId;
 use crate::services::decisions::spec::Spec;
 
 impl Watch {
-    /// Once the rules of methods have changed, a rejection no longer holds in this run.
+    /// Notes the digest of the rules that methods have for the service. If it differs from the last one of this run, the rejection no
+    /// longer holds changes back.
     pub fn note_methods(&mut self, digest: String) {
         self.hold.is_active &= self.hold.methods.as_ref().is_none_or(|old| *old == digest);
         self.hold.methods = Some(digest);
@@ -36,7 +40,8 @@ impl Watch {
         }
     }
 
-    /// Whether the change is held. `intent` is `None` for a promise that only needs the object.
+    /// Decides whether this service holds back a change of `path`, and notes it if so. `intent` is `None` for a promise that changes
+    /// nothing, but needs the object.
     fn hold(&mut self, path: &str, intent: Option<Intent<'_>>, promises: &[PromiseId]) -> bool {
         let Some(rejection) = &self.record.rejection else {
             return false;
@@ -45,21 +50,25 @@ impl Watch {
             return false;
         }
 
+        // A change is held if it is a rejected one and the run has wanted nothing new so far, or if it depends on a change that is held.
         let is_rejected = intent.is_some_and(|intent| rejection.has_intent(path, &intent.text()));
         let repeats_rejection = is_rejected && !self.hold.held.has_new_change;
         if !repeats_rejection && !self.hold.held.blocks(path) {
             return false;
         }
 
-        let is_known = rejection.files.contains_key(path);
-        // Other intents come from the rules, which the baseline covers.
+        let is_rejected_path = rejection.files.contains_key(path);
+        // A copy or a link may bring something new although the rules are the same, so its intent is compared. Other intents follow from
+        // the rules, which the baseline covers, so they are new only on a new path.
         self.hold.held.has_new_change |= match intent {
             Some(Intent::Copy(..) | Intent::Link(_)) => !is_rejected,
-            Some(_) => !is_known,
+            Some(_) => !is_rejected_path,
             None => false,
         };
-        if is_known {
-            *self.hold.held.paths.entry(path.into()).or_default() |= !matches!(intent, Some(Intent::Perms(_)));
+        if is_rejected_path {
+            // Later promises do not find the object that they expect, unless only its mode or owner is held.
+            let blocks_later_promises = !matches!(intent, Some(Intent::Perms(_)));
+            *self.hold.held.paths.entry(path.into()).or_default() |= blocks_later_promises;
         }
         self.hold.held.promises.extend(promises);
         true
@@ -72,12 +81,15 @@ impl Watch {
         };
         // If a promise behind the rejected changes was skipped or has failed, this run cannot tell whether it wants them.
         let is_incomplete = rejection.causes.iter().any(|cause| unchecked.contains(cause));
+        // The rules or the files have changed, so any change gets a try. Only a run that can tell nothing leaves the rejection as it is.
         if !self.hold.is_active {
             return changed.is_empty() && is_incomplete;
         }
+        // The run wants, or has made, a change that is not among the rejected ones.
         if self.hold.held.has_new_change || !changed.iter().all(|path| rejection.has_state(path)) {
             return false;
         }
+        // It wants nothing else. It repeats the rejection if it wants all of the rejected changes, or cannot tell.
         let has_any_change = self.has_held() || !changed.is_empty();
         is_incomplete || (has_any_change && rejection.missed(changed, &self.hold.held).is_empty())
     }
@@ -121,13 +133,13 @@ impl Watches {
         is_held
     }
 
-    /// Announces a change that no run asks for while the other changes are held.
+    /// Notes that a path changes only because another one has. While that other change is held, no promise will ask for this one.
     pub fn note_consequence(&mut self, path: &Path) {
         self.stated.entry(key_of_path(path)).or_default().is_consequence = true;
     }
 
-    /// Announces a change below a new directory. If it is not among the rejected ones, the directory is not held, so that the
-    /// change is made at its place in the action sequence.
+    /// Announces a change of `path`, before its directory `dir` is created. If the directory was rejected but this change is new, the
+    /// directory is not held, so that the change can be made at its place in the action sequence.
     pub fn announce_below(&mut self, dir: &Path, path: &Path, intent: Intent<'_>) {
         let dir = key_of_path(dir);
         let path = key_of_path(path);
@@ -161,7 +173,8 @@ impl Watches {
             .any(|watch| watch.hold.held.promises.contains(&promise))
     }
 
-    /// Whether a change was reverted only for the sake of another service, which no longer holds a shared file back.
+    /// Whether the rejection of `watch` has lost its reason. Its change was reverted only because another service had rejected a file
+    /// that both watch, and that service no longer holds such a file back.
     fn has_lost_cause(&self, watch: &Watch) -> bool {
         let Some(Rejection {
             failure: Failure::Aborted(other),

@@ -1,5 +1,8 @@
 //! The rules that a policy and its methods have for one service. Each agent keeps the rules that apply to it in `rule-ID`
 //! beside the journal. The file outlasts the call, so the checks of a method also count while it is not due.
+//!
+//! A *method* is a policy that another one calls, and it runs in an agent of its own. An [`AgentId`] is the chain of calls that leads to
+//! an agent.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,6 +18,7 @@ use dsau_transfer::state::Store;
 
 const PREFIX: &str = "rule-";
 
+/// The content of a file `rule-ID`: the spec, and its [`Spec::onchange`].
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 struct Stored(Option<(Spec, PathRules)>);
 

@@ -71,13 +71,20 @@ pub struct Provision {
 }
 
 impl Provision {
-    /// Whether one policy has asked for both versions. A node that has the file of all hosts in place of a group's has missed the group.
+    /// Whether one policy has asked for both versions of a file, so that they rightly differ between two nodes.
     pub fn matches(&self, other: &Provision) -> bool {
+        // A node that has the file of all hosts, while the other has that of a group, is missing from that group.
         let origins = [self.origin, other.origin];
-        let overlaps = |(own, theirs): ((u64, u64), (u64, u64))| own.0 <= theirs.1 && theirs.0 <= own.1;
-        !(origins.contains(&Origin::All) && origins.contains(&Origin::Group))
-            && (self.revisions.iter().any(|id| other.revisions.contains(id))
-                || self.period.zip(other.period).is_some_and(overlaps))
+        if origins.contains(&Origin::All) && origins.contains(&Origin::Group) {
+            return false;
+        }
+
+        let shares_revision = self.revisions.iter().any(|id| other.revisions.contains(id));
+        let overlaps_in_time = match (self.period, other.period) {
+            (Some((began, ended)), Some((other_began, other_ended))) => began <= other_ended && other_began <= ended,
+            _ => false,
+        };
+        shares_revision || overlaps_in_time
     }
 
     /// Adds the earlier runs that have provided the same version.
@@ -91,7 +98,7 @@ impl Provision {
         self.revisions.truncate(MAX_REVISIONS);
         self.period = self
             .period
-            .map(|(began, ended)| (earlier.period.map_or(began, |period| period.0), ended));
+            .map(|(began, ended)| (earlier.period.map_or(began, |(first_began, _)| first_began), ended));
         self
     }
 }
@@ -120,7 +127,8 @@ impl Provisions {
         self.0.contains_key(&key_of_path(path))
     }
 
-    /// Whether something else than a run has changed the file, before the run that has `begun`.
+    /// Whether somebody has edited the file before the run that began at `begun`: a run has provided it once, it is older than this run,
+    /// and it equals none of the recorded versions.
     pub fn is_edited(&self, path: &Path, begun: SystemTime) -> bool {
         let is_older = |meta: Metadata| {
             let changed = Duration::from_secs(meta.ctime().unsigned_abs())
@@ -140,6 +148,7 @@ impl Provisions {
             let mut versions = old.0.get(&key_of_path(path)).cloned().unwrap_or_default();
             if let Some(mut provision) = provided(path) {
                 let state = state_of(path);
+                // If the file is still the newest recorded version, this run is added to that entry.
                 if versions.first().is_some_and(|(known, _)| *known == state) {
                     provision = provision.after(versions.remove(0).1);
                 }
@@ -202,6 +211,8 @@ pub fn files_in(trees: &BTreeSet<PathBuf>, excluded: &BTreeSet<PathBuf>) -> Vec<
                     .map(|entry| entry.path()),
             ),
             Ok(meta) if (meta.is_file() || meta.is_symlink()) && !files.contains(&path) => {
+                // A link is followed to a file, or at the top of a tree also to a directory, but never into the directories of
+                // `NOT_FOLLOWED`.
                 let target = path.canonicalize().ok().filter(|target| {
                     meta.is_symlink()
                         && (target.is_file() || tops.contains(&path))

@@ -90,7 +90,8 @@ pub struct Rejection {
     /// Paths that change only in consequence of other changes. No promise asks for them while those are held.
     #[serde(default)]
     pub dependents: BTreeSet<String>,
-    /// The environment files of the rejected units, which the reverted ones may not name.
+    /// Further paths whose change gives the rejected files another try, because the fault may be corrected there: the environment files
+    /// of the rejected units, and what lies behind rejected links and renames. After the revert, the service may no longer watch these.
     #[serde(default)]
     pub environment: Vec<PathBuf>,
     /// The service has failed with its old files too, so the cause may lie elsewhere.
@@ -117,18 +118,24 @@ impl Rejection {
         }
     }
 
-    /// Adds what the promises of this run have stated for the rejected paths.
+    /// Adds what the promises of this run have stated for the rejected paths, and finds the [`Rejection::dependents`] among these.
+    /// `is_triggered` says whether a promise runs only after another change.
     pub(super) fn learn(&mut self, stated: &BTreeMap<String, Stated>, is_triggered: &dyn Fn(PromiseId) -> bool) {
         for path in self.files.keys() {
             let is_dependent = match stated.get(path) {
-                Some(own) => {
+                Some(statement) => {
                     let intents = self.intents.entry(path.clone()).or_default();
-                    intents.extend(own.intents.iter().cloned());
-                    own.is_consequence || own.promises.iter().all(|promise| is_triggered(*promise))
+                    intents.extend(statement.intents.iter().cloned());
+                    statement.is_consequence || statement.promises.iter().all(|promise| is_triggered(*promise))
                 }
-                // A new parent directory, or the content of a removed one.
+                // No promise has named the path. It is a dependent if it is the new parent of a named path, or was inside a removed
+                // directory.
                 None => {
-                    let is_removed = |above: &str| stated.get(above).is_some_and(|own| own.intents.contains(MISSING));
+                    let is_removed = |above: &str| {
+                        stated
+                            .get(above)
+                            .is_some_and(|statement| statement.intents.contains(MISSING))
+                    };
                     has_below(stated, path) || ancestors(path).any(is_removed)
                 }
             };
@@ -182,7 +189,7 @@ pub(super) struct Held {
 impl Held {
     /// Whether the object at a path, or a directory above it, is not what earlier promises would have made it.
     pub fn blocks(&self, path: &str) -> bool {
-        ancestors(path).any(|above| self.paths.get(above) == Some(&true))
+        ancestors(path).any(|above| self.paths.get(above).is_some_and(|blocks| *blocks))
     }
 
     pub fn has_below(&self, path: &str) -> bool {
@@ -239,6 +246,8 @@ pub(super) fn baseline(spec: &Spec, environment: &[PathBuf], rules: &str) -> Str
     let mut hasher = blake3::Hasher::new();
     hasher.update(&serde_json::to_vec(spec).unwrap_or_default());
     hasher.update(rules.as_bytes());
+    // The files: what the watched patterns match, the watched paths themselves, what links in them lead to, and the further files of the
+    // rejection.
     let mut queue: BTreeSet<PathBuf> = spec
         .watch
         .iter()

@@ -1,5 +1,8 @@
 //! What a host remembers of a service, in `services/NAME` of the state directory: the journal of its watched files, which
 //! stays until the service has loaded them, and a record of the owed reload and of rejected changes.
+//!
+//! A reload is *owed* if a later run must still carry it out. A change is *rejected* if the service has failed with it, and later runs
+//! then *hold* it back (see `hold`). A *method* is a policy that another one, its *caller*, runs in an agent of its own.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
@@ -167,7 +170,11 @@ impl Watch {
         };
         watch.read();
         if watch.journal.is_empty() {
-            watch.inherited = watch.record.owed.map_or(Inherited::Nothing, |_| Inherited::Reload);
+            watch.inherited = if watch.record.owed.is_some() {
+                Inherited::Reload
+            } else {
+                Inherited::Nothing
+            };
         }
         watch
     }
@@ -245,7 +252,7 @@ impl Watch {
         Ok(())
     }
 
-    /// Whether the service has files to load: from this run, or from an earlier one that did not finish.
+    /// Whether the service has files to load: changes since its last turn, a journal that it has not loaded, or an owed reload.
     pub fn has_changes(&self) -> bool {
         self.journal.is_touched() || (!self.is_loaded() && !self.journal.is_empty()) || self.record.owed.is_some()
     }
@@ -275,7 +282,8 @@ impl Watch {
         !self.promises.is_empty() && self.journal.is_touched()
     }
 
-    /// Records the changes as they are now as rejected. [`Watch::note_baseline`] completes that after the revert.
+    /// Records the changes as they are now as rejected. [`Watch::note_baseline`] completes that after the revert. `spared` has the files
+    /// with login keys, which are never reverted.
     pub fn reject(
         &mut self,
         failure: Failure,
@@ -285,7 +293,9 @@ impl Watch {
         spared: &Scope,
     ) -> io::Result<()> {
         let mut rejection = Rejection::of(failure, changed, self.journal.causes());
+        // `environment` lists further paths whose change ends the rejection. It begins with the environment files of the units.
         rejection.environment = spec.environment_files(paths);
+
         // The revert may remove or repoint a link, and the fault is then corrected in its target.
         let scope = spec.scope(paths);
         let behind = changed.iter().flat_map(|link| scope.behind(link));
@@ -300,7 +310,7 @@ impl Watch {
             .environment
             .extend(behind.chain(linked).chain(staged).filter(is_stable));
 
-        // A link or rename that is held must not hold back a key that is revoked behind it.
+        // A login key may be revoked behind a link, or in a renamed directory. That must end the rejection too, or it would be held back.
         let keys = changed.iter().flat_map(|link| spared.behind(link));
         let staged_keys = moves.iter().flat_map(|(from, to)| spared.before_move(from, to));
         rejection.environment.extend(keys.chain(staged_keys));
@@ -308,6 +318,7 @@ impl Watch {
         // These paths have changed only after the held promises were released, so no promise asks for them while those are held.
         rejection.dependents = std::mem::take(&mut self.hold.missed);
         rejection.dependents.extend(moves.iter().map(|(_, to)| key_of_path(to)));
+        // If the same changes were rejected before, what was learned then still holds.
         if let Some(earlier) = self
             .record
             .rejection

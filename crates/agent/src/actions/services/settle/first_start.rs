@@ -33,6 +33,8 @@ impl Promise<'_, '_> {
             return;
         }
 
+        // If it has failed in this very turn, it was this run that started it. After an earlier rejection, it stays off only if it is
+        // stopped.
         if self.progress == Progress::Rejected {
             spec.running = false;
             spec.enabled = false;

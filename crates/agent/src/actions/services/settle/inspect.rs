@@ -14,8 +14,9 @@ impl Promise<'_, '_> {
         ConfigChange::of(self.spec, self.run.query.paths, paths)
     }
 
+    /// Collects the facts for the state machine, and sets `self.changed` and `self.to_load` for the later actions of the turn.
     pub(super) fn inspect(&mut self) -> io::Result<Facts> {
-        let aborted_by = self.aborted_by();
+        let aborted_by = self.take_aborting_service();
         let spec = self.spec;
         let watch = &*self.watch;
         let (paths, is_for_caller) = if self.run.effects.dry {
@@ -27,12 +28,16 @@ impl Promise<'_, '_> {
             )
         };
 
-        let mut earlier = watch.journal.earlier_paths()?;
+        let mut earlier_paths = watch.journal.earlier_paths()?;
+        // A service may have `onchange=restart` for only some of its files. It is restarted if an earlier run owes that, if a rejected
+        // change is held back, or if one of those files is in the journal.
         let owes_restart = watch.record.owed.is_some() && !watch.record.is_reload_enough;
-        let restart = spec.restart && (owes_restart || watch.has_held() || spec.restarts_for(&(&paths | &earlier)));
-        // Unless a run was interrupted, the earlier logs of the journal are those of methods, which record what they have loaded.
+        let restart =
+            spec.restart && (owes_restart || watch.has_held() || spec.restarts_for(&(&paths | &earlier_paths)));
+        // The earlier paths need a reload only if an interrupted run has left them. Otherwise they come from methods of this run, which
+        // record by themselves what they have loaded.
         if watch.inherited != Inherited::Journal {
-            earlier.clear();
+            earlier_paths.clear();
         }
 
         let others = &self.run.effects.state.services.by_key;
@@ -40,7 +45,7 @@ impl Promise<'_, '_> {
         let facts = Facts {
             change: self.change_of(&paths),
             owed: watch.record.owed,
-            interrupted: self.change_of(&earlier),
+            interrupted: self.change_of(&earlier_paths),
             restart,
             rejected: self.rejected(&paths, is_for_caller),
             early_load: watch.journal.early_load(),
@@ -50,11 +55,13 @@ impl Promise<'_, '_> {
             is_assigned: self.run.is_pushed() || self.run.effects.state.trial.revision().is_some(),
             paths,
         };
-        self.to_load = &(&facts.paths | &watch.journal.touched()) | &earlier;
+        self.to_load = &(&facts.paths | &watch.journal.touched()) | &earlier_paths;
         self.changed.clone_from(&facts.paths);
         Ok(facts)
     }
 
+    /// The rejection by an earlier run, if there is one. `is_for_caller`: this is a method whose caller accepts or reverts the changes,
+    /// so the rejection of the caller counts.
     fn rejected(&self, paths: &BTreeSet<PathBuf>, is_for_caller: bool) -> Option<Rejected> {
         let watch = &*self.watch;
         let effects = &self.run.effects;
@@ -75,8 +82,9 @@ impl Promise<'_, '_> {
         if let Some(member) = self.missing_member() {
             return Some(Failure::Incomplete(member));
         }
-        // The first class of a path is that of the file itself. Policies without `drain=` may rely on a reload although the command for a
-        // single file has failed, so that class counts only with `drain=`.
+        // A changed path defines a class for the file itself, which comes first, and further ones for the directories above it. Policies
+        // without `drain=` may rely on a reload although the command for a single file has failed, so the first class counts only with
+        // `drain=`.
         let skipped = if self.spec.drains() { 0 } else { 1 };
         let classes = self
             .changed
@@ -89,6 +97,7 @@ impl Promise<'_, '_> {
 
     /// A member of a download that was not installed, although other members of that download are among the changed paths.
     fn missing_member(&self) -> Option<String> {
+        // The set is sorted, so if any path is at or below `top`, the first one from `top` on is.
         let has_changed = |top: &Path| {
             self.changed
                 .range(top.to_path_buf()..)
@@ -96,6 +105,7 @@ impl Promise<'_, '_> {
                 .is_some_and(|path| path.starts_with(top))
         };
         let missing = &self.run.effects.state.services.missing_members;
+        // The ancestor at the member's depth is the top directory of its download.
         let (path, _) = missing
             .iter()
             .find(|(path, depth)| path.ancestors().nth(**depth).is_some_and(has_changed))?;
@@ -107,10 +117,12 @@ impl Promise<'_, '_> {
         let mut changed = self.watch.journal.touched();
         let scope = self.watch.journal.scope();
         let files = &self.run.effects.files;
-        // A path above the watched ones counts only if it may bring them along: as a link, or as a directory that is renamed into place.
+        // The journal also has directories above the watched paths. Such a one counts only if it does not exist yet, and may bring the
+        // watched paths along: as a link, or as a directory that is renamed into place.
         let may_bring =
             |path: &PathBuf| matches!(files.node(path), Ok(Some(node)) if node.meta.is_link() || node.is_on_disk());
-        changed.retain(|path| scope.awaited_below(path).is_none() || (may_bring(path) && !path.exists()));
+        let is_watched_itself = |path: &PathBuf| scope.awaited_below(path).is_none();
+        changed.retain(|path| is_watched_itself(path) || (may_bring(path) && !path.exists()));
         changed
     }
 }

@@ -1,4 +1,8 @@
 //! Reverts the changes of a service that has failed with its new files.
+//!
+//! Several services may watch the same file, such as a certificate of both nginx and postfix. Each is then a *sharer* of that file. If
+//! nginx rejects the new certificate, the file is reverted for both, and the other changes of postfix may be *aborted*: reverted too,
+//! without a try.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -29,12 +33,19 @@ fn list(paths: &BTreeSet<PathBuf>) -> String {
     }
 }
 
-/// Whether the service `sharer` gives up its own changes if another service rejects this shared path. On a site that is not strict,
-/// it tries its changes with the old version of the path instead, unless there is no old version: its changes may refer to the file,
-/// and some daemons notice that it is missing only at their next start.
+/// Whether the service `sharer` must give up its own changes because another service has rejected the shared file `path`. If not, it
+/// tries them with the old version of that file.
 fn joins_revert(query: &Query<'_>, sharer: &Watch, path: &Path) -> bool {
-    (query.site_rules().reverts_sharers_together || !path.exists())
-        && sharer.journal.scope().awaited_below(path).is_none()
+    // A strict site always reverts the sharers together. Other sites do so only if the file has no old version: the changes of the sharer
+    // may refer to it, and some daemons notice that it is missing only at their next start.
+    let reverts_together = query.site_rules().reverts_sharers_together || !path.exists();
+    if !reverts_together {
+        return false;
+    }
+
+    // A journal also records a new directory above a watched path, such as `/etc/app` for `/etc/app/web.conf`. That is no shared file.
+    let is_only_above_watched = sharer.journal.scope().awaited_below(path).is_some();
+    !is_only_above_watched
 }
 
 impl Promise<'_, '_> {
@@ -43,6 +54,7 @@ impl Promise<'_, '_> {
         let spared = users::managed_files(self.run, &self.watch.journal);
         let staying: BTreeSet<_>;
         (staying, self.changed) = self.changed.iter().cloned().partition(|path| spared.contains(path));
+        // A directory among these is a link to one. It stays with everything behind it, so the administrator must be told.
         for link in staying.iter().filter(|path| path.is_dir()) {
             let name = &self.spec.name;
             let link = link.display();
@@ -56,11 +68,14 @@ impl Promise<'_, '_> {
         Assessment {
             can_revert,
             staying: self.change_of(&staying),
+            // The new files may be in effect without a reload by this agent: systemd may have read them, or the service has loaded them
+            // by itself.
             is_exposed: can_revert
                 && (self.spec.needs_daemon_reload(self.run.query.paths, &self.changed) || self.has_changed_state()),
         }
     }
 
+    /// Records the changed paths as rejected, so that later runs do not try them again.
     pub(super) fn reject(&mut self, failure: Failure) {
         self.progress = Progress::Rejected;
         let spared = users::managed_files(self.run, &self.watch.journal);
@@ -82,6 +97,7 @@ impl Promise<'_, '_> {
         }
 
         let changes = self.watch.journal.net_changes(&Default::default()).unwrap_or_default();
+        // A unit file is new if the revert removes it, and no file of that name in another unit directory takes its place.
         let is_new = |file: &Path| {
             changes
                 .iter()
@@ -104,6 +120,7 @@ impl Promise<'_, '_> {
         status.is_ok_and(|status| status.changed_at > Some(self.watch.since))
     }
 
+    /// Adds to the rejection what each rule wanted to do to the rejected paths. By that, the next run recognizes the same changes.
     pub(super) fn note_intents(&mut self) {
         let run = &*self.run;
         let is_triggered = |(rule, _): PromiseId| {
@@ -117,42 +134,49 @@ impl Promise<'_, '_> {
     /// Has the services that watch a restored file revert their own changes too.
     fn abort_sharers(&mut self, restored: &BTreeSet<PathBuf>) {
         let query = &self.run.query;
-        for other in self.run.effects.state.services.by_key.values_mut() {
+        for sharer in self.run.effects.state.services.by_key.values_mut() {
             if restored
-                .intersection(&other.journal.touched())
-                .any(|path| joins_revert(query, other, path))
+                .intersection(&sharer.journal.touched())
+                .any(|path| joins_revert(query, sharer, path))
             {
-                other.aborted_by = Some(self.spec.key().into());
+                sharer.aborted_by = Some(self.spec.key().into());
             }
         }
     }
 
-    /// The service that has rejected a shared file, in this run or an earlier one. That does not matter to a service which will
-    /// not load its files.
-    pub(super) fn aborted_by(&mut self) -> Option<String> {
-        let query = &self.run.query;
-        let watches = &self.run.effects.state.services;
-        let key = self.watch.aborted_by.take().or_else(|| {
-            let withholds = |other| {
-                watches
-                    .withheld(other, self.watch)
-                    .iter()
-                    .any(|path| joins_revert(query, self.watch, path))
-            };
-            watches
-                .by_key
-                .iter()
-                .find_map(|(key, other)| withholds(other).then(|| key.clone()))
-        })?;
+    /// The key of another service whose rejection of a shared file aborts the changes of this one. Clears [`Watch::aborted_by`].
+    pub(super) fn take_aborting_service(&mut self) -> Option<String> {
+        // `abort_sharers` has noted a rejection in this run. One of an earlier run has to be looked up.
+        let key = self.watch.aborted_by.take().or_else(|| self.earlier_rejecter())?;
 
-        let is_missing = || {
-            services::manager_of(self.spec, query.paths)
+        // A service that is to be stopped loads no files, so it does not need the shared one.
+        if !self.spec.running {
+            return None;
+        }
+        // Nor does an optional service that is not installed, because its rule is skipped.
+        let is_skipped = self.spec.optional
+            && services::manager_of(self.spec, self.run.query.paths)
                 .status()
-                .is_ok_and(|status| !status.installed)
-        };
-        (self.spec.running && !(self.spec.optional && is_missing())).then_some(key)
+                .is_ok_and(|status| !status.installed);
+        if is_skipped { None } else { Some(key) }
     }
 
+    /// The key of a service that has rejected a shared file in an earlier run, and still keeps its new version from being installed.
+    fn earlier_rejecter(&self) -> Option<String> {
+        let watches = &self.run.effects.state.services;
+        for (key, rejecter) in &watches.by_key {
+            let withheld = watches.withheld(rejecter, self.watch);
+            if withheld
+                .iter()
+                .any(|path| joins_revert(&self.run.query, self.watch, path))
+            {
+                return Some(key.clone());
+            }
+        }
+        None
+    }
+
+    /// Restores the previous files, reports them at `level`, and passes the consequences on to other services and to commands.
     pub(super) fn revert(&mut self, level: Level) -> io::Result<Reverted> {
         self.progress = self.progress.max(Progress::Reverted);
         let name = &self.spec.name;
@@ -161,17 +185,24 @@ impl Promise<'_, '_> {
         self.run.effects.drain_before_revert(&self.changed);
 
         let undo = self.run.effects.undo();
+        // For the time of the revert: the undo log keeps no copy of a secret, and the sources of a build get a new time (see `Renewal`).
         undo.set_secrets(self.run.effects.report.redaction.files().clone());
-        let removed = || {
+        let files_to_remove = || {
             let changes = self.watch.journal.net_changes(&Default::default()).unwrap_or_default();
             NetChange::new_files(&changes)
         };
-        undo.set_renewal(shellcommands::renewal(self.run, &self.changed, removed, is_resumed));
+        undo.set_renewal(shellcommands::renewal(
+            self.run,
+            &self.changed,
+            files_to_remove,
+            is_resumed,
+        ));
 
         let reverted = self.watch.journal.revert(&undo, &spared);
         undo.set_renewal(Renewal::default());
         undo.set_secrets(BTreeSet::new());
         let reverted = reverted?;
+
         let effects = &mut self.run.effects;
         if !reverted.restored.is_empty() {
             effects.report.say(
@@ -191,6 +222,8 @@ impl Promise<'_, '_> {
             effects.failed(path.display(), format_args!("cannot revert: {error}"), &[] as &[&str]);
         }
 
+        // Whatever has used the rejected files must follow: the sharers, the services of methods, and the commands that the files
+        // triggered.
         self.abort_sharers(&reverted.restored);
         let owed = sharing::owe_reverted(self.run, self.watch, &reverted.restored);
         let recorded = self.watch.spare_directories(&self.changed, &spared);

@@ -65,18 +65,22 @@ impl Systemd {
         Ok(())
     }
 
-    /// Also disables the socket, which would start the service again. systemctl also removes links without which the rule would no
-    /// longer find its unit: those to unit files outside of the search path, and aliases. They are restored.
+    /// Disables the service, and its socket, which would start it again.
+    ///
+    /// `systemctl disable` removes too much: also the link to a unit file outside of the search path, and an alias by which the rule
+    /// names the unit. Without these the rule would no longer find its unit, so they are noted first and restored afterwards.
     pub(super) fn disable(&self) -> Result<(), Failed> {
         let main = &self.family.main;
         let is_named = |name: &OsStr| self.spec.units().iter().any(|candidate| name == candidate.as_str());
-        // Without `WantedBy=` the alias is what starts it at boot.
+        // The rule names the unit by an alias. That is restored only if the unit has `WantedBy=`: otherwise the alias is what starts it
+        // at boot.
         let needs_alias = !is_named(main.id().as_ref()) && main.has_install_setting("WantedBy");
         let mut links: Vec<_> = link_dir_entries(&self.paths)
             .filter_map(|entry| {
                 let name = entry.file_name();
                 let target = entry.path().read_link().ok()?;
-                (target.file_name() == Some(&name) || (needs_alias && is_named(&name))).then(|| (target, entry.path()))
+                let is_linked_unit = target.file_name() == Some(&name);
+                (is_linked_unit || (needs_alias && is_named(&name))).then(|| (target, entry.path()))
             })
             .collect();
 
@@ -115,7 +119,8 @@ impl Systemd {
         };
 
         let loaded = unit.text("UnitFileState");
-        // For a start script, systemctl asks the SysV tools.
+        // A static unit, for example, can be neither enabled nor disabled. A generated one may be a start script, for which systemctl
+        // asks the SysV tools.
         if meaning(loaded).is_none() && loaded != "generated" {
             return None;
         }

@@ -1,4 +1,7 @@
 //! The steps in which the units of a service read their files: start, restart and reload.
+//!
+//! A *trigger* is a socket, timer or path unit, which starts another unit. A *group* is a unit such as a target, which stands for its
+//! *parts*.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -20,16 +23,21 @@ impl Systemd {
     /// Starts or restarts a service that this socket starts on demand. An idle service stays idle.
     pub(super) fn load_on_demand(&self, step: Step, socket: &Unit) -> Result<(), Failed> {
         let service = &self.family.main;
-        let has_new_units = self.before_reload.is_some();
+        let has_new_units = self.sockets_before_reload.is_some();
         let mut sockets = self.sockets_to_restart();
-        let is_affected = has_new_units && !service.stores_descriptors();
         let is_listed = sockets.iter().any(|changed| changed.id() == socket.id());
+
+        // The running unit of a cluster package is restarted in one call with its sockets, so that the cluster sees no pause.
         if service.is_clustered() && service.is_active() {
             if has_new_units && !is_listed {
                 sockets.push(socket);
             }
             return self.restart_with(&sockets, &[service]);
         }
+
+        // The socket is also restarted if it is down, or if the new unit files may concern it. The latter is not done for a service whose
+        // descriptors systemd stores, because a stop would close them. For that reason such a service is restarted without a stop, too.
+        let is_affected = has_new_units && !service.stores_descriptors();
         if !is_listed && (!socket.is_active() || (step == Step::Restart && is_affected)) {
             sockets.push(socket);
         }
@@ -37,12 +45,14 @@ impl Systemd {
             return self.restart_with(&sockets, &[service]);
         }
 
+        // Any other service is stopped while its sockets restart. There may be none: a socket with `Accept=` has only instances.
         let daemon = (service.exists() || !service.is_stopped()).then_some(service);
         if !sockets.is_empty() {
             self.restart_triggers(&sockets, daemon.as_slice())?;
         }
 
-        // Only a start shows whether a service that has failed works again.
+        // An idle service stays idle. One that was running starts again, and so does one that has failed: only that shows whether it
+        // works.
         if service.state() == State::Inactive || service.id().is_empty() {
             return Ok(());
         }
@@ -51,14 +61,16 @@ impl Systemd {
 
     /// The sockets in use that may have changed with the unit files that were read again.
     pub(super) fn changed_sockets(&self) -> BTreeSet<String> {
-        let Some(before) = &self.before_reload else {
+        let Some(before) = &self.sockets_before_reload else {
             return BTreeSet::new();
         };
 
+        // An earlier restart of the socket has not succeeded.
         let is_pending = |socket: &Unit| self.history.sockets.contains(socket.id());
         let has_changed = |socket: &&Unit| {
             let old = before.iter().find(|old| old.id() == socket.id());
-            // A package or a command may have changed a file, and had it read already.
+            // A package or a command may have changed a unit file, and had systemd read it already. Then the file is newer than the
+            // socket's start.
             let since = if socket.is_active() {
                 socket.active_since()
             } else {
@@ -68,7 +80,9 @@ impl Systemd {
             let is_newer = |path: &String| {
                 std::fs::metadata(path).is_ok_and(|meta| clock::seconds() - meta.ctime() < uptime.as_secs() as i64)
             };
-            old.is_none_or(|old| old.flag("NeedDaemonReload") || old.values("Listen") != socket.values("Listen"))
+            let differs_from_old =
+                old.is_none_or(|old| old.flag("NeedDaemonReload") || old.values("Listen") != socket.values("Listen"));
+            differs_from_old
                 || is_pending(socket)
                 || self.spec.changes_unit(&self.paths, socket.id())
                 || socket.names(&["FragmentPath", "DropInPaths"]).iter().any(is_newer)
@@ -113,11 +127,12 @@ impl Systemd {
 
     /// Restarts sockets or paths, and leaves their daemons stopped: systemd refuses to start a socket whose service is running.
     fn restart_triggers(&self, triggers: &[&Unit], daemons: &[&Unit]) -> Result<(), Failed> {
-        let restart = |first: &[&Unit]| {
-            self.systemctl("stop", first.iter().chain(daemons).copied())?;
+        let restart = |stopped_triggers: &[&Unit]| {
+            self.systemctl("stop", stopped_triggers.iter().chain(daemons).copied())?;
             triggers.iter().try_for_each(|trigger| self.start("restart", trigger))
         };
-        // As long as a socket listens, a client can start the service again.
+        // The first attempt stops only the daemons. A client can start one again as long as its socket listens, so the second stops the
+        // triggers too.
         restart(&[]).or_else(|_| restart(triggers))
     }
 
@@ -132,18 +147,21 @@ impl Systemd {
             .iter()
             .any(|daemon| daemon.stores_descriptors() && daemon.is_active())
         {
-            // A socket that the daemon does not require is refused at first, and starts with its next restart.
+            // A stop would close the stored descriptors, so the daemons are only restarted. systemd may refuse a socket that the daemon
+            // does not require; that one starts after a further restart of the daemon.
             return restart_all().or_else(|_| {
                 daemons.iter().try_for_each(|daemon| self.start("restart", daemon))?;
                 self.systemctl("start", triggers.iter().copied())
             });
         }
 
-        // The daemons do not stay down because of a socket.
+        // The daemons are started again even if a trigger has failed.
         let restarted = self.restart_triggers(triggers, daemons);
         restarted.and(daemons.iter().try_for_each(|daemon| self.start("start", daemon)))
     }
 
+    /// Starts or restarts a rule's own socket, timer or path. The daemons that it has started follow at a restart, and for a socket in
+    /// any case.
     pub(super) fn load_trigger(&mut self, step: Step) -> Result<(), Failed> {
         let trigger = &self.family.main;
         let mut daemons = Vec::new();
@@ -158,6 +176,7 @@ impl Systemd {
     /// Starts or restarts a service, those of its sockets that have changed, and its parts.
     pub(super) fn load(&mut self, step: Step) -> Result<(), Failed> {
         let main = &self.family.main;
+        // Each start gives a unit a new invocation ID, so these show later which parts were not restarted.
         let invocations: BTreeSet<String> = self.needed_parts().map(|part| part.invocation().into()).collect();
         let sockets = self.sockets_to_restart();
         if !sockets.is_empty() {

@@ -13,6 +13,7 @@ impl Systemd {
     pub(super) fn stop(&self) -> Result<(), Failed> {
         self.outdate_daemons()?;
         let units = self.family.stoppable();
+        // A masked unit is left out once it is stopped.
         self.systemctl("stop", units.filter(|unit| !unit.is_masked() || !unit.is_stopped()))?;
         self.check_stop_command()?;
         self.check_path_units()
