@@ -243,8 +243,9 @@ impl World for Reader<'_> {
                 |name: &BString| matches!(files.node(&dir.join(name.as_path())), Ok(Some(node)) if node.meta.is_dir());
             Ok(names.map(|name| (name.clone(), is_dir(&name))).collect())
         })?;
-        // A snapshot has the values and roles that belong to its policy, but no secrets.
         if let Some(kept) = &self.replay {
+            // A snapshot has the values and roles that belong to its policy, so its names replace those on the disk. It has no secrets,
+            // which lie in subdirectories of the values; these names are kept from the disk.
             names.retain(|name| name.contains(&b'/') && !dir.ends_with(ROLES));
             let paths = kept.paths();
             names.extend(

@@ -72,24 +72,24 @@ fn check_services(paths: &Paths, record: &Record) -> Result<(), ConfirmError> {
     Ok(())
 }
 
-/// A policy file that the old update.conf fetched, and that is still in use, must be fetched by the new one.
+/// Fails if the host could no longer fetch its policy with the new update.conf. `fetch` is the result of a dry run of that file.
 fn check_fetch(paths: &Paths, record: &Record, fetch: &Fetch) -> Result<(), ConfirmError> {
     let store = Store::reading(&paths.state());
-    let lost = [last_good::UPDATE, last_good::MAIN]
+    // A policy file that the old update.conf fetched, and that is still in use, must be fetched by the new one.
+    let unfetched_file = [last_good::UPDATE, last_good::MAIN]
         .map(|name| PolicySnapshot::load(&store, name))
         .into_iter()
         .flatten()
         .flat_map(|policy| policy.paths())
         .find(|path| record.fetched.contains(path) && !fetch.covered.contains(path));
+    // A promise that has failed before is no objection, unless a file is not fetched: then any failure may be the reason.
     let is_new = |promise: &u64| !record.failing.contains(promise);
     let failure = fetch
         .failures
         .iter()
-        .find(|(promise, _)| lost.is_some() || is_new(promise));
-    match (failure, lost) {
-        (Some((_, promise)), _) => Err(ConfirmError::CannotFetch(
-            fetch.errors.first().unwrap_or(promise).clone(),
-        )),
+        .find(|(promise, _)| unfetched_file.is_some() || is_new(promise));
+    match (failure, unfetched_file) {
+        (Some((_, title)), _) => Err(ConfirmError::CannotFetch(fetch.errors.first().unwrap_or(title).clone())),
         (None, Some(path)) => Err(ConfirmError::NotFetched(path)),
         (None, None) => Ok(()),
     }
@@ -134,9 +134,10 @@ pub fn await_confirmation(paths: &Paths) -> Result<Option<Withdrawal>, ConfirmEr
             return Ok(None);
         };
 
-        let before = top.state;
+        let old_state = top.state;
         let mut time = clock::milliseconds();
-        if let State::Waiting { timeout, deadline } = before {
+        if let State::Waiting { timeout, deadline } = old_state {
+            // A push may have set a new deadline, and the measurement then begins again.
             seen = seen.filter(|(known, _)| *known == deadline);
             let (_, first_seen) = seen.get_or_insert((deadline, Instant::now()));
             if first_seen.elapsed() >= timeout {
@@ -145,7 +146,7 @@ pub fn await_confirmation(paths: &Paths) -> Result<Option<Withdrawal>, ConfirmEr
         }
 
         // This process holds the lock of the stack, so no run is applying the generation.
-        top.state = before.after(Event::Idle(time));
+        top.state = old_state.after(Event::Idle(time));
         if top.state == State::Reverting {
             // An agent that has not reached its server yet must not change files meanwhile.
             if let Ok(_agent_lock) = AgentLock::take(&state, clock::seconds())? {
@@ -157,7 +158,7 @@ pub fn await_confirmation(paths: &Paths) -> Result<Option<Withdrawal>, ConfirmEr
                 }
                 return Ok(Some(withdrawal));
             }
-        } else if top.state != before {
+        } else if top.state != old_state {
             generations.save(&stack)?;
         }
         drop(generations);

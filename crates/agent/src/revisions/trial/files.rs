@@ -14,6 +14,7 @@ use dsau_base::sys::Paths;
 pub(super) struct RevertedFiles {
     /// The reverted paths for the report, which leaves out backups and policy files.
     pub changes: Vec<(String, ChangeKind)>,
+    /// One line of the report for each thing that was not undone.
     pub remains: Vec<Remnant>,
     /// The paths that are not as before.
     pub staying: BTreeSet<PathBuf>,
@@ -56,8 +57,9 @@ pub(super) fn obstacle(change: &NetChange) -> Option<String> {
     }
 }
 
-/// Takes out the keepers: the changes whose files hold the old content of a file that stays, as its backup does, or the copy that
-/// `disable` has made. Reverting a keeper would remove that content.
+/// Takes the *keepers* out of `changes`, and returns them. If `a.conf` cannot be reverted and so is `staying`, its backup
+/// `a.conf.cfsaved` or the copy that `disable` has made still has its old content. The change that created such a file is a keeper: its
+/// revert would remove that content.
 fn split_off_keepers<'a>(changes: &mut Vec<NetChange>, staying: impl Iterator<Item = &'a NetChange>) -> Vec<NetChange> {
     let contents: BTreeSet<_> = staying.filter_map(NetChange::old_identity).collect();
     let is_keeper = |change: &mut NetChange| change.is_new_name() && change.holds_any(&contents);
@@ -75,10 +77,10 @@ impl RevertedFiles {
         let pending = reverted.revert_all(paths, free);
 
         // Then the keepers that are not needed after all, and once more the changes that are left.
-        let kept = split_off_keepers(&mut keepers, pending.iter().map(|(change, _)| change));
+        let needed_keepers = split_off_keepers(&mut keepers, pending.iter().map(|(change, _)| change));
         keepers.extend(pending.into_iter().map(|(change, _)| change));
         let mut pending = reverted.revert_all(paths, keepers);
-        for change in kept {
+        for change in needed_keepers {
             pending.push((change, Some("it has the old content of a file that stays".into())));
         }
 
@@ -94,7 +96,7 @@ impl RevertedFiles {
         reverted
     }
 
-    /// Whether this attempt has restored the last files in a scope.
+    /// Whether this attempt has restored a file in the scope, and has postponed none there.
     pub fn completes(&self, scope: &Scope) -> bool {
         self.restored.iter().any(|path| scope.contains(path)) && !self.postponed.keys().any(|path| scope.contains(path))
     }
@@ -114,6 +116,7 @@ impl RevertedFiles {
         loop {
             let count = pending.len();
             let mut rest = std::mem::take(&mut pending).into_iter();
+            // A batch is synced as a whole. It decides how many of the next changes it takes.
             while !rest.as_slice().is_empty() {
                 let (mut batch, length) =
                     RestoreBatch::begin(rest.as_slice().iter().map(|(change, _)| change.batch_entry()));
@@ -132,6 +135,7 @@ impl RevertedFiles {
     fn revert(&mut self, paths: &Paths, change: NetChange, batch: &mut RestoreBatch) -> Option<Pending> {
         let path = change.path();
         self.postponed.remove(&path);
+        // Some changes look for an obstacle as part of their revert. The others are checked here first.
         if !change.judges_itself()
             && let Some(why) = obstacle(&change)
         {
@@ -154,6 +158,7 @@ impl RevertedFiles {
             }
             Err(error) => Some(error.to_string()),
             Ok(Restored::Stays) => Some("the directory is not empty".into()),
+            // It only seems reverted, because its directory is missing; see `Pending`.
             Ok(Restored::Already) if path.parent().is_some_and(|dir| !dir.exists()) => None,
             Ok(Restored::Already) => return None,
             Ok(Restored::Back) => {

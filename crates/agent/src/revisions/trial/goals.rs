@@ -1,4 +1,7 @@
 //! The services that withdrawn generations concern, and the state to which each returns.
+//!
+//! A *generation* is one revision as one push gave it to this host. A [`Goal`] has up to two rules for its service: that of the latest
+//! withdrawn generation, and the *earlier* one of the generation that the host returns to.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -24,7 +27,8 @@ pub(super) fn goals<'a>(withdrawn: impl Iterator<Item = &'a Record>, earlier: &R
             service: service.clone(),
             earlier: None,
         });
-        if service.before.is_some() {
+        // The records get older, so the state before the earliest step is written last.
+        if service.was_acted_on() {
             goal.service.before = service.before;
             goal.service.was_on_demand = service.was_on_demand;
             goal.service.has_neighbours = service.has_neighbours;
@@ -45,6 +49,7 @@ pub(super) fn goals<'a>(withdrawn: impl Iterator<Item = &'a Record>, earlier: &R
 /// The earliest state of each unit that a step on another one has changed. `withdrawn` has the latest first.
 pub(super) fn neighbours<'a>(withdrawn: impl Iterator<Item = &'a Record>) -> Neighbours {
     withdrawn.fold(Neighbours::default(), |mut later, record| {
+        // If this generation has acted on a unit as a service, its goal has an earlier state than later generations have seen.
         later.forget(|key| record.has_acted_on(key));
         let mut neighbours = record.neighbours.clone();
         neighbours.add_later(later);
@@ -70,17 +75,19 @@ impl Goal {
         spec.validate.clear();
         spec.health.clear();
 
-        // `None` stands for unknown.
+        // `before` is whether it was running and whether it was enabled. In the result, `None` stands for unknown.
         let (running, enabled) = match (self.service.before, &self.earlier) {
             // It was stopped and disabled in spite of any earlier rule, whose files it may have rejected. Only a run can tell.
             (Some((false, Some(false))), _) => (Some(false), Some(false)),
-            // An optional rule was skipped if the service was not there.
+            // The earlier rule decides. The exception is an optional rule whose service was not running: it may have been skipped because
+            // the service was not installed.
             (Some((running, _)), Some(earlier)) if running || !earlier.optional => {
                 (Some(earlier.running), Some(earlier.enabled))
             }
             (Some((running, enabled)), _) => (Some(running), enabled),
             (None, _) => (None, None),
         };
+        // What is unknown is taken from the present status, and failing that from the withdrawn rule.
         let status = if enabled.is_none() {
             services::manager_of(&spec, paths).status().ok()
         } else {
@@ -111,6 +118,7 @@ impl Goal {
         let scope = spec.scope(paths);
         spec.changed = reverted.iter().filter(|path| scope.contains(path)).cloned().collect();
         let mut rules = self.earlier.iter().chain([&self.service.spec]);
+        // If none of its files was reverted, no path can say that a reload is enough.
         spec.restart &= spec.changed.is_empty() || rules.any(|rule| rule.restarts_for(&spec.changed));
         spec
     }

@@ -28,7 +28,7 @@ fn has_recovered(paths: &Paths, key: &str) -> bool {
     rejection.is_some_and(|rejection| !rejection.is_doubtful) && !watch.has_changes()
 }
 
-/// What a service has to load when these changes are reverted. If the generation has acted on it, it may have any version of the files.
+/// What a service has to load when these changes are reverted.
 fn change_for(paths: &Paths, goal: &Goal, changes: &[&NetChange]) -> Option<ConfigChange> {
     let service = &goal.service;
     let all = changes.iter().map(|change| change.path()).collect();
@@ -37,8 +37,9 @@ fn change_for(paths: &Paths, goal: &Goal, changes: &[&NetChange]) -> Option<Conf
     }
 
     let scope = service.spec.scope(paths);
+    // A file that is already as before needs no reload, unless the generation has acted on the service: that may have loaded any version.
     let may_be_loaded =
-        |change: &&NetChange| service.before.is_some() || !matches!(change.verdict(), Ok(Verdict::Already));
+        |change: &&NetChange| service.was_acted_on() || !matches!(change.verdict(), Ok(Verdict::Already));
     changes
         .iter()
         .filter(|change| scope.contains(&change.path()))
@@ -78,6 +79,7 @@ impl Loads {
         if !loads.find_repeated(record, &void, &effective) {
             return loads;
         }
+        // A service that has recovered has nothing to load, unless the revert changes further files of it.
         for (key, goal) in recovered {
             if change_for(paths, goal, &effective).is_none() {
                 loads.recovered.extend(loads.services.remove_entry(key));
@@ -86,22 +88,26 @@ impl Loads {
         loads
     }
 
-    /// Finds the commands that need not run again. Returns false if a command must still run for a file that a service has restored,
-    /// because the service then has to load its result.
+    /// Fills `self.repeated` with the commands that need not run again. `void` are the changes that a service has reverted already, and
+    /// `effective` those that are still in place.
+    ///
+    /// Returns false if a command must still run for a void change, because the service then has to load its result.
     fn find_repeated(&mut self, record: &Record, void: &[&NetChange], effective: &[&NetChange]) -> bool {
-        let of_void = classes_defined_by(record, void);
-        let of_effective = classes_defined_by(record, effective);
+        let void_classes = classes_defined_by(record, void);
+        let effective_classes = classes_defined_by(record, effective);
         let mut is_complete = true;
-        let mut has_due = false;
+        let mut has_earlier_due_command = false;
 
         for command in &record.commands {
             // A command that no restored file triggers may depend on an earlier command, and then has to run again if that one does.
-            let follows_due = has_due && !command.is_triggered(&of_void);
-            if record.repeated.contains(&command.line) && !command.is_triggered(&of_effective) && !follows_due {
+            let follows_due = has_earlier_due_command && !command.is_triggered(&void_classes);
+            // A command is done if the revert of a service has repeated it, and neither a further file nor an earlier command calls for
+            // it.
+            if record.repeated.contains(&command.line) && !command.is_triggered(&effective_classes) && !follows_due {
                 self.repeated.insert(command.line.clone());
             } else {
-                has_due = true;
-                is_complete &= !command.is_triggered(&of_void);
+                has_earlier_due_command = true;
+                is_complete &= !command.is_triggered(&void_classes);
             }
         }
         is_complete

@@ -1,4 +1,7 @@
-//! The generations that are marked for a revert, and what it means for their commands and services.
+//! The generations that are marked for a revert, and what the revert means for their commands and services.
+//!
+//! A *generation* is one revision as one push gave it to this host. The generations form a stack, and a revert takes the top ones off:
+//! with 7, 8 and 9 on the stack and 8 withdrawn, 9 and 8 are marked, and the host returns to 7.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -14,10 +17,12 @@ use crate::services::{ConfigChange, Neighbours};
 /// The marked generations, the latest first, and their services.
 pub(super) struct Marked {
     pub generations: Vec<(Generation, Record)>,
+    /// The state to which each of their services returns, by its key.
     pub goals: BTreeMap<String, Goal>,
-    /// The record of the generation below them.
+    /// The record of the generation that the host returns to, if there is one.
     pub earlier: Option<Record>,
-    /// The units around their services stay as they are.
+    /// Whether the revert leaves the neighbours as they are; see [`Marked::neighbours`]. A shortcut sets this if the next revision takes
+    /// the services over.
     pub spares_neighbours: bool,
 }
 
@@ -44,6 +49,8 @@ impl Marked {
         }
     }
 
+    /// The earlier state of the units that systemd has started, stopped, enabled or disabled along with the services of these
+    /// generations.
     pub fn neighbours(&self) -> Neighbours {
         if self.spares_neighbours {
             return Neighbours::default();
@@ -51,6 +58,7 @@ impl Marked {
         neighbours(self.generations.iter().map(|(_, record)| record))
     }
 
+    /// The generations whose files are reverted already: the record of each, and what is still to be done for it.
     pub fn reverted(&self) -> impl Iterator<Item = (&Record, &Reverted)> {
         self.generations
             .iter()
@@ -75,12 +83,15 @@ impl Marked {
         commands
     }
 
-    /// The services whose restored files may work only after commands of the earlier policy have run, each with what it has to load.
+    /// The services that may have to load their files once more, after the earlier policy has run, each with what it has to load.
+    ///
+    /// A generation may have run a command, such as the checkout of a version, that only a command of the earlier policy takes back.
+    /// Until then, the restored files of a service may not work.
     pub fn awaiting_commands(&self) -> BTreeMap<String, ConfigChange> {
         if !self.generations.iter().any(|(_, record)| record.needs_earlier_commands) {
             return BTreeMap::new();
         }
-        let change_of = |key: &String| {
+        let greatest_change = |key: &String| {
             self.reverted()
                 .filter_map(|(_, reverted)| reverted.services.get(key).or(reverted.recovered.get(key)))
                 .max()
@@ -88,38 +99,45 @@ impl Marked {
         self.goals
             .iter()
             .filter(|(_, goal)| goal.has_earlier_rule())
-            .filter_map(|(key, _)| Some((key.clone(), *change_of(key)?)))
+            .filter_map(|(key, _)| Some((key.clone(), *greatest_change(key)?)))
             .collect()
     }
 
-    /// The services that need a step or a reload.
+    /// The services that the revert must attend to, each with what it has to load. These are the services whose files were restored,
+    /// and those that a generation has started, stopped or reloaded, because their earlier state must come back.
     pub fn services(&self) -> impl Iterator<Item = (&Goal, Option<ConfigChange>)> {
         self.goals.iter().filter_map(|(key, goal)| {
+            // The greatest change covers the others: the restart for a unit file also loads all other files.
             let change = self
                 .reverted()
                 .filter_map(|(_, reverted)| reverted.services.get(key))
                 .max();
-            (change.is_some() || goal.service.before.is_some()).then_some((goal, change.copied()))
+            let has_files_to_load = change.is_some();
+            (has_files_to_load || goal.service.was_acted_on()).then_some((goal, change.copied()))
         })
     }
 }
 
 impl Reverted {
-    /// `incomplete` is the number of the revision if its journal is incomplete. `staying` are the paths that are not restored, and
-    /// `file_remains` the lines about them.
+    /// Sums up the revert of one generation's files: which classes the restored files define, and what was not undone. Each thing that
+    /// was not undone becomes a [`Remnant`], which is one line of the report.
+    ///
+    /// `incomplete_revision` is the number of the revision if its journal lacks changes. `unrestored_paths` are the files that could not
+    /// be restored, and `file_remnants` are the lines that the revert of the files has produced for the report.
     pub(super) fn of(
         record: &Record,
-        incomplete: Option<u64>,
-        staying: &BTreeSet<PathBuf>,
-        file_remains: Vec<Remnant>,
+        incomplete_revision: Option<u64>,
+        unrestored_paths: &BTreeSet<PathBuf>,
+        file_remnants: Vec<Remnant>,
     ) -> Reverted {
-        let classes = record.classes_restored(staying);
+        let classes = record.classes_restored(unrestored_paths);
+        // A command is undone by running it again with the restored files. If none of these triggers it, its effect stays.
         let unrepeated = record.commands.iter().filter(|command| !command.is_triggered(&classes));
-        let mut programs = record.irreversible.clone();
-        programs.extend(unrepeated.map(|command| format!("shellcommands {}", command.program())));
+        let mut not_undone = record.irreversible.clone();
+        not_undone.extend(unrepeated.map(|command| format!("shellcommands {}", command.program())));
 
         let mut remains = Vec::new();
-        if let Some(number) = incomplete {
+        if let Some(number) = incomplete_revision {
             remains.push(Remnant::other(format!(
                 "what revision {number} added may remain: its journal is missing or incomplete"
             )));
@@ -129,8 +147,8 @@ impl Reverted {
                 "the command or package at which its run was killed, if any".to_string(),
             ));
         }
-        remains.extend(programs.into_iter().map(Remnant::from_stored));
-        remains.extend(file_remains);
+        remains.extend(not_undone.into_iter().map(Remnant::from_stored));
+        remains.extend(file_remnants);
         Reverted {
             remains,
             classes,
@@ -138,6 +156,7 @@ impl Reverted {
         }
     }
 
+    /// Adds what the services have to load, and which commands need not run again.
     pub(super) fn with(self, loads: Loads) -> Reverted {
         Reverted {
             services: loads.services,
@@ -148,7 +167,8 @@ impl Reverted {
     }
 }
 
-/// A journal that cannot be read counts as an empty one of an incomplete generation.
+/// What a generation has changed, from the first state of each path to the last. If its journal cannot be read, there are no changes, and
+/// the generation is marked as incomplete.
 pub(super) fn net_changes(generations: &Generations, generation: &Generation, undo: &Undo) -> Vec<NetChange> {
     let changes = generations.journal(generation).net_changes(undo);
     changes

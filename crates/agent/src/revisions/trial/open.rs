@@ -1,4 +1,7 @@
 //! Opens the generation that a run applies, keeps its record up to date on the disk, and closes it at the end of the run.
+//!
+//! A *generation* is one revision as one push gave it to this host. Its *journal* has the old files, and its *record* all else that it
+//! has done. An *objection* is a reason for which the host refuses to confirm it.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -86,11 +89,12 @@ impl Open {
         if is_locked {
             stack = generations.open()?;
         }
+        // `mark` counts the generations that must be reverted before this revision is applied.
         if stack.clone().mark(&[], Some(revision)) > 0 {
             return Ok(None);
         }
 
-        let before = stack.clone();
+        let old_stack = stack.clone();
         let mut is_amended = false;
         let generation = match stack.generations.last_mut().filter(|top| top.is(revision)) {
             Some(top) => {
@@ -107,7 +111,7 @@ impl Open {
             None => Open::push(&generations, &mut stack, revision, options)?,
         };
 
-        if stack != before {
+        if stack != old_stack {
             generations.save(&stack)?;
         }
 
@@ -191,8 +195,10 @@ impl Open {
         }
     }
 
+    /// Writes the record if it has changed. If that fails and a revert would need the difference, the generation is marked as incomplete.
     fn save_as(&mut self, durability: Durability) -> io::Result<()> {
         if self.record != self.saved {
+            // A stored record must no longer claim to be missing. Until the end of the run, it says that the run is unfinished.
             if self.record.is_implied() {
                 self.record.objection = Some(INTERRUPTED.into());
             }
@@ -208,12 +214,20 @@ impl Open {
         Ok(())
     }
 
-    /// Whether the changes of a promise belong to the revision. In the first whole run all do. After that, those of a promise that has
-    /// succeeded are repairs of drift, and so are those of a routine action (such as `tidy`) that earlier revisions had too.
+    /// Whether the changes of a promise belong to the revision, so that a revert takes them back. Otherwise they repair drift: something
+    /// that has changed on the host by other means.
     pub fn records(&self, promise: u64, is_routine: bool) -> bool {
         let record = &self.record;
-        let is_old = is_routine && record.inherited.contains(&promise) && !record.failing.contains(&promise);
-        !record.is_applied || !(is_old || record.settled.contains(&promise))
+        // Until a run has gone through the whole policy, all changes belong to the revision.
+        if !record.is_applied {
+            return true;
+        }
+
+        // After that, a promise only repairs drift if it has succeeded with this revision, or if it is a routine action (such as `tidy`)
+        // that earlier revisions had too and that is not failing.
+        let has_succeeded = record.settled.contains(&promise);
+        let is_old_routine = is_routine && record.inherited.contains(&promise) && !record.failing.contains(&promise);
+        !has_succeeded && !is_old_routine
     }
 
     /// Whether what happens now may be a consequence of the revision.
@@ -242,7 +256,8 @@ impl Open {
             self.generations.set_incomplete(Some(&self.generation));
         }
 
-        // A file that changes in every run must not fill the disk.
+        // A file that changes in every run must not fill the disk, so the journal is closed after too many runs (the first part of its
+        // size). A run without the lock is a routine one, on a generation that is kept.
         if self.journal.is_touched() && !self.is_locked && self.journal.size()?.0 > MAX_RUNS {
             self.generations.set_incomplete(Some(&self.generation));
             self.record.is_closed = true;
@@ -259,6 +274,7 @@ impl Open {
         }
 
         let saved = self.save_at_end();
+        // The record on the disk still says that the run was interrupted. A marker file corrects that.
         if saved.is_err() && self.saved.is_interrupted() {
             self.generations.set_ended(&self.generation);
         }
@@ -270,8 +286,8 @@ impl Open {
 
     /// Starts the deadline of a trial, ends the follow-up of a revert, and removes the journals beyond the limits.
     fn update_stack(&self, is_whole: bool) -> io::Result<()> {
-        let before = self.generations.lock()?;
-        let mut stack = before.clone();
+        let old_stack = self.generations.lock()?;
+        let mut stack = old_stack.clone();
         if let Some(top) = stack.generations.last_mut()
             && matches!(top.state, State::Running { .. })
         {
@@ -282,18 +298,19 @@ impl Open {
         }
 
         self.generations.trim(&stack)?;
-        if stack != before {
+        if stack != old_stack {
             self.generations.save(&stack)?;
         }
         Ok(())
     }
 
     fn save_at_end(&mut self) -> io::Result<()> {
+        // Outside a trial, a record that only notes a successful run may be lost without harm, so it need not be synced.
         if self.record.only_completes(&self.saved, &self.journal.touched()) && !self.generation.state.is_on_trial() {
             return self.save_as(self.durability);
         }
         self.save()?;
-        // The first run may have left it unsynced. After an error the next run tries again.
+        // The first run may have left the record unsynced. After an error the next run tries again.
         let _ =
             Store::open(&self.generations.dir_of(&self.generation)).and_then(|store| store.checkpoint(Duration::ZERO));
         Ok(())

@@ -1,5 +1,8 @@
 //! The outcome of leaving withdrawn generations, by `revert` or by `shortcut`: [`Withdrawal`]. The steps that these two ways share are
 //! here too, because each of them adds to the outcome.
+//!
+//! A *generation* is one revision as one push gave it to this host. Its *leftovers* are the things that a revert has not undone, such as
+//! an installed package.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -107,6 +110,8 @@ pub(super) fn revert_changes(
     if !record.triggers.is_empty() || !record.commands.is_empty() {
         let renewal = Renewal::after(built, record.sources_of_commands(restored.collect()));
         let lost = record.triggers_of(&NetChange::new_files(&changes));
+        // The revert removes the files that the generation has added. The other sources of their commands get a new time, so that those
+        // build again.
         renewal.touch(&Ledger::of(&generations.dir_of(generation)).sources_of(&lost));
         undo.set_renewal(renewal);
     }
@@ -149,7 +154,8 @@ impl Withdrawal {
         let reverted = changes.iter().map(NetChange::path).collect();
         for (key, change) in &loads.services {
             if goals[key].drains() {
-                self.drain(&goals[key].spec_after(paths, &reverted), paths, Some(*change), false);
+                let is_dry = false;
+                self.drain(&goals[key].spec_after(paths, &reverted), paths, Some(*change), is_dry);
             }
         }
     }
@@ -166,8 +172,11 @@ impl Withdrawal {
         }
     }
 
-    /// Reverts the files of each generation once: a later attempt would take the revert of an earlier generation for a change.
-    /// It stops after a generation with postponed files, and returns the files of that one.
+    /// Reverts the files of the marked generations, the latest first. A generation that an interrupted attempt has finished is skipped: a
+    /// second revert would take the restored files of the generation below for changes.
+    ///
+    /// Returns `None` when all are done. If a full or read-only disk postpones some files, it stops there, and returns the result for
+    /// that generation.
     pub(super) fn revert_files(
         &mut self,
         paths: &Paths,
@@ -194,7 +203,8 @@ impl Withdrawal {
             self.changes.append(&mut files.changes);
             has_policy &= !files.lacks_policy && !generations.is_incomplete(generation);
             if !files.postponed.is_empty() {
-                // Before the oldest generation, the restored files are still those of a withdrawn revision.
+                // Only the oldest generation restores files that the services should load. Those that a later one restores still belong
+                // to a withdrawn revision.
                 if Some(generation.slot) == oldest {
                     self.has_earlier_policy = has_policy;
                     record.reverted = Some(Reverted {
@@ -224,7 +234,8 @@ impl Withdrawal {
     /// Takes the generations off the stack, and keeps what is left of each.
     pub(super) fn conclude(&mut self, generations: &Generations, marked: Marked, mut stack: Stack) -> io::Result<()> {
         self.add_leftovers(&marked, &mut stack);
-        // What is left of an older revision cannot be told from the host's own files.
+        // If the bottom generation is reverted with an incomplete journal, its changes can no longer be told from the host's own files.
+        // The next generation is then incomplete from its start.
         let first = stack.generations.first();
         if first.is_some_and(|first| first.is_reverting() && generations.is_incomplete(first)) {
             generations.set_incomplete(None);
@@ -271,6 +282,7 @@ impl Withdrawal {
     ) {
         let follow_up = stack.follow_up.get_or_insert_default();
         let due = marked.commands();
+        // The next run need not repeat what the reverts of services have repeated, unless another generation makes the command due again.
         follow_up.commands = marked
             .reverted()
             .flat_map(|(_, reverted)| &reverted.repeated)

@@ -34,6 +34,7 @@ pub fn preview(
     if let Some(shortcut) = shortcut {
         shortcut.take_services(&mut marked);
     }
+    // First the files, from the latest generation down. The commands and the services follow from them.
     for (generation, record) in &mut marked.generations {
         let mut changes = generations
             .journal(generation)
@@ -48,11 +49,11 @@ pub fn preview(
         let mut remains = Vec::new();
         for change in changes.into_iter().filter(|change| is_shown(paths, change)) {
             // If a later generation has changed the path too, the disk says nothing: the revert of that generation comes first.
-            let is_again = restored.contains(&change.path());
-            if !is_again && let Some(why) = obstacle(&change) {
+            let is_restored_above = restored.contains(&change.path());
+            if !is_restored_above && let Some(why) = obstacle(&change) {
                 remains.push(Remnant::file(&change.path(), why));
                 staying.insert(change.path());
-            } else if is_again || !matches!(change.verdict(), Ok(Verdict::Already)) {
+            } else if is_restored_above || !matches!(change.verdict(), Ok(Verdict::Already)) {
                 restored.insert(change.path());
                 files.push(change);
             }
@@ -76,7 +77,8 @@ pub fn preview(
 
     for (goal, change) in marked.services() {
         let spec = goal.spec_after(paths, &restored);
-        withdrawal.drain(&spec, paths, change, true);
+        let is_dry = true;
+        withdrawal.drain(&spec, paths, change, is_dry);
         let mut result = services::forecast(
             &spec,
             services::manager_of(&spec, paths).as_mut(),

@@ -1,5 +1,8 @@
 //! What each promise means for the generation: whether its changes belong to it, whether they can be reverted, and whether a failure
 //! is new.
+//!
+//! A *generation* is one revision as one push gave it to this host. Its record knows promises by the digests of their lock keys. An
+//! *objection* is a reason for which the host refuses to confirm the generation.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -66,7 +69,8 @@ fn names_path(text: &BStr, path: &Path) -> bool {
 }
 
 impl Open {
-    /// Records which files have defined the classes of a promise: its own, and those behind its triggers.
+    /// Records the files behind each class that the promise defines: the files that it has changed itself, and those behind the classes
+    /// that have triggered it. A revert defines a class again if it restores one of these files.
     fn note_sources(&mut self, end: &PromiseEnd<'_>) {
         let recent = self.journal.take_recent();
         let sources = &mut self.record.sources;
@@ -74,7 +78,8 @@ impl Open {
             return;
         }
 
-        // The empty path stands for unknown files. It never stays after a revert, so the class is then defined again in any case.
+        // The empty path stands for files that are unknown or too many. It always counts as restored, so the revert then defines the
+        // class in any case.
         let mut files: BTreeSet<PathBuf> = recent
             .into_iter()
             .filter(|path| !path.is_dir())
@@ -197,10 +202,12 @@ impl Trial {
         let Some(open) = &mut self.open else { return };
         let is_new = !open.record.inherited.contains(&promise);
         let is_triggered = !end.triggers.is_empty();
-        let records = open.records(promise, end.is_routine);
+        let belongs_to_revision = open.records(promise, end.is_routine);
         open.durability = open.durability.max(end.durability);
         open.note_sources(end);
-        if end.has_changed && records && !open.record.has_effect {
+        // A change shows that the revision was tested on this host. That of an old routine promise, such as `tidy`, does so only if the
+        // run has changed a file that the promise names.
+        if end.has_changed && belongs_to_revision && !open.record.has_effect {
             open.record.has_effect = is_new || !end.is_routine || open.has_changed_input(end);
         }
 
@@ -213,9 +220,11 @@ impl Trial {
             open.note_objection(|| format!("{} {why}", title()));
         }
 
-        // A new failure may have come halfway.
+        // Note what no revert of files takes back. A promise that newly fails may have done a part of its work.
         let may_have_acted = end.has_acted || objection.is_some();
-        if !end.is_reversible && may_have_acted && (records || (is_triggered && open.is_affected())) {
+        // An old promise acts because of the revision too, if a change of the revision has triggered it.
+        let is_caused_by_revision = belongs_to_revision || (is_triggered && open.is_affected());
+        if !end.is_reversible && may_have_acted && is_caused_by_revision {
             open.ran_programs = true;
             let is_command = end.action == "shellcommands";
             open.record.needs_earlier_commands |= is_command && (is_new || end.needs_policy);
@@ -232,6 +241,7 @@ impl Trial {
             }
         }
 
+        // The promise has succeeded, so its later changes count as repairs of drift.
         if matches!(end.outcome, PromiseOutcome::Kept | PromiseOutcome::Repaired) && open.has_room() {
             open.record.failing.remove(&promise);
             open.record.errors.remove(&promise);
@@ -279,8 +289,10 @@ impl Trial {
         let Some(open) = &mut self.open else { return };
         let module = digest(name);
         let program = Scope::below([program]);
-        let is_new = open.record.settled.insert(module) && !open.record.inherited.contains(&module);
+        let is_first_call = open.record.settled.insert(module);
+        let is_new = is_first_call && !open.record.inherited.contains(&module);
         let title = format!("module {name}");
+        // It counts if it is new, if an earlier call has counted, or if this run has changed its program.
         if is_new
             || open.record.irreversible.contains(&title)
             || open.journal.has_touched(|path| program.contains(path))

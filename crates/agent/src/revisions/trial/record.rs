@@ -1,5 +1,8 @@
 //! The record of a generation: what it has done besides changing files, and what its runs have shown. An *objection* is a reason for
 //! which the host refuses to confirm the generation. Promises and error messages are known here by their digests.
+//!
+//! A *generation* is one revision as one push gave it to this host. In the comments of [`Record`], "it" is that generation. *Drift* is a
+//! difference that arose on the host, not from the revision.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -153,6 +156,7 @@ impl SavedCommand {
         program_of(&self.line.to_str_lossy()).to_string()
     }
 
+    /// Whether one of these classes triggers the command. If its triggers are not known, any change does.
     pub fn is_triggered(&self, classes: &BTreeSet<String>) -> bool {
         self.triggers.is_empty() || !self.triggers.is_disjoint(classes)
     }
@@ -194,7 +198,7 @@ impl Record {
 
     /// Whether the generation has acted on the service with this key, and so has recorded its earlier state.
     pub fn has_acted_on(&self, key: &str) -> bool {
-        self.services.get(key).is_some_and(|service| service.before.is_some())
+        self.services.get(key).is_some_and(Service::was_acted_on)
     }
 
     /// Whether the generation before is known not to have had this failure.
@@ -204,8 +208,9 @@ impl Record {
             .is_some_and(|before| !before.contains(&digest))
     }
 
-    /// The classes that a revert defines again: all but those whose files all stay. A command that has set up a new directory, which
-    /// therefore stays, must not run again.
+    /// The classes that a revert defines again, so that the commands which they trigger run with the old files. `staying` are the paths
+    /// that were not restored. A class is left out if all files that defined it are among them: a command that has set up a new
+    /// directory, which therefore stays, must not run again.
     pub fn classes_restored(&self, staying: &BTreeSet<PathBuf>) -> BTreeSet<String> {
         let is_restored = |class: &&String| self.sources.get(*class).is_none_or(|files| !files.is_subset(staying));
         self.classes.iter().filter(is_restored).cloned().collect()
@@ -243,6 +248,8 @@ impl Record {
             return false;
         }
 
+        // Build the record that a plain, successful run would have made of `earlier`, and compare. Its classes can only be those that
+        // follow from the journal.
         let implied = &earlier.classes | &classes_of(journaled);
         let completed = Record {
             is_applied: true,
@@ -257,7 +264,8 @@ impl Record {
         *self == completed
     }
 
-    /// Whether it has the same steps to take back or to list as another. Files are in the journal.
+    /// Whether a revert by this record would do and report the same as one by `other`. Files play no part, because they are in the
+    /// journal.
     pub fn reverts_like(&self, other: &Record) -> bool {
         let acted_on = |record: &Record| {
             record
@@ -315,8 +323,13 @@ impl Service {
         }
     }
 
+    /// Whether the generation has started, stopped, reloaded or installed the service, and so has recorded its earlier state.
+    pub fn was_acted_on(&self) -> bool {
+        self.before.is_some()
+    }
+
     /// Whether the generation has started or reloaded it.
     pub fn is_loaded(&self) -> bool {
-        self.before.is_some() && self.spec.running
+        self.was_acted_on() && self.spec.running
     }
 }

@@ -1,4 +1,7 @@
-//! Returns the services of withdrawn generations, and the units around them, to their earlier state.
+//! Returns the services of withdrawn generations, and their neighbours, to their earlier state.
+//!
+//! A *neighbour* is a unit that systemd has started, stopped, enabled or disabled along with a service. A [`Survey`] lists the units
+//! before a step, and its *losses* are those that the step has stopped or disabled.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,33 +20,33 @@ pub(super) struct Restorer<'a> {
     /// The earlier state of the units that the generations have changed as a side effect. Its own steps add those that they stop.
     neighbours: Neighbours,
     /// The keys of the services that return to a recorded state of their own, and so do not count as neighbours.
-    keys: BTreeSet<String>,
+    restored_services: BTreeSet<String>,
     /// Why an owed reload is not recorded. The other services are restored all the same.
     unrecorded: Option<io::Error>,
 }
 
 impl<'a> Restorer<'a> {
     pub fn new<'g>(paths: &'a Paths, neighbours: Neighbours, goals: impl Iterator<Item = &'g Goal>) -> Self {
-        let keys = goals
-            .filter(|goal| goal.service.before.is_some())
+        let restored_services = goals
+            .filter(|goal| goal.service.was_acted_on())
             .map(|goal| goal.service.spec.key().into())
             .collect();
         Restorer {
             paths,
             neighbours,
-            keys,
+            restored_services,
             unrecorded: None,
         }
     }
 
     /// Stops the services and units that are not to run. This precedes the revert of the files, which may remove the start script or
     /// unit that is needed to stop a service.
-    pub fn stop_first<'g>(&mut self, goals: impl Iterator<Item = &'g Goal>, out: &mut Withdrawal) {
-        let acted_on = Vec::from_iter(goals.filter(|goal| goal.service.before.is_some()));
+    pub fn stop_first<'g>(&mut self, goals: impl Iterator<Item = &'g Goal>, withdrawal: &mut Withdrawal) {
+        let acted_on = Vec::from_iter(goals.filter(|goal| goal.service.was_acted_on()));
         for goal in &acted_on {
             let spec = goal.spec(self.paths);
             if !spec.running {
-                self.activate(goal, &spec, None, out);
+                self.activate(goal, &spec, None, withdrawal);
                 // A full disk must not hold up the way back.
                 let _ = AcceptedChecks::note_stop(&self.paths.state(), spec.key());
             }
@@ -54,16 +57,19 @@ impl<'a> Restorer<'a> {
         }
 
         // A service that is to stay enabled gets its links from the earlier unit file.
-        out.remains.extend(self.neighbours.remove_links());
+        withdrawal.remains.extend(self.neighbours.remove_links());
         // The services that this stops as well are started again with their earlier files.
         let survey = Survey::take(self.paths);
-        report(self.neighbours.take_down(self.paths, &self.keys), out);
+        report(
+            self.neighbours.take_down(self.paths, &self.restored_services),
+            withdrawal,
+        );
         for goal in acted_on {
             let lost = survey
                 .as_ref()
                 .map_err(Failed::clone)
                 .and_then(|survey| survey.losses(&goal.service.spec, self.paths));
-            self.add_losses(lost, out);
+            self.add_losses(lost, withdrawal);
         }
     }
 
@@ -73,15 +79,16 @@ impl<'a> Restorer<'a> {
         &mut self,
         services: impl Iterator<Item = (&'g Goal, Option<ConfigChange>)>,
         reverted: &BTreeSet<PathBuf>,
-        out: &mut Withdrawal,
+        withdrawal: &mut Withdrawal,
     ) -> io::Result<()> {
         let mut results = Vec::new();
         for (goal, change) in services {
-            let failure = self.restore(goal, change, reverted, out);
+            let failure = self.restore(goal, change, reverted, withdrawal);
             results.push(failure.map(|failure| (goal, failure, change)));
         }
 
-        // A service may depend on a unit that is restored after it.
+        // A service may have failed because it needs a unit that is restored after it. So the neighbours are restored, and it is tried
+        // again.
         let needs_retry = results.iter().any(Option::is_some);
         let mut steps = Vec::new();
         if needs_retry && let Ok(restored) = self.neighbours.restore(self.paths) {
@@ -91,17 +98,19 @@ impl<'a> Restorer<'a> {
             // Nothing has happened since the last service was tried, so it gets no second try.
             results.pop();
         }
-        out.add_steps(steps);
+        withdrawal.add_steps(steps);
 
         for (goal, failure, change) in results.into_iter().flatten() {
+            // A second try can help only if the service has failed to start or to run, not if a check has refused its files. Its result
+            // replaces the first.
             if failure.blames_files() && !failure.precedes_load() {
-                let first = (goal.service.spec.name.clone(), failure.to_string());
-                out.failures.retain(|failure| *failure != first);
+                let first_failure = (goal.service.spec.name.clone(), failure.to_string());
+                withdrawal.failures.retain(|failure| *failure != first_failure);
                 let change = if failure.leaves_reload() { change } else { None };
-                self.restore(goal, change, reverted, out);
+                self.restore(goal, change, reverted, withdrawal);
             }
         }
-        report(self.neighbours.restore(self.paths), out);
+        report(self.neighbours.restore(self.paths), withdrawal);
         self.unrecorded.take().map_or(Ok(()), Err)
     }
 
@@ -110,10 +119,11 @@ impl<'a> Restorer<'a> {
         goal: &Goal,
         change: Option<ConfigChange>,
         reverted: &BTreeSet<PathBuf>,
-        out: &mut Withdrawal,
+        withdrawal: &mut Withdrawal,
     ) -> Option<Failure> {
         let spec = goal.spec_after(self.paths, reverted);
         let paths = self.paths;
+        // A service that was started on demand gets its socket back first.
         if goal.service.was_on_demand && spec.running {
             let is_installed = |socket: &Spec| {
                 services::manager_of(socket, paths)
@@ -121,25 +131,26 @@ impl<'a> Restorer<'a> {
                     .is_ok_and(|status| status.installed)
             };
             if let Some(socket) = spec.sockets().into_iter().find(is_installed) {
-                self.activate(goal, &socket, None, out);
+                self.activate(goal, &socket, None, withdrawal);
             }
         }
 
-        let failure = self.activate(goal, &spec, change, out);
-        if goal.service.before.is_some()
+        let failure = self.activate(goal, &spec, change, withdrawal);
+        if goal.service.was_acted_on()
             && let Err(failed) = services::manager_of(&spec, paths).forget_if_removed()
         {
-            out.failures
+            withdrawal
+                .failures
                 .push((spec.name, format!("cannot remove its links {failed}")));
         }
         failure
     }
 
-    fn add_losses(&mut self, lost: Result<Neighbours, Failed>, out: &mut Withdrawal) {
+    fn add_losses(&mut self, lost: Result<Neighbours, Failed>, withdrawal: &mut Withdrawal) {
         let mut lost = lost
-            .inspect_err(|failed| report_unknown(failed, out))
+            .inspect_err(|failed| report_unknown(failed, withdrawal))
             .unwrap_or_default();
-        lost.forget(|key| self.keys.contains(key));
+        lost.forget(|key| self.restored_services.contains(key));
         self.neighbours.add_later(lost);
     }
 
@@ -149,21 +160,24 @@ impl<'a> Restorer<'a> {
         goal: &Goal,
         spec: &Spec,
         change: Option<ConfigChange>,
-        out: &mut Withdrawal,
+        withdrawal: &mut Withdrawal,
     ) -> Option<Failure> {
         let paths = self.paths;
         let mut survey = None;
         let mut failure = None;
         let mut recorded = Ok(());
 
-        // Without the record of what the revision has started, stopping that would look like a side effect.
-        let needs_survey = spec.running || goal.service.has_neighbours || goal.service.before.is_none();
+        // The survey finds the units that this step stops by accident, so that they are started again. It is left out when a service is
+        // stopped and the record does not say which units the revision has started with it: their stop is wanted, but would look like an
+        // accident.
+        let needs_survey = spec.running || goal.service.has_neighbours || !goal.service.was_acted_on();
         let mut begin = |_| {
             if needs_survey && survey.is_none() {
                 survey = Some(Survey::take(paths));
             }
         };
-        out.drain(spec, paths, change, false);
+        let is_dry = false;
+        withdrawal.drain(spec, paths, change, is_dry);
         let restart = spec.restart;
         machine::drive(State::Idle, Event::Withdrawn(Load { change, restart }), |action| {
             match action {
@@ -171,7 +185,7 @@ impl<'a> Restorer<'a> {
                     let mut manager = services::manager_of(spec, paths);
                     let _claim = services::cluster::claim(manager.as_mut(), paths);
                     let result = services::activate(spec, manager.as_mut(), load.change, files, &mut begin);
-                    out.add_steps(result.steps.iter().map(|step| (spec.name.clone(), *step)));
+                    withdrawal.add_steps(result.steps.iter().map(|step| (spec.name.clone(), *step)));
                     return Some(Event::Activated(result));
                 }
                 Action::Report(Report::FailureWithPreviousFiles(cause)) => failure = Some(cause),
@@ -185,9 +199,10 @@ impl<'a> Restorer<'a> {
         });
 
         if let Some(survey) = survey {
-            self.add_losses(survey.and_then(|survey| survey.losses(spec, paths)), out);
+            self.add_losses(survey.and_then(|survey| survey.losses(spec, paths)), withdrawal);
         }
-        out.failures
+        withdrawal
+            .failures
             .extend(failure.iter().map(|failure| (spec.name.clone(), failure.to_string())));
         if let Err(error) = recorded {
             self.unrecorded = Some(error);
@@ -196,23 +211,24 @@ impl<'a> Restorer<'a> {
     }
 }
 
-fn report(restored: Result<Restored, Failed>, out: &mut Withdrawal) {
+fn report(restored: Result<Restored, Failed>, withdrawal: &mut Withdrawal) {
     let restored = restored
-        .inspect_err(|failed| report_unknown(failed, out))
+        .inspect_err(|failed| report_unknown(failed, withdrawal))
         .unwrap_or_default();
-    out.add_steps(restored.steps);
-    out.failures.extend(
+    withdrawal.add_steps(restored.steps);
+    withdrawal.failures.extend(
         restored
             .failures
             .into_iter()
             .map(|(unit, failure)| (unit, failure.to_string())),
     );
-    out.remains
+    withdrawal
+        .remains
         .extend(restored.remains.into_iter().map(Remnant::from_stored));
 }
 
-fn report_unknown(failed: &Failed, out: &mut Withdrawal) {
-    out.failures.push((
+fn report_unknown(failed: &Failed, withdrawal: &mut Withdrawal) {
+    withdrawal.failures.push((
         "systemctl".into(),
         format!("cannot get the state of other units {failed}"),
     ));

@@ -1,5 +1,7 @@
 //! Reverts generations: their files, the commands that those triggered, and their services. Each step can be repeated after a
 //! crash, because a generation leaves the stack last. A full disk postpones only the steps that need room on it.
+//!
+//! A *generation* is one revision as one push gave it to this host. It is *marked* if it is to be reverted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -67,7 +69,7 @@ fn revert(
     let _ = generations.save(&stack);
     let mut restorer = Restorer::new(paths, marked.neighbours(), marked.goals.values());
     restorer.stop_first(marked.goals.values(), withdrawal);
-    let partial = withdrawal.revert_files(paths, undo, generations, &mut marked)?;
+    let unfinished_files = withdrawal.revert_files(paths, undo, generations, &mut marked)?;
     let watched = marked
         .reverted()
         .flat_map(|(_, reverted)| &reverted.watched)
@@ -75,7 +77,7 @@ fn revert(
         .collect();
 
     // Some files are postponed. Only the services that have all their files back are restored, and the generations stay on the stack.
-    if let Some(files) = partial {
+    if let Some(files) = unfinished_files {
         let ready = marked
             .services()
             .filter(|(goal, _)| files.completes(&goal.service.spec.scope(paths)));
@@ -89,6 +91,7 @@ fn revert(
         withdrawal.repeat_commands(&marked, &mut stack, |_| !is_done_already)
     });
     if !is_done_already {
+        // Some services may work only after the commands of the earlier policy have run, so a run of that policy must follow.
         let mut reloads = marked.awaiting_commands();
         withdrawal.needs_run |= !reloads.is_empty();
         // Only a drained service waits for the commands of the earlier policy. The host may need any other one to fetch and run
@@ -106,6 +109,7 @@ fn revert(
     }
 
     if let Err(error) = withdrawal.conclude(generations, marked, stack) {
+        // An empty marker file, which even a full disk takes, tells the next run that commands and services are done.
         if withdrawal.failures.is_empty() {
             generations.set_restored(&oldest);
         }

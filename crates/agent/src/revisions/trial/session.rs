@@ -1,5 +1,8 @@
 //! A run's part in its generation. The journal gets all changes until a run has gone through the whole policy. After that it
 //! gets those of promises that have never succeeded, and further changes of its own paths, but no repairs of drift.
+//!
+//! A *generation* is one revision as one push gave it to this host. Its *journal* has the old files, and its *record* all else that it
+//! has done. *Drift* is a difference that arose on the host, not from the revision.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -141,6 +144,8 @@ impl Trial {
         }
         open.is_recording = !open.record.is_applied;
         open.journal.set_only_known(!open.is_recording);
+        // If the master has amended its own settings in the revision, the update phase is not recorded, so that a revert does not bring
+        // the old settings back. `begin_main` attaches the journal then. A closed journal is full.
         if !open.is_amended && !open.record.is_closed {
             undo.attach(&open.journal);
         }
@@ -154,6 +159,7 @@ impl Trial {
             && !self.is_reverting
             && let Some(last) = generations.peek().generations.last()
         {
+            // Without the journal, a trial must refuse all changes. Otherwise they go ahead, and mark the generation as incomplete.
             let begun = Open::begin(state, &last.revision(), options).inspect_err(|error| {
                 if last.state.is_on_trial() {
                     let cause = io::Error::new(error.kind(), error.to_string());
@@ -286,7 +292,7 @@ impl Trial {
         let open = self.open.iter().filter(|open| open.is_affected());
         let untouched = open
             .flat_map(|open| open.record.services.values())
-            .filter(|service| service.before.is_none())
+            .filter(|service| !service.was_acted_on())
             .map(|service| &service.spec);
         let is_absent = |spec: &&Spec| manager_of(spec, paths).status().is_ok_and(|status| !status.installed);
         untouched.filter(is_absent).cloned().collect()
@@ -298,7 +304,9 @@ impl Trial {
         let Some(open) = &mut self.open else { return Ok(()) };
         for spec in absent {
             if let Some(status) = manager_of(&spec, paths).status().ok().filter(|status| status.installed) {
-                open.watch(spec).before = Some((false, status.enabled.map(|_| false)));
+                // It counts as stopped before, and as disabled if it can be enabled at all.
+                let was_enabled = status.enabled.map(|_| false);
+                open.watch(spec).before = Some((false, was_enabled));
                 open.save()?;
             }
         }
@@ -314,7 +322,7 @@ impl Trial {
         open.record.has_effect = true;
         let service = open.watch(spec.clone());
         service.applies = true;
-        if service.before.is_none() {
+        if !service.was_acted_on() {
             service.before = Some((status.running, status.enabled));
             service.was_on_demand = status.is_on_demand;
         }
@@ -338,7 +346,8 @@ impl Trial {
         let service = open.watch(spec.clone());
         service.has_neighbours = true;
 
-        // That there are none matters only to a revert that stops the service, so it can wait for the next write.
+        // An empty list matters only to a revert that stops the service. If the service was running before, it can wait for the next
+        // write.
         if has_none && service.before.is_some_and(|(was_running, _)| was_running) {
             return Ok(());
         }

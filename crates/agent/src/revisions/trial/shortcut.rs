@@ -1,5 +1,7 @@
-//! Goes from withdrawn generations straight to the next revision, where a revert would pass through another state: an older revision or
-//! none, if the host has never had the next one, or drift that the generations have repaired.
+//! Goes from withdrawn generations straight to the next revision. A *generation* is one revision as one push gave it to this host.
+//!
+//! A plain revert may pass through a state that nobody wants. If the host went from revision 6 to 8, and must now go to 7, it would first
+//! load 6. If 8 has repaired a file that somebody had edited on the host (*drift*), the revert would bring that edit back.
 //!
 //! A dry run shows the result of the revert and the next revision together. Only what would then differ from now is reverted, and the
 //! run of that revision loads it with its own changes. The journals of the services record both, so that a rejection
@@ -64,6 +66,7 @@ fn has_repaired_drift(paths: &Paths, generations: &Generations, generation: &Gen
         .collect();
     let is_explained = |path: &Path| rewrites.get(path).is_some() || rejected.iter().any(|scope| scope.contains(path));
 
+    // The ledger says what a copy had installed before the generation. The file had drifted if it was missing, or had other content.
     let is_drift = |change: &NetChange| {
         let entry = saved
             .get(&change.path())
@@ -105,6 +108,7 @@ pub fn way(paths: &Paths, undo: &Undo, withdrawn: &[u64], served: Option<&Revisi
     match below.last() {
         // The generation below is later than the next revision, as after a restore of the master.
         Some(below) if next.is_some_and(|next| !below.is(next) && next.precedes(below.name)) => Way::Revert,
+        // The revert itself leads to the next revision, or none is known.
         Some(below) if next.is_none_or(|next| below.is(next)) => {
             let has_drift = marked
                 .iter()
@@ -172,24 +176,29 @@ fn has_same_content(one: &Node, other: &Node) -> bool {
     if one.target != other.target {
         return false;
     }
-    !one.meta.is_file() || digest(one).is_some_and(|own| Some(own) == digest(other))
+    !one.meta.is_file() || digest(one).is_some_and(|digest_of_one| Some(digest_of_one) == digest(other))
 }
 
 impl Shortcut {
     /// Whether a change stays, because the revision makes the object as it is now, or replaces it as a whole.
     fn spares(&self, change: &NetChange) -> bool {
         let path = change.path();
+        // After a failed copy the dry run does not show what the revision provides, so no copied file is reverted.
         if self.promised.has_failed_copy && self.ledger.get(&path).is_ok_and(|entry| entry.is_some()) {
             return true;
         }
 
         let kind = |node: &Node| (node.meta.is_file(), node.meta.is_dir(), node.meta.is_link());
         let permissions = |node: &Node| (node.meta.mode() & 0o7777, node.meta.uid(), node.meta.gid());
+        // `now` is the object on the disk, and `then` what the revert and a run of the revision would leave.
         match (Planned::default().node(&path), self.outcome.node(&path)) {
             (Ok(Some(now)), Ok(Some(then))) if kind(&now) == kind(&then) => {
+                // A directory that both revisions create stays in any case. Anything else stays if its content is the same or a copy
+                // replaces it, and if its permissions are the same; those of a link mean nothing.
                 let is_new_directory = now.meta.is_dir() && *change.was() == ObjectState::Nothing;
-                let is_whole = self.promised.copies.contains(&path) || has_same_content(&now, &then);
-                is_new_directory || (is_whole && (now.meta.is_link() || permissions(&now) == permissions(&then)))
+                let is_content_settled = self.promised.copies.contains(&path) || has_same_content(&now, &then);
+                is_new_directory
+                    || (is_content_settled && (now.meta.is_link() || permissions(&now) == permissions(&then)))
             }
             (Ok(None), Ok(None)) => true,
             _ => false,
@@ -209,14 +218,16 @@ impl Shortcut {
         });
     }
 
-    /// Takes out and returns the services that the revision has a rule for. Its run sets their state, and that of the units around them.
+    /// Takes the services that the next revision has a rule for out of `marked`, and returns them. The run of that revision sets their
+    /// state, so the revert does not.
     pub(super) fn take_services(&self, marked: &mut Marked) -> BTreeMap<String, Goal> {
-        let (own, others): (BTreeMap<_, _>, _) = std::mem::take(&mut marked.goals)
+        let (taken_over, others): (BTreeMap<_, _>, _) = std::mem::take(&mut marked.goals)
             .into_iter()
             .partition(|(key, _)| self.promised.services.contains(key));
         marked.goals = others;
-        marked.spares_neighbours = !self.is_known && own.values().any(|goal| goal.service.before.is_some());
-        own
+        // A revision that is new to the host also takes over the units that systemd has started or stopped along with these services.
+        marked.spares_neighbours = !self.is_known && taken_over.values().any(|goal| goal.service.was_acted_on());
+        taken_over
     }
 
     /// Whether a line begins with the action and name of a promise of the revision, followed by a space, a colon or nothing.
@@ -276,8 +287,8 @@ impl Shortcut {
 
         let top = top.clone();
         let first_dir = generations.dir_of(first);
-        let own = self.take_services(&mut marked);
-        let watches = watch_all(paths, &own)?;
+        let taken_over = self.take_services(&mut marked);
+        let watches = watch_all(paths, &taken_over)?;
         let mut restorer = Restorer::new(paths, marked.neighbours(), marked.goals.values());
         restorer.stop_first(marked.goals.values(), &mut withdrawal);
 
@@ -292,7 +303,7 @@ impl Shortcut {
             undo.attach(&watch.journal);
         }
 
-        let restored = self.revert_files(paths, undo, &generations, &mut marked, &own, &mut withdrawal);
+        let restored = self.revert_files(paths, undo, &generations, &mut marked, &taken_over, &mut withdrawal);
         undo.flush();
         for watch in watches.values() {
             undo.detach(&watch.journal);
@@ -311,6 +322,7 @@ impl Shortcut {
         withdrawal.begun_services = watches;
         withdrawal.begun_services.retain(|_, watch| watch.journal.is_touched());
 
+        // The withdrawn generations leave the stack if the next revision is the one below them. Otherwise they become its generations.
         if self.is_known {
             withdrawal.conclude(&generations, marked, stack)?;
         } else {
@@ -329,8 +341,9 @@ impl Shortcut {
         watches: &BTreeMap<String, Watch>,
     ) -> io::Result<()> {
         for path in restored {
-            // A service may bring a removed file back, and a later run must then know whose it is.
             let is_watched = watches.values().any(|watch| watch.journal.has_touched_path(path));
+            // A watched file that the revert has removed keeps its present entry: the service may bring it back, and a later run must
+            // then know which copy it belongs to.
             if !is_watched || path.symlink_metadata().is_ok() {
                 self.ledger.set(path, saved.get(path)?)?;
             }
@@ -339,21 +352,26 @@ impl Shortcut {
         self.ledger.save()
     }
 
-    /// Returns the restored paths. The services in `own` are only drained for them.
+    /// Returns the restored paths. The services in `taken_over` are only drained here; the run of the revision has them load the files.
     fn revert_files(
         &self,
         paths: &Paths,
         undo: &Undo,
         generations: &Generations,
         marked: &mut Marked,
-        own: &BTreeMap<String, Goal>,
+        taken_over: &BTreeMap<String, Goal>,
         withdrawal: &mut Withdrawal,
     ) -> io::Result<BTreeSet<PathBuf>> {
         let mut all = BTreeSet::new();
         for (generation, record) in &mut marked.generations {
             let mut changes = net_changes(generations, generation, undo);
             self.spare(paths, &mut changes);
-            withdrawal.drain_before(paths, own, &Loads::of(paths, own, record, &changes), &changes);
+            withdrawal.drain_before(
+                paths,
+                taken_over,
+                &Loads::of(paths, taken_over, record, &changes),
+                &changes,
+            );
             let loads = Loads::of(paths, &marked.goals, record, &changes);
             withdrawal.drain_before(paths, &marked.goals, &loads, &changes);
             let mut restored: BTreeSet<_> = changes.iter().map(NetChange::path).collect();

@@ -1,5 +1,8 @@
 //! The generations of this host, in `revisions` of the state directory: the file `stack`, and for each generation a directory
 //! with its record and its journal. Whoever changes the stack holds its lock.
+//!
+//! A *generation* is one revision as one push gave it to this host. A new one goes on top of the stack, and a revert takes the top ones
+//! off.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -38,8 +41,9 @@ const MAX_BYTES: u64 = 1 << 30;
 pub(super) struct Generation {
     /// The name of its directory.
     pub slot: u64,
-    /// The master's name for it; see [`generation_of`].
+    /// The number by which the master knows this generation, which may differ from that of its revision; see [`generation_of`].
     pub name: u64,
+    /// The number and the ID of its revision.
     pub number: u64,
     pub id: String,
     pub state: State,
@@ -103,10 +107,10 @@ impl Generation {
         }
     }
 
-    /// Whether this is the generation of a served revision: by its name, or by the number and ID of the revision. A name that is only the
-    /// number of the revision counts only with the same ID.
+    /// Whether this is the generation of a served revision: by its name, or by the number and ID of the revision.
     pub fn is(&self, revision: &Revision) -> bool {
         let has_same_id = self.id == revision.id;
+        // Generation 0 means that the master names none. The name is then only the number of the revision, so the ID must agree too.
         let has_same_name = self.name == generation_of(revision) && (revision.generation != 0 || has_same_id);
         has_same_name || (self.number == revision.number && has_same_id)
     }
@@ -121,14 +125,14 @@ impl Stack {
     /// how many there are. An older revision alone withdraws nothing: a host that the master fails to recognize is served one.
     pub fn mark(&mut self, withdrawn: &[u64], served: Option<&Revision>) -> usize {
         let withdrawn = [withdrawn, served.map_or(&[], |served| &served.withdrawn)].concat();
-        let mut is_above = false;
+        let mut is_above_marked = false;
         for generation in &mut self.generations {
-            if is_above || withdrawn.contains(&generation.name) {
+            if is_above_marked || withdrawn.contains(&generation.name) {
                 generation.state = generation.state.after(Event::Withdrawn);
             } else if served.is_some_and(|served| !generation.is(served)) {
                 generation.state = generation.state.after(Event::Replaced);
             }
-            is_above = generation.is_reverting();
+            is_above_marked = generation.is_reverting();
         }
         self.generations
             .iter()
@@ -214,6 +218,7 @@ impl Generations {
         let dir = Dir::open(self.dir())?;
         remove_tree(&dir, generation.slot.to_string().as_str().into(), &mut |_, _, _| ())?;
         Store::open(&self.dir_of(&generation))?;
+        // A run has changed files without a generation. The marker moves into this one, whose revert cannot take those changes back.
         if self.dir().join(INCOMPLETE).exists() {
             dir.rename(
                 INCOMPLETE.into(),
@@ -271,7 +276,7 @@ impl Generations {
             .map(drop)
     }
 
-    /// Notes that reverting a generation, or the next one that begins, does not take back all that it has done.
+    /// Notes that the revert of a generation does not take back all that it has done. `None` stands for the next generation that begins.
     pub fn set_incomplete(&self, generation: Option<&Generation>) {
         create_marker(&self.incomplete_marker(generation));
     }
@@ -310,6 +315,7 @@ impl Generations {
             bytes += journal_bytes;
             if (depth >= MAX_JOURNALS || bytes > MAX_BYTES) && generation.state == State::Kept {
                 self.set_incomplete(Some(generation));
+                // The stack already says that this journal is not to be trusted, so its removal needs no sync.
                 if generation.is_trimmed {
                     journal.clear_as(Durability::Unsynced)?;
                 } else {
