@@ -26,6 +26,7 @@ impl Operation<'_> {
     pub(crate) fn admit(&self, undo: &Undo, entries: &[PendingChange]) -> io::Result<()> {
         let result = entries.iter().try_for_each(|entry| undo.admit(entry));
         match *self {
+            // If the owner stays, the message says that the mode cannot be changed.
             Self::Permissions { old, new, .. } if (old.uid(), old.gid()) == (new.uid, new.gid) => {
                 result.map_err(mode_error)
             }
@@ -37,7 +38,7 @@ impl Operation<'_> {
     pub(crate) fn record(&self, undo: &Undo) -> Vec<PendingChange> {
         let replacement = |at: At<'_>| undo.record_replacement(at.dir, at.name, at.path);
         let mut entries = Vec::new();
-        let own = match *self {
+        let own_entry = match *self {
             Self::Write {
                 at,
                 backup: Some(backup),
@@ -71,34 +72,34 @@ impl Operation<'_> {
             Self::Permissions { path, old, .. } => undo.record_perms(old, path),
             Self::Attribute { .. } | Self::Touch { .. } => return entries,
         };
-        entries.push(own);
+        entries.push(own_entry);
         entries
     }
 
     /// Completes the entries of [`Operation::record`], also after a failure.
     pub(crate) fn record_result(&self, undo: &Undo, entries: &[PendingChange], is_applied: bool) {
-        let Some((own, others)) = entries.split_last() else {
+        let Some((own_entry, others)) = entries.split_last() else {
             return;
         };
 
         let finish = |entry, at: At<'_>| undo.finish(entry, at.dir, at.name, None);
         match *self {
             Self::Write { at, content, .. } if is_applied => {
-                undo.finish(own, at.dir, at.name, Some(dsau_base::digest::blake3(content)));
+                undo.finish(own_entry, at.dir, at.name, Some(dsau_base::digest::blake3(content)));
             }
-            Self::Remove { .. } | Self::Discard { .. } if is_applied => undo.finish_removal(own),
-            Self::Remove { at, .. } | Self::Discard { at, .. } | Self::SetAside { at, .. } => finish(own, at),
+            Self::Remove { .. } | Self::Discard { .. } if is_applied => undo.finish_removal(own_entry),
+            Self::Remove { at, .. } | Self::Discard { at, .. } | Self::SetAside { at, .. } => finish(own_entry, at),
             Self::Rename { at, to, .. } => {
-                finish(own, at);
+                finish(own_entry, at);
                 for entry in others {
                     finish(entry, At::of(to));
                 }
             }
-            Self::Permissions { object, .. } => undo.finish_perms(own, opened(object).and_then(Object::meta)),
+            Self::Permissions { object, .. } => undo.finish_perms(own_entry, opened(object).and_then(Object::meta)),
             // A backup writes no name. Its entry is completed by the replacement that follows.
             _ => {
                 if let Some(at) = self.written() {
-                    finish(own, at);
+                    finish(own_entry, at);
                 }
             }
         }

@@ -1,5 +1,7 @@
 //! The file system as an action sees it. In a dry run that is the disk overlaid with what earlier rules would have done, so
 //! that later rules are evaluated as in a real run. Otherwise every call goes straight to the open directory.
+//!
+//! The *key* of an object is its path with all links resolved: `/usr/lib/x` for `/lib/x`.
 
 mod new_object;
 mod source;
@@ -52,13 +54,19 @@ struct Overlay {
     nodes: BTreeMap<PathBuf, Option<Node>>,
     /// Changed modes, owners and sizes, by inode: all names of a file share them.
     attributes: HashMap<(u64, u64), Meta>,
-    /// The directory that was resolved last: its path as given, its path without links, and its node. This is a cache, because the
-    /// objects of one directory are usually looked up together.
-    last: Option<(PathBuf, PathBuf, Node)>,
+    /// The directory that was resolved last. This is a cache, because the objects of one directory are usually looked up together.
+    last: Option<ResolvedDir>,
     /// See [`Planned::back_up`].
     backups: BTreeSet<PathBuf>,
     inodes: u64,
     content_size: usize,
+}
+
+struct ResolvedDir {
+    /// As the caller has named it.
+    path: PathBuf,
+    key: PathBuf,
+    node: Node,
 }
 
 fn error(code: i32) -> io::Error {
@@ -92,6 +100,7 @@ impl Node {
 
     fn on_disk(path: PathBuf) -> io::Result<Option<Node>> {
         let meta = match nix::sys::stat::lstat(&path) {
+            // A `Meta` cannot be made from a `stat`, so that of the root is overwritten with it.
             Ok(stat) => Meta::following(Path::new("/"))?.edited(|own| *own = stat),
             Err(nix::Error::ENOENT) => return Ok(None),
             Err(errno) => return Err(errno.into()),
@@ -152,10 +161,12 @@ impl Overlay {
 
     /// The object that a path leads to through all links, and its path without them.
     fn follow(&mut self, path: &Path) -> io::Result<(PathBuf, Node)> {
-        if let Some((_, key, node)) = self.last.as_ref().filter(|(last, ..)| last == path) {
-            return Ok((key.clone(), node.clone()));
+        if let Some(last) = self.last.as_ref().filter(|last| last.path == path) {
+            return Ok((last.key.clone(), last.node.clone()));
         }
 
+        // `rest` is a stack of the names that are still to be resolved, and a link pushes those of its target. `nodes` has the objects
+        // along `key`.
         let parts = |path: &Path| -> Vec<OsString> {
             path.components()
                 .rev()
@@ -194,7 +205,11 @@ impl Overlay {
 
         let node = nodes.pop().unwrap_or(root);
         if node.meta.is_dir() {
-            self.last = Some((path.to_path_buf(), key.clone(), node.clone()));
+            self.last = Some(ResolvedDir {
+                path: path.to_path_buf(),
+                key: key.clone(),
+                node: node.clone(),
+            });
         }
         Ok((key, node))
     }
@@ -216,9 +231,10 @@ impl Overlay {
 
     /// Sets or removes the object at a path without links. Takes out and returns what was planned below the old object.
     fn put(&mut self, key: PathBuf, node: Option<Node>) -> Vec<(PathBuf, Option<Node>)> {
-        // A new file leaves the last directory as it is, unless it takes the place of something on the way there.
+        // The cached directory stays valid only if the new object is a regular file that is not on the way to it. If that way has links,
+        // any file may be on it.
         let is_file = node.as_ref().is_some_and(|node| node.meta.is_file());
-        let may_affect_last = |(path, real, _): &(PathBuf, PathBuf, Node)| path != real || real.starts_with(&key);
+        let may_affect_last = |last: &ResolvedDir| last.path != last.key || last.key.starts_with(&key);
         if !is_file || self.last.as_ref().is_some_and(may_affect_last) {
             self.last = None;
         }
@@ -389,6 +405,7 @@ impl Planned {
             .and_then(|at| jiff::Timestamp::from_nanosecond(at).ok())
             .unwrap_or(now);
         let meta = parent.edited(|stat| {
+            // Inode numbers count down from the top, where they meet no real ones.
             stat.st_ino = (u64::MAX - overlay.inodes) as _;
             stat.st_mode = new.mode;
             stat.st_nlink = if new.mode & S_IFMT == S_IFDIR { 2 } else { 1 };
@@ -463,7 +480,7 @@ impl Planned {
         });
         let mut overlay = self.0.borrow_mut();
         overlay.attributes.insert(meta.inode(), changed);
-        overlay.last.take_if(|(.., node)| node.meta.inode() == meta.inode());
+        overlay.last.take_if(|last| last.node.meta.inode() == meta.inode());
     }
 
     /// As [`Planned::create`], with the content of another file.

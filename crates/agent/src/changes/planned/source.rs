@@ -52,6 +52,7 @@ impl PlannedSource {
         let matches = |patterns: &[BString]| any_matches(patterns, path.as_bstr());
         let is_included = entry.kind != Kind::File || select.include.is_empty() || matches(&select.include);
         let is_wanted = entry.kind == Kind::Dir || (is_included && !matches(&select.exclude));
+        // The top of the tree is always listed.
         if depth > 0 && (!is_wanted || matches(&select.ignore)) {
             return Ok(());
         }
@@ -60,8 +61,9 @@ impl PlannedSource {
         }
         entry.target = node.target;
 
-        let is_elsewhere = select.xdev && all.first().is_some_and(|top| top.inode.0 != entry.inode.0);
-        let is_entered = entry.kind == Kind::Dir && depth < select.recurse.min(MAX_DEPTH) && !is_elsewhere;
+        // The first part of `inode` is the device.
+        let is_on_other_device = select.xdev && all.first().is_some_and(|top| top.inode.0 != entry.inode.0);
+        let is_entered = entry.kind == Kind::Dir && depth < select.recurse.min(MAX_DEPTH) && !is_on_other_device;
         all.push(entry);
         if is_entered {
             let dir = root.join(path.as_path());

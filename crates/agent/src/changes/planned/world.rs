@@ -49,6 +49,7 @@ impl Planned {
             return None;
         }
         let file = match self.follow(path) {
+            // The disk answers for anything but a regular file, and for a file that is simply the one at this path on the disk.
             Ok((key, node)) if !node.meta.is_file() || (key == path && node.disk.as_ref() == Some(&key)) => {
                 return None;
             }

@@ -91,6 +91,7 @@ pub struct RestoreBatch {
 impl RestoreBatch {
     /// Prepares a batch for the first of the `changes` that are left. Also returns how many of them to restore with it, at least one.
     pub fn begin<'a>(changes: impl Iterator<Item = Option<BatchEntry<'a>>> + Clone) -> (RestoreBatch, usize) {
+        // A batch ends before the first change that cannot be part of one, which is `None`.
         let entries = changes.map_while(|entry| entry);
         let count = batch_len(
             entries

@@ -1,4 +1,7 @@
 //! Compares an object with what a run left of it.
+//!
+//! Throughout, `was` is the state before the run, `left` is what the run left, and `present` is what is on the disk now. *Rights* are
+//! mode and owner.
 
 use std::io;
 
@@ -43,9 +46,9 @@ pub fn judge_rights(change: &ObjectChange, now: Option<&Meta>) -> Verdict {
     match (state.rights(), was) {
         (Some(left), _) if left != present => Verdict::Changed(rights_differ(left, present)),
         (Some(left), Some(was)) => {
-            let matters = (left.uid, left.gid) != (was.uid, was.gid) || was.mode & SET_ID_BITS != 0;
+            let content_matters = (left.uid, left.gid) != (was.uid, was.gid) || was.mode & SET_ID_BITS != 0;
             match state {
-                ObjectState::File(file) if matters && file.stamp != FileState::of(meta).stamp => {
+                ObjectState::File(file) if content_matters && file.stamp != FileState::of(meta).stamp => {
                     Verdict::Changed("its content may have changed".into())
                 }
                 _ => Verdict::Can,
@@ -78,12 +81,12 @@ pub fn differs(after: &After, place: &Place, meta: &Meta, digests: &Digests) -> 
     };
 
     if state.word() != kind(meta) {
-        let was = if *state == ObjectState::Nothing {
+        let removal_note = if *state == ObjectState::Nothing {
             "the run had removed it, and "
         } else {
             ""
         };
-        return Ok(Some(format!("{was}it is now a {}", kind(meta))));
+        return Ok(Some(format!("{removal_note}it is now a {}", kind(meta))));
     }
 
     if let ObjectState::Link { target, .. } = state {

@@ -1,4 +1,7 @@
 //! Describes the changes of a run, as text and as JSON, for `cfagent --history`.
+//!
+//! `was` is the state of an object before the run, and `left` is what the run left. `change.rights` means that only mode and owner
+//! changed.
 
 use std::collections::BTreeMap;
 
@@ -34,6 +37,7 @@ pub fn changed_properties(change: &ObjectChange) -> Vec<&'static str> {
         (_, Some(ObjectState::Nothing)) => return vec!["removed"],
         (ObjectState::Link { .. }, Some(ObjectState::Link { .. })) if !change.rights => return vec!["link"],
         (was, Some(left)) if was.word() != left.word() => return vec!["replaced"],
+        // The type has stayed the same. Without `left`, the run has written a regular file.
         (ObjectState::File(_), None) | (_, Some(_)) => {}
         _ => return vec!["replaced"],
     }

@@ -1,6 +1,9 @@
 //! A journal is an undo log that a change depends on: it is synced before the change, has no size limit, cannot be switched off,
 //! and stays over any number of runs until it is reverted or cleared. A change that it cannot record is refused, unless it
 //! is the journal of a revision that is not on trial.
+//!
+//! Each service has a journal of its watched paths, and each revision has one of all paths. A journal consists of one log for each run. A
+//! *method* is a policy that runs in an agent of its own; it *borrows* the journals of the agent that calls it.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -224,6 +227,8 @@ impl Journal {
         let is_new = !self.dir().is_dir();
         Store::open(self.dir())?;
         if is_new {
+            // The directory and its parent may both be new. Their names must outlast a power cut, so the two directories above are
+            // synced.
             for above in self.dir().ancestors().skip(1).take(2) {
                 Dir::open(above)?.sync()?;
             }
@@ -326,12 +331,13 @@ impl Journal {
         let mut changed = BTreeSet::new();
         for log in self.logs(&Undo::default())? {
             for change in log.changes() {
-                // An entry for mode and owner says nothing about the content, which a later log may have.
+                // Only the first change of an object has its original state. A change of mode and owner alone (`rights`) does not use
+                // that place up, because it says nothing about the content, which a later log may have.
                 let is_first = !seen.contains(change.location());
                 if !change.rights {
                     seen.insert(change.location().clone());
                 }
-                if is_first && !self.is_idle(change) && !matches!(log.look(change), Ok(Verdict::Already)) {
+                if is_first && !self.is_irrelevant(change) && !matches!(log.look(change), Ok(Verdict::Already)) {
                     changed.insert(path_of(&change.path));
                     // A directory that was renamed from outside of the scope also counts under its new name.
                     if let Some(new_path) = moved_to(change)
@@ -345,18 +351,20 @@ impl Journal {
         Ok(changed)
     }
 
-    /// Whether a change concerns only a [`super::Pattern::FutureLink`], and has brought no watched path with it.
-    fn is_idle(&self, change: &ObjectChange) -> bool {
+    /// Whether a change does not concern the service. With `/etc/app/web.conf` watched and `/etc/app` missing, the journal also records
+    /// `/etc/app` (a [`super::Pattern::FutureLink`]). That counts only if it has brought the watched path along, as a link or by a
+    /// rename.
+    fn is_irrelevant(&self, change: &ObjectChange) -> bool {
         let path = path_of(&change.path);
         let Some(awaited) = self.scope().awaited_below(&path) else {
             return false;
         };
-        let has_brought = path.is_symlink()
+        let links_to_watched = path.is_symlink()
             && awaited
                 .iter()
                 .flat_map(|pattern| expand(pattern))
                 .any(|path| path.exists());
-        !has_brought && moved_to(change).is_none()
+        !links_to_watched && moved_to(change).is_none()
     }
 
     /// The old and new paths of the directories that were renamed.
@@ -386,23 +394,26 @@ impl Journal {
     /// Restores every path outside of `spared`. `undo` records what is overwritten. The journal stays until [`Journal::clear`].
     pub fn revert(&self, undo: &Undo, spared: &Scope) -> io::Result<Reverted> {
         let logs = self.logs(undo)?;
-        let idle: BTreeSet<&BString> = logs
+        let irrelevant: BTreeSet<&BString> = logs
             .iter()
             .flat_map(Restore::changes)
-            .filter(|change| self.is_idle(change))
+            .filter(|change| self.is_irrelevant(change))
             .map(|change| &change.path)
             .collect();
         let packaged = PackagedFiles::since(&logs);
         let mut reverted = Reverted::default();
         self.0.state.borrow_mut().is_reverting = true;
 
+        // The latest change is reverted first.
         let mut changes: Vec<_> = logs
             .iter()
             .rev()
             .flat_map(|log| log.changes().map(move |change| (log, change)))
             .collect();
-        changes.retain(|(_, change)| !idle.contains(&change.path));
+        changes.retain(|(_, change)| !irrelevant.contains(&change.path));
 
+        // The service must get its previous files, even if something else has changed them since.
+        let force = true;
         let mut rest = changes.as_slice();
         while !rest.is_empty() {
             let (mut batch, count) = RestoreBatch::begin(rest.iter().map(|(log, change)| log.batch_entry(change)));
@@ -412,11 +423,13 @@ impl Journal {
                 }
 
                 let path = path_of(&change.path);
+                // A path may be in several logs. Only the result for the oldest counts.
                 reverted.failed.retain(|(failed, _)| *failed != path);
+                // A new object that a package has adopted since is not removed; see `packaged`.
                 let result = match packaged.adoption(log, change) {
                     Some(Adoption::Replaced(default)) => default.restore(undo),
                     Some(Adoption::Directory | Adoption::Kept(_)) => Ok(Restored::Stays),
-                    None => log.put_in(&mut batch, change, true),
+                    None => log.put_in(&mut batch, change, force),
                 };
                 match result {
                     Ok(Restored::Back) => {

@@ -143,7 +143,8 @@ impl OpenLog {
             content::keep(dir, name, meta, run, number, method, any_size)
         })?;
 
-        // Nothing syncs a backup, so a further name for it is as durable as it has ever been.
+        // If an old backup was saved by a hard link, it is taken off the list of contents to sync. Nothing has ever synced a backup, so
+        // the link is as durable as the backup was.
         if method == KeepMethod::Backup {
             let is_link = |saved: &mut BString| {
                 self.dir
@@ -180,6 +181,7 @@ impl OpenLog {
             Ok(false) => Ok(OldContent::Lost(format!(
                 "its size ({size} bytes) exceeds the size limit"
             ))),
+            // A journal must have the content, and a full disk ends any log. After other errors only this content is lost.
             Err(error) if self.is_durable || error.kind() == io::ErrorKind::StorageFull => Err(error),
             Err(error) => {
                 let lost = OldContent::Lost(error.to_string());

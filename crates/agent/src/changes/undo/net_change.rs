@@ -1,5 +1,8 @@
 //! The net effect of a journal on each object: its state before the first change, and after the last one. A revision is
 //! reverted by these, so that no state in between appears again, and an object that somebody has changed since stays.
+//!
+//! `was` is the state before a change, and `left` is what it left. `change.rights` means that only mode and owner changed. An *adoption*
+//! is a new object that a package has taken over since; see `packaged`.
 
 use std::collections::{BTreeSet, HashMap};
 use std::fs::File;
@@ -147,12 +150,14 @@ impl NetChange {
         Some(hex(&digest_of(place.dir.read(place.name()).ok()?).ok()?))
     }
 
-    /// Whether a difference from what the log has is the agent's own: the end of the change is not in the log, or the revert of a
-    /// later revision has put the same file there anew.
+    /// For an object that differs from what the log has: whether the agent itself is the cause, so that the revert may overwrite it.
     fn is_own_difference(&self) -> bool {
+        // If the end of the change is not in the log, the object is whatever that change has left.
         let After::Is(ObjectState::File(left)) = &self.change.after else {
             return self.change.after == After::Unknown;
         };
+        // The journal has changed only mode or owner, and the revert of a later revision has since put the same file there anew, with
+        // another inode. It is recognized by its rights and its digest. That is not enough to give it a set-id bit back.
         let now = || Place::of(&self.path()).and_then(|place| place.look()).ok().flatten();
         self.change.rights
             && self.change.was.rights().is_some_and(|was| was.mode & SET_ID_BITS == 0)
@@ -161,7 +166,8 @@ impl NetChange {
             && left.digest == self.digest_now()
     }
 
-    /// Whether [`NetChange::revert`] fails by itself if the verdict is against it.
+    /// Whether [`NetChange::revert`] refuses by itself what [`NetChange::verdict`] would. If not, the caller must ask for the verdict
+    /// first.
     pub fn judges_itself(&self) -> bool {
         self.adoption.is_none() && !self.has_foreign_content
     }
@@ -192,12 +198,14 @@ impl NetChange {
         }
     }
 
-    /// Adds the change of a later run. What somebody wrote to the file between the two may still be in it, unless that run has
-    /// restored the content that the earlier one left.
+    /// Adds the change that a later run, with this log, has made to the same object.
     fn follow(&mut self, later: ObjectChange, log: &Rc<Restore>) {
         if self.change.rights && !later.rights {
+            // So far only mode and owner have changed, so the later log is the first that has the old content.
             self.log = Rc::clone(log);
         } else if !later.rights && !self.is_backup() && matches!(later.was, ObjectState::File(_)) {
+            // Somebody has written to the file between the runs if the later one has found other content than the earlier one left. That
+            // may still be in the file, unless the later run has brought back what the earlier one left.
             let left = self.change.after.digest();
             let found = || Some(hex(&digest_of(log.old_content(&later)?).ok()?));
             self.has_foreign_content |= left.is_some() && left != later.after.digest() && left != found().as_deref();
@@ -217,6 +225,7 @@ impl Journal {
             let changes = std::mem::take(&mut log.record.changes);
             let log = Rc::new(log);
             for change in changes {
+                // A new path gets the index behind the last element, where it is then pushed.
                 let index = *indexes.entry(change.path.clone()).or_insert(all.len());
                 match all.get_mut(index) {
                     Some(net) => net.follow(change, &log),
@@ -265,13 +274,14 @@ impl Journal {
     }
 }
 
-/// The state of an object, unless the log has it already.
-fn final_state(change: &ObjectChange, may_differ: bool, digests: &Digests) -> io::Result<Option<ObjectState>> {
+/// The present state of an object, or `None` if the log needs no further entry for it. An entry is needed if the log lacks the digest of
+/// a file, or if programs have run and have changed the object.
+fn final_state(change: &ObjectChange, ran_programs: bool, digests: &Digests) -> io::Result<Option<ObjectState>> {
     let lacks_digest = matches!(&change.after, After::Is(ObjectState::File(file)) if file.digest.is_none());
     if change.rights {
         return with_digest(change);
     }
-    if change.after == After::Unknown || !(lacks_digest || may_differ) {
+    if change.after == After::Unknown || !(lacks_digest || ran_programs) {
         return Ok(None);
     }
 

@@ -240,8 +240,8 @@ impl RunRecord {
         // The index in `changes` of each path, and of each numbered entry.
         let mut index_of_path: HashMap<BString, usize> = HashMap::new();
         let mut index_of_number: HashMap<u32, usize> = HashMap::new();
-        let whole = text.rfind_byte(b'\n').map_or(0, |end| end + 1);
-        for line in text[..whole].lines() {
+        let end_of_last_line = text.rfind_byte(b'\n').map_or(0, |end| end + 1);
+        for line in text[..end_of_last_line].lines() {
             match serde_json::from_slice(line).map_err(damaged)? {
                 LogLine::Run(header) => record.header = header,
                 LogLine::Was {
@@ -262,6 +262,7 @@ impl RunRecord {
                         _ => {}
                     }
 
+                    // A new path gets the index `next`, at which it is pushed below.
                     let index = *index_of_path
                         .entry(real.as_ref().unwrap_or(&path).clone())
                         .or_insert(next);
@@ -340,11 +341,12 @@ impl ObjectChange {
     /// Adds a change of a later run. A change of mode or owner says nothing about the content, which somebody may have changed between
     /// the runs.
     pub(super) fn followed_by(&mut self, later: ObjectChange) {
-        let rights = match &later.after {
+        let new_rights = match &later.after {
             After::Is(state) if later.rights => state.rights(),
             _ => None,
         };
-        match (&mut self.after, rights) {
+        // If the later run has changed only mode or owner of a file that was written here, the known content stays and gets these rights.
+        match (&mut self.after, new_rights) {
             (After::Is(ObjectState::File(file)), Some(rights)) if !self.rights => file.rights = rights,
             (After::Expected(will), Some(Perms { mode, uid, gid })) => {
                 will.mode = Some(mode);
@@ -361,9 +363,10 @@ impl ObjectChange {
     }
 
     /// Adds a further change of the object. The state before the first change stays, but gets the old content if that changes only now.
-    fn add_change(&mut self, rights: bool, was: ObjectState, keep: OldContent, after: After) {
-        if self.rights && !rights {
-            // The content has not changed so far; mode and owner are those from before the run.
+    fn add_change(&mut self, is_only_rights: bool, was: ObjectState, keep: OldContent, after: After) {
+        if self.rights && !is_only_rights {
+            // This is the first change of the content, so its old state is the original one, except for mode and owner, which have
+            // changed before.
             let first_rights = self.was.rights();
             self.was = was;
             self.keep = keep;
@@ -376,9 +379,9 @@ impl ObjectChange {
             }
         }
 
-        self.rights &= rights;
+        self.rights &= is_only_rights;
         // After a change of mode or owner, the content is still that of the earlier change.
-        if !rights || self.after == After::Unknown {
+        if !is_only_rights || self.after == After::Unknown {
             self.after = after;
         }
     }
@@ -389,7 +392,7 @@ impl ObjectChange {
             && file.digest.is_none()
         {
             file.digest = match &self.after {
-                After::Is(ObjectState::File(old)) if (old.size, old.stamp.2) == (file.size, file.stamp.2) => {
+                After::Is(ObjectState::File(old)) if (old.size, old.mtime()) == (file.size, file.mtime()) => {
                     old.digest.clone()
                 }
                 After::Expected(will) => Some(will.digest.clone()),

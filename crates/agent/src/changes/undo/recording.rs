@@ -1,4 +1,8 @@
 //! What is logged before and after an object is changed: the entries of the undo log and of the attached journals.
+//!
+//! The functions `record_*` log the old state and return a [`PendingChange`]; after the change, `finish*` logs the new one. A *journal*
+//! is a synced log that a service or a revision needs for its revert. It is an [`Undo`] too, so these functions call themselves on each
+//! journal.
 
 use std::cell::OnceCell;
 use std::io;
@@ -19,7 +23,7 @@ use dsau_transfer::state::key_of;
 #[must_use = "the change must be followed by `Undo::finish` or `Undo::finish_perms`"]
 pub struct PendingChange {
     /// Its number in the log; `None`: it is not logged.
-    n: Option<u32>,
+    number: Option<u32>,
     was: Option<Box<Meta>>,
     /// The logs of the journals that have it, with its number in each.
     journaled: Vec<(Undo, Option<u32>)>,
@@ -64,9 +68,9 @@ fn state_for_perms(meta: &Meta) -> ObjectState {
 }
 
 impl PendingChange {
-    fn numbered(n: Option<u32>) -> PendingChange {
+    fn numbered(number: Option<u32>) -> PendingChange {
         PendingChange {
-            n,
+            number,
             was: None,
             journaled: Vec::new(),
             error: None,
@@ -75,9 +79,9 @@ impl PendingChange {
 
     /// An error means that the change must not be made: a journal could not save the old state.
     pub fn check(&self) -> io::Result<()> {
-        for (log, n) in &self.journaled {
+        for (log, number) in &self.journaled {
             let inner = log.0.borrow();
-            if !inner.is_optional && (n.is_none() || inner.trouble.is_some()) {
+            if !inner.is_optional && (number.is_none() || inner.trouble.is_some()) {
                 return Err(refusal(
                     inner.trouble.as_ref().unwrap_or(&io::Error::other("cannot stat it")),
                 ));
@@ -93,13 +97,13 @@ impl PendingChange {
 
     /// Whether a journal has the old state, synced by [`Undo::flush`].
     pub fn is_journaled(&self) -> bool {
-        let has_it = |(log, n): &(Undo, Option<u32>)| n.is_some() && log.0.borrow().trouble.is_none();
+        let has_it = |(log, number): &(Undo, Option<u32>)| number.is_some() && log.0.borrow().trouble.is_none();
         self.journaled.iter().any(has_it)
     }
 
     /// The object that had the name before. The outer option is `None` if it was not looked up.
     pub fn seen(&self) -> Option<Option<Meta>> {
-        self.n.map(|_| self.was.as_deref().copied())
+        self.number.map(|_| self.was.as_deref().copied())
     }
 }
 
@@ -130,8 +134,9 @@ impl Undo {
         }
     }
 
-    /// After a change was made. Returns whether the old state is in the journals that should have it, or without journals in the
-    /// undo log, unless that is off. A journal that lacks it is incomplete.
+    /// To be called after a change was made. Returns whether it can be taken back: all journals that should have its old state have it.
+    /// If no journal is concerned, the undo log must have it, unless that is switched off. A journal that lacks it is marked as
+    /// incomplete.
     pub fn note_applied(&self, change: &PendingChange) -> bool {
         let mut inner = self.0.borrow_mut();
         let mut is_recorded = inner.missing.is_none();
@@ -139,9 +144,9 @@ impl Undo {
             inner.is_sole_record = true;
             is_recorded &= !inner.has_failed && change.error.is_none();
         }
-        for (log, n) in &change.journaled {
+        for (log, number) in &change.journaled {
             let mut log = log.0.borrow_mut();
-            if n.is_none() || log.has_failed {
+            if number.is_none() || log.has_failed {
                 log.trouble
                     .get_or_insert_with(|| io::Error::other("cannot stat a changed file"));
                 is_recorded = false;
@@ -215,7 +220,7 @@ impl Undo {
         xattrs: &content::Xattrs,
     ) -> PendingChange {
         let journaled = self.journal(path, KeepMethod::Copy, |log| {
-            log.record_rewritten((dir, name, path), was, content, xattrs).n
+            log.record_rewritten((dir, name, path), was, content, xattrs).number
         });
         let file = FileState::of(was);
         let entry = self.write_entry(true, |open| {
@@ -236,19 +241,19 @@ impl Undo {
     /// Before mode or owner of an object are changed.
     pub fn record_perms(&self, meta: &Meta, path: &Path) -> PendingChange {
         let was = state_for_perms(meta);
-        let n = self.write(true, |open| {
+        let number = self.write(true, |open| {
             Ok(open.record_before(path, true, was, OldContent::Whole, None))
         });
-        let journaled = self.journal(path, KeepMethod::Copy, |log| log.record_perms(meta, path).n);
+        let journaled = self.journal(path, KeepMethod::Copy, |log| log.record_perms(meta, path).number);
         PendingChange {
             journaled,
-            ..PendingChange::numbered(n)
+            ..PendingChange::numbered(number)
         }
     }
 
     /// After the change: logs what has the name now. `digest` is that of its content, where it is known.
     pub fn finish(&self, begun: &PendingChange, dir: &Dir, name: &BStr, digest: Option<[u8; 32]>) {
-        if begun.n.is_none() && begun.journaled.is_empty() {
+        if begun.number.is_none() && begun.journaled.is_empty() {
             return;
         }
 
@@ -292,6 +297,7 @@ impl Undo {
         let inner = self.0.borrow();
         let concerns = |journal: &&Journal| match (&*journal.scope(), method) {
             (Scope::Everything, _) => journal.admits(path),
+            // A rename also concerns a service if it moves a directory above its paths away, or a directory to such a place.
             (scope, KeepMethod::Moved(to)) => {
                 let has = |path: &Path| scope.contains(path) || scope.is_inside(path);
                 has(path) || (path.is_dir() && has(to))
@@ -302,8 +308,8 @@ impl Undo {
         for journal in inner.journals.iter().filter(concerns) {
             if let Some(log) = journal.log_for(path, &inner.cause) {
                 log.set_digests(Rc::clone(&inner.digests));
-                let n = record(&log);
-                journaled.push((log, n));
+                let number = record(&log);
+                journaled.push((log, number));
             }
         }
         journaled
@@ -322,11 +328,11 @@ impl Undo {
     }
 
     fn write_result(&self, begun: &PendingChange, is: ObjectState) {
-        for (log, n) in &begun.journaled {
-            log.write_result(&PendingChange::numbered(*n), is.clone());
+        for (log, number) in &begun.journaled {
+            log.write_result(&PendingChange::numbered(*number), is.clone());
         }
-        if let (Some(n), Some(open)) = (begun.n, &mut self.0.borrow_mut().open) {
-            open.line(&LogLine::Is { n, is });
+        if let (Some(number), Some(open)) = (begun.number, &mut self.0.borrow_mut().open) {
+            open.line(&LogLine::Is { n: number, is });
         }
     }
 
@@ -343,7 +349,7 @@ impl Undo {
         let at = (dir, name, path);
         let is_linked = OnceCell::new();
         let journaled = self.journal(path, method, |log| {
-            log.save(at, method, will.clone(), at_once, &is_linked).n
+            log.save(at, method, will.clone(), at_once, &is_linked).number
         });
         PendingChange {
             journaled,
@@ -351,8 +357,8 @@ impl Undo {
         }
     }
 
-    /// Logs the state of an object in this log alone. The first log sets `is_linked`, because later ones would take the hard link by
-    /// which it has saved the file for another name.
+    /// Logs the state of an object in this log alone. `is_linked` is shared by all logs of one change, and says whether the file has
+    /// other hard links. The first log sets it, because later ones would also count the link by which that log has saved the file.
     fn save(
         &self,
         (dir, name, path): At<'_>,
@@ -383,23 +389,24 @@ impl Undo {
             file.is_linked = *is_linked.get_or_init(|| file.is_linked);
         }
 
-        // A sync for each temporary file would make `tidy:` many times slower.
-        let is_unsynced = method == KeepMethod::Small && self.0.borrow().is_for_revision;
+        // The journal of a revision saves what `tidy:` removes only within the limits of an undo log, and without a sync. A sync for each
+        // temporary file would make that action many times slower.
+        let is_best_effort = method == KeepMethod::Small && self.0.borrow().is_for_revision;
         let is_secret = {
             let secrets = &self.0.borrow().secrets;
             !secrets.is_empty() && secrets.contains(&key_of(path.as_os_str().as_encoded_bytes()))
         };
-        let entry = self.write_entry(at_once && !is_unsynced, |open| {
+        let entry = self.write_entry(at_once && !is_best_effort, |open| {
             let keep = match &was {
                 Some(_) if is_secret => OldContent::Lost("it had a secret".into()),
-                Some(meta) => open.keep(dir, name, meta, &state, method, is_unsynced)?,
+                Some(meta) => open.keep(dir, name, meta, &state, method, is_best_effort)?,
                 None => OldContent::Whole,
             };
-            let n = open.record_before(path, false, state, keep, will);
-            if is_unsynced {
+            let number = open.record_before(path, false, state, keep, will);
+            if is_best_effort {
                 open.write_out()?;
             }
-            Ok(n)
+            Ok(number)
         });
         PendingChange {
             was: was.map(Box::new),

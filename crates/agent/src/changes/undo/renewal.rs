@@ -34,6 +34,7 @@ impl Renewal {
     pub fn after(built: i128, paths: BTreeSet<PathBuf>) -> Renewal {
         let next_second = (built / SECOND + 1) * SECOND;
         let rest = next_second - clock::now();
+        // `rest` is negative if that second has begun. It is more than a second only if the clock was set back, which is not waited for.
         if !paths.is_empty() && rest <= SECOND {
             std::thread::sleep(Duration::from_nanos(u64::try_from(rest).unwrap_or_default()));
             clock::wait_for_tick_after(next_second - 1);

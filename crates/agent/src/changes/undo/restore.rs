@@ -1,6 +1,9 @@
 //! Undoes a run. Each object is compared with what the run left, first all of them, then each again right before it is
 //! restored, through the descriptor that is used. Where somebody changed it since, only `force` overwrites it. An undo has a
 //! log of its own, so it can be undone, too; after a kill the next one recognises what was restored already.
+//!
+//! `was` is the state before the run, and `left` is what the run left. *Rights* are mode and owner; `change.rights` means that only they
+//! changed.
 
 use std::cell::RefCell;
 use std::collections::HashSet;
@@ -154,13 +157,14 @@ impl Restore {
         let dir = &place.dir;
         let name = place.name();
         let is_dir_now = now.is_some_and(Meta::is_dir);
+        // A directory at the path is in the way of a file, a link, or a directory that is renamed back.
         let needs_name = matches!(change.was, ObjectState::File(_) | ObjectState::Link { .. })
             || matches!(change.keep, OldContent::Moved(_));
 
         // Only an empty directory that the run has made itself gives way.
-        let is_own = matches!(change.after, After::Is(ObjectState::Dir(_)));
+        let is_dir_of_run = matches!(change.after, After::Is(ObjectState::Dir(_)));
         if is_dir_now && needs_name {
-            let is_removed = is_own && dir.rmdir(name).is_ok();
+            let is_removed = is_dir_of_run && dir.rmdir(name).is_ok();
             if !is_removed {
                 return Err(io::Error::other("a directory is in the way"));
             }
@@ -266,7 +270,7 @@ impl Restore {
             return Ok(Verdict::Already);
         }
         if let Some(how) = differs(&change.after, place, meta, &self.undo.compared())?
-            && !self.is_half_back(change, place, meta)?
+            && !self.is_half_restored(change, place, meta)?
         {
             return Ok(Verdict::Changed(how));
         }
@@ -275,9 +279,10 @@ impl Restore {
 
     fn judge_rights(&self, change: &ObjectChange, now: Option<&Meta>) -> Verdict {
         match (judge_rights(change, now), now) {
-            // A set-id bit is restored only on exactly the file that the run left.
+            // A difference that a killed undo has left is no obstacle. The exception is a file that would get a set-id bit back: that
+            // must be exactly the file that the run left.
             (Verdict::Changed(_), Some(meta))
-                if self.is_half_as_left(change, meta)
+                if self.is_left_by_killed_undo(change, meta)
                     && (meta.is_dir() || change.was.rights().is_some_and(|was| was.mode & SET_ID_BITS == 0)) =>
             {
                 Verdict::Can
@@ -286,19 +291,19 @@ impl Restore {
         }
     }
 
-    /// Whether the difference is one that a killed undo can have left.
-    fn is_half_back(&self, change: &ObjectChange, place: &Place, meta: &Meta) -> io::Result<bool> {
+    /// Whether the difference is one that a killed undo can have left. For a link, that is the old target without the old owner.
+    fn is_half_restored(&self, change: &ObjectChange, place: &Place, meta: &Meta) -> io::Result<bool> {
         Ok(match &change.was {
             ObjectState::Link { target, .. } if meta.is_link() => {
                 self.interrupted.contains(&change.path) && place.dir.read_link(place.name())? == bytes(target)
             }
-            _ => self.is_half_as_left(change, meta),
+            _ => self.is_left_by_killed_undo(change, meta),
         })
     }
 
     /// Whether a killed undo can have left the object so: as a new directory without its mode, or as the file that the run left with
     /// another mode, owner or link count.
-    fn is_half_as_left(&self, change: &ObjectChange, meta: &Meta) -> bool {
+    fn is_left_by_killed_undo(&self, change: &ObjectChange, meta: &Meta) -> bool {
         self.interrupted.contains(&change.path)
             && match (&change.was, &change.after) {
                 (ObjectState::Dir(_), _) => meta.is_dir(),
@@ -312,11 +317,12 @@ impl Restore {
 
     /// The verdict for a path at which nothing exists now.
     fn judge_missing(&self, change: &ObjectChange) -> io::Result<Verdict> {
-        let as_left =
+        // Nothing is expected here if the run has removed the object, or if this undo has renamed it away.
+        let is_missing_as_expected =
             matches!(change.after, After::Is(ObjectState::Nothing)) || self.moved.borrow().contains(&change.path);
         Ok(match change.was {
             ObjectState::Nothing => Verdict::Already,
-            _ if !as_left => Verdict::Changed("it is gone".into()),
+            _ if !is_missing_as_expected => Verdict::Changed("it is gone".into()),
             _ => self.lost(change).map_or(Verdict::Can, Verdict::Lost),
         })
     }

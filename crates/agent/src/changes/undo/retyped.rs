@@ -1,5 +1,8 @@
 //! Paths that a log has both as a directory and as a link. While the link is there, the path of an object that was changed in the
 //! directory leads to another object, which must be neither compared nor restored.
+//!
+//! For example, a run removes `/srv/app/a` and `/srv/app`, and then makes `/srv/app` a link to `/srv/v2`. The path `/srv/app/a` then
+//! names `/srv/v2/a`, which the run has never changed.
 
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
@@ -24,10 +27,12 @@ impl Retyped {
     }
 
     pub fn note_new_directory(&mut self, path: &BString, now: usize) {
+        // Its time begins now, unless it has existed before, and has no end yet.
         self.directories.entry(path.clone()).or_insert(now..now).end = usize::MAX;
     }
 
     pub fn note_removed_directory(&mut self, path: &BString, now: usize) {
+        // A directory that the log has not created has existed from time 0.
         self.directories.entry(path.clone()).or_default().end = now;
     }
 

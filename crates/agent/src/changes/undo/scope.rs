@@ -43,6 +43,7 @@ impl Pattern {
         matches!(self, Pattern::Tree(_)).then(|| self.path())
     }
 
+    /// Whether the path matches this pattern, name by name. Only a tree also covers the paths below it.
     fn covers(&self, path: &Path) -> bool {
         let mut names = path.iter();
         let matches = |wanted: &OsStr| {
@@ -70,7 +71,8 @@ impl Scope {
         Scope::Below(all.into_iter().collect())
     }
 
-    /// If a path is in the scope only as a [`Pattern::FutureLink`]: the patterns that it is on the way to.
+    /// For a path that is in the scope only as a [`Pattern::FutureLink`]: the watched paths below it. With `/etc/app/web.conf` watched
+    /// and `/etc/app` missing, `/etc/app` yields that file. `None` for a path that is watched itself, or is not in the scope.
     pub fn awaited_below(&self, path: &Path) -> Option<Vec<PathBuf>> {
         let Scope::Below(tops) = self else { return None };
         let paths = [
@@ -84,6 +86,7 @@ impl Scope {
             Pattern::FutureLink { rest, .. } => Some(path.join(rest)),
             Pattern::Tree(_) | Pattern::Link(_) => None,
         };
+        // One pattern of another kind makes the whole result `None`.
         let rests: Option<Vec<PathBuf>> = covering.map(awaited).collect();
         rests.filter(|rests| !rests.is_empty())
     }
@@ -121,7 +124,7 @@ impl Scope {
         is_below(path) || resolve_parent(path).is_some_and(|path| is_below(&path))
     }
 
-    /// Whether a path is a directory above a part of the scope.
+    /// Whether a part of the scope is at or inside `path`, as `/etc/app/web.conf` is inside `/etc`.
     pub fn is_inside(&self, path: &Path) -> bool {
         let Scope::Below(tops) = self else { return false };
         let is_above = |path: &Path| tops.iter().any(|top| top.path().starts_with(path));

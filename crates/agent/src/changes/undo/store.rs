@@ -163,7 +163,7 @@ impl UndoStore {
 
     /// Removes runs that are too old, then the oldest ones beyond the limits. `newest` stays.
     pub(super) fn prune(&self, newest: u32, now: i64, limits: Limits) -> io::Result<()> {
-        let oldest = now.saturating_sub(i64::from(limits.days) * 24 * 3600);
+        let expiry = now.saturating_sub(i64::from(limits.days) * 24 * 3600);
         let mut bytes = 0u64;
         let mut count = 0;
         for run in self.runs()?.into_iter().rev().filter(|run| *run != newest) {
@@ -171,7 +171,7 @@ impl UndoStore {
             count += 1;
             bytes = bytes.saturating_add(kept_bytes(&dir)?);
             let changed_at = i64::try_from(dir.self_meta()?.mtime() / 1_000_000_000).unwrap_or(i64::MAX);
-            if count >= MAX_RUNS || bytes > limits.bytes || changed_at < oldest {
+            if count >= MAX_RUNS || bytes > limits.bytes || changed_at < expiry {
                 remove_tree(&self.dir, run.to_string().as_str().into(), &mut |_, _, _| ())?;
             }
         }
