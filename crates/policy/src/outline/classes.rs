@@ -1,4 +1,7 @@
 //! The classes of one host, as far as its master can tell from its names and addresses.
+//!
+//! Each class is `No`, `Unknown` (only the host can tell) or `Yes`. In this order, `min` is "and" and `max` is "or".
+//! A line is one assignment to a group, such as `web = ( web1 web2 -web3 )`; the words in it are its members.
 
 use std::collections::HashSet;
 use std::net::IpAddr;
@@ -30,6 +33,7 @@ pub struct KnownHost<'a> {
 impl KnownHost<'_> {
     /// Whether one of its addresses gives it a class such as `ipv4_10_1` or `10_1_2`.
     pub fn has_address_class(&self, class: &BStr) -> bool {
+        // After `ipv4_`, a class has one to four numbers of the address. Without that prefix it has exactly three.
         let (prefix, lengths) = match class.strip_prefix(b"ipv4_") {
             Some(prefix) => (prefix, 1..=4),
             None => (class.as_bytes(), 3..=3),
@@ -45,32 +49,47 @@ impl KnownHost<'_> {
     }
 }
 
-/// The value of a class that is neither a group nor one of the host's own; `None` leaves it to the outline.
-type OtherClasses<'a> = &'a dyn Fn(&BStr) -> Option<Membership>;
+/// The caller's answer for a class that is neither a group nor given by the names or addresses of the host. With `None`, hard classes
+/// such as `debian` and the classes of roles are unknown, and any other class is false.
+type Fallback<'a> = &'a dyn Fn(&BStr) -> Option<Membership>;
+
+/// What the name of another host means as a member of a group: `web2`, when the classes of `web1` are evaluated.
+#[derive(Clone, Copy, PartialEq)]
+enum ForeignNames {
+    /// Such members can be skipped. The index of the outline finds the few that may name this host.
+    AreFalse,
+    /// The [`Fallback`] decides them, so they must be evaluated.
+    MayHold,
+}
+
+impl ForeignNames {
+    /// A fallback that answers even for the empty name is taken to answer for any name.
+    fn under(fallback: Fallback<'_>) -> Self {
+        match fallback("".into()) {
+            None => ForeignNames::AreFalse,
+            Some(_) => ForeignNames::MayHold,
+        }
+    }
+}
 
 /// The classes of one host.
 pub struct HostClasses<'a> {
     host: KnownHost<'a>,
     /// The classes that the host has by its name.
-    own: HashSet<BString>,
+    by_name: HashSet<BString>,
     /// The classes that the host has by its aliases. They yield to groups:
     /// a service name such as `db` does not make the host a member of `db`.
     by_alias: HashSet<BString>,
     groups: Memberships,
     subgroups: Subgroups,
-    other: OtherClasses<'a>,
+    fallback: Fallback<'a>,
     role_classes: Arc<HashSet<BString>>,
-    /// Its addresses and its full name are not known.
+    /// The addresses and the full name of the host are not known; see [`Outline::classes_by_name`].
     is_offline: bool,
 }
 
 fn classes_of_name(name: &str) -> impl Iterator<Item = BString> {
     HostName::new(name).classes().into_iter().map(BString::from)
-}
-
-/// Whether `other` leaves arbitrary names undecided, so that the names of other hosts are false. The empty name serves as the probe.
-fn leaves_names(other: OtherClasses<'_>) -> bool {
-    other("".into()).is_none()
 }
 
 impl Group {
@@ -87,12 +106,13 @@ impl Outline {
             aliases,
             addresses: &[],
         };
-        let mut classes = match name.parse::<IpAddr>() {
-            Ok(_) => HostClasses::new(self, host, &|_| Some(Membership::Unknown)),
-            Err(_) => HostClasses::new(self, host, &|_| None),
+        let fallback: Fallback<'a> = match name.parse::<IpAddr>() {
+            Ok(_) => &|_| Some(Membership::Unknown),
+            Err(_) => &|_| None,
         };
+        let mut classes = HostClasses::new(self, host, fallback);
         classes.is_offline = true;
-        classes.evaluate(self, |_| true, name.parse::<IpAddr>().is_err())
+        classes.evaluate(self, |_| true)
     }
 
     /// The classes of the host with this name and these addresses. An empty name is a host that the master does not know.
@@ -102,114 +122,122 @@ impl Outline {
             aliases: &[],
             addresses,
         };
-        HostClasses::new(self, host, &|_| None).evaluate(self, |_| true, true)
+        HostClasses::new(self, host, &|_| None).evaluate(self, |_| true)
     }
 
-    /// As [`Outline::classes_of`]. `other` decides classes that are neither groups nor the host's own.
-    pub fn classes_with<'a>(&self, host: KnownHost<'a>, other: OtherClasses<'a>) -> HostClasses<'a> {
-        HostClasses::new(self, host, other).evaluate(self, |_| true, leaves_names(other))
+    /// As [`Outline::classes_of`]. `fallback` decides the classes that are neither groups nor given by the names or addresses of the host.
+    pub fn classes_with<'a>(&self, host: KnownHost<'a>, fallback: Fallback<'a>) -> HostClasses<'a> {
+        HostClasses::new(self, host, fallback).evaluate(self, |_| true)
     }
 
     /// As [`Outline::classes_with`], without the files of imports that have a variable in their name. `None` if those define no group.
     pub fn classes_without_variable_imports<'a>(
         &self,
         host: KnownHost<'a>,
-        other: OtherClasses<'a>,
+        fallback: Fallback<'a>,
     ) -> Option<HostClasses<'a>> {
         let certain = |group: &Group| !group.has_variable_import();
         if !self.has_variable_imports || !self.groups.iter().any(Group::has_variable_import) {
             return None;
         }
-        Some(HostClasses::new(self, host, other).evaluate(self, certain, leaves_names(other)))
+        Some(HostClasses::new(self, host, fallback).evaluate(self, certain))
     }
 }
 
 impl<'a> HostClasses<'a> {
-    fn new(outline: &Outline, host: KnownHost<'a>, other: OtherClasses<'a>) -> Self {
+    fn new(outline: &Outline, host: KnownHost<'a>, fallback: Fallback<'a>) -> Self {
         HostClasses {
             host,
-            own: classes_of_name(host.name).collect(),
+            by_name: classes_of_name(host.name).collect(),
             by_alias: host.aliases.iter().flat_map(|name| classes_of_name(name)).collect(),
             groups: Memberships::new(&outline.index.groups),
             subgroups: Subgroups::default(),
-            other,
+            fallback,
             role_classes: Arc::clone(&outline.role_classes),
             is_offline: false,
         }
     }
 
-    /// Evaluates the lines of groups that `counts` accepts, in order. With `is_indexed`, a plain name that is not a name of the host is
-    /// known to be false, so only the members that the index finds are looked at.
-    fn evaluate(mut self, outline: &Outline, counts: impl Fn(&Group) -> bool, is_indexed: bool) -> Self {
-        // The members that may name this host, each as its line and its position in that line.
-        let named: Vec<&(usize, usize)> = self
-            .own
+    /// Evaluates the lines of groups that `counts` accepts, in order.
+    fn evaluate(mut self, outline: &Outline, counts: impl Fn(&Group) -> bool) -> Self {
+        let foreign_names = ForeignNames::under(self.fallback);
+        // The members that may name this host, each as the number of its line and its position in that line.
+        let mentions: Vec<&(usize, usize)> = self
+            .by_name
             .iter()
             .chain(&self.by_alias)
             .filter_map(|class| outline.index.by_name.get(&first_class(class)))
             .flatten()
             .collect();
+
         for (line, group) in outline.groups.iter().enumerate().filter(|(_, group)| counts(group)) {
-            if is_indexed && group.others.is_empty() && named.iter().all(|(of, _)| *of != line) {
-                self.groups.values[group.number].get_or_insert(Membership::No);
-                continue;
-            }
-
-            let values = &group.assignment.values;
-            let mut members: Vec<usize> = if is_indexed {
-                named
+            // Choose the members that can matter for this host.
+            let mut positions: Vec<usize> = match foreign_names {
+                ForeignNames::AreFalse => mentions
                     .iter()
-                    .filter(|(of, _)| *of == line)
-                    .map(|(_, at)| at)
-                    .chain(&group.others)
+                    .filter(|(mention_line, _)| *mention_line == line)
+                    .map(|(_, position)| position)
+                    .chain(&group.non_hosts)
                     .copied()
-                    .collect()
-            } else if self.is_offline {
+                    .collect(),
                 // The host may have any name, so the first of a series of names stands for all of them.
-                [&group.samples[..], &group.others].concat()
-            } else {
-                (0..values.len()).collect()
+                ForeignNames::MayHold if self.is_offline => [&group.samples[..], &group.non_hosts].concat(),
+                ForeignNames::MayHold => (0..group.assignment.values.len()).collect(),
             };
-            members.sort_unstable();
-            members.dedup();
 
-            // Whether the host reads this line and has its predicate. `None` if there is no condition or no member to look at.
-            let applies = if members.is_empty() {
-                None
+            if positions.is_empty() {
+                // The line adds nothing, but from here on the class is a group.
+                self.groups.values[group.number].get_or_insert(Membership::No);
             } else {
-                group.guards.iter().map(|guard| self.passes(guard)).min()
-            };
-            let before = self.groups.values[group.number].unwrap_or(Membership::No);
-            let mut now = before;
-            if applies != Some(Membership::No) {
-                for value in members.iter().map(|at| &values[*at]) {
-                    let (holds, removes) = self.member(value);
-                    if let Value::Word(word, _) = value
-                        && !removes
-                        && holds != Membership::No
-                    {
-                        let is_group = |class: &BStr| self.groups.get(class).is_some_and(|is| is != Membership::No);
-                        self.subgroups.add(group.assignment.name.as_bstr(), word, is_group);
-                    }
-                    now = if removes { now.min(holds.not()) } else { now.max(holds) };
-                }
+                positions.sort_unstable();
+                positions.dedup();
+                self.apply_line(group, &positions);
             }
-
-            if applies == Some(Membership::Unknown) && now != before {
-                now = Membership::Unknown;
-            }
-            self.groups.values[group.number] = Some(now);
         }
         self
+    }
+
+    /// Updates the membership in a group by the members at these positions of one of its lines.
+    fn apply_line(&mut self, group: &Group, positions: &[usize]) {
+        // Whether the host reads this line and has its predicate.
+        let applies = self.passes_all(&group.guards);
+        let before_line = self.groups.values[group.number].unwrap_or(Membership::No);
+
+        let mut membership = before_line;
+        if applies != Membership::No {
+            for position in positions {
+                let value = &group.assignment.values[*position];
+                let (holds, removes) = self.member(value);
+                if removes {
+                    membership = membership.min(holds.not());
+                    continue;
+                }
+                membership = membership.max(holds);
+
+                // If the host joins through another group, that is a subgroup of this one.
+                if let Value::Word(word, _) = value
+                    && holds != Membership::No
+                {
+                    let may_be_in = |class: &BStr| self.groups.get(class).is_some_and(|found| found != Membership::No);
+                    self.subgroups.add(group.assignment.name.as_bstr(), word, may_be_in);
+                }
+            }
+        }
+
+        // A change is only as certain as the line that makes it.
+        if applies == Membership::Unknown && membership != before_line {
+            membership = Membership::Unknown;
+        }
+        self.groups.values[group.number] = Some(membership);
     }
 
     /// Whether the host has a class.
     pub fn has(&self, class: &BStr) -> Membership {
         match self.group(class) {
-            _ if class == "any" || self.own.contains(class) => Membership::Yes,
+            _ if class == "any" || self.by_name.contains(class) => Membership::Yes,
             Some(membership) => membership,
             None if self.by_alias.contains(class) || self.host.has_address_class(class) => Membership::Yes,
-            None => match (self.other)(class) {
+            None => match (self.fallback)(class) {
                 Some(membership) => membership,
                 None if Outline::is_hard_class(class) || self.role_classes.contains(class) => Membership::Unknown,
                 None => Membership::No,
@@ -226,7 +254,7 @@ impl<'a> HostClasses<'a> {
         &self.groups
     }
 
-    /// [`HostClasses::has`] for each group: a host also has one that is named like itself.
+    /// [`HostClasses::has`] for each group. Unlike [`HostClasses::groups`], this puts the host `web1` into a group named `web1`.
     pub fn memberships(&self) -> Memberships {
         let mut groups = self.groups.clone();
         for class in self.own().chain(["any".into()]) {
@@ -245,7 +273,7 @@ impl<'a> HostClasses<'a> {
 
     /// The classes of its name.
     pub fn own(&self) -> impl Iterator<Item = &BStr> {
-        self.own.iter().map(|class| class.as_bstr())
+        self.by_name.iter().map(|class| class.as_bstr())
     }
 
     /// `None` if the class is not a group.
@@ -258,15 +286,19 @@ impl<'a> HostClasses<'a> {
         [self.host.name].into_iter().chain(aliases)
     }
 
+    /// Whether the host meets one condition of a statement.
     pub(super) fn passes(&self, guard: &Guard) -> Membership {
         let (pattern, file) = match guard {
-            // A file that is only kept from older agents still says who belongs to its groups.
+            // A guard may test `VALUES_CLASS` only to keep a file from older agents. The file still says who belongs to its groups,
+            // so the guard also passes if it would hold on an agent that has this class.
             Guard::Class(class) => {
-                let is_current = |name: &BStr| (name == VALUES_CLASS).then_some(Membership::Yes);
-                return self.holds(class, &|_| None).max(self.holds(class, &is_current));
+                let on_current_agent = |name: &BStr| (name == VALUES_CLASS).then_some(Membership::Yes);
+                return self.holds(class, &|_| None).max(self.holds(class, &on_current_agent));
             }
             Guard::VariableImport { pattern, file } => (pattern.as_bstr(), file.as_bstr()),
         };
+
+        // Whether an import such as `cf.$(host)` names the file on a host with this name. Unknown if other variables remain in it.
         let imports_as = |name: &str| {
             let mut variables = Context::default();
             // Only the host knows the domain of a short name.
@@ -283,6 +315,7 @@ impl<'a> HostClasses<'a> {
             }
         };
 
+        // Full names decide. Short names count only if the host has no full name, and an address says nothing.
         let names = || self.names().filter(|name| name.parse::<IpAddr>().is_err());
         names()
             .filter(|name| name.contains('.'))
@@ -292,9 +325,9 @@ impl<'a> HostClasses<'a> {
             .unwrap_or(Membership::Unknown)
     }
 
-    /// `call` evaluates the names that stand for calls.
-    fn holds(&self, class: &ClassExpr, call: &dyn Fn(&BStr) -> Option<Membership>) -> Membership {
-        let value = |name: &BStr| call(name).unwrap_or_else(|| self.has(name));
+    /// Evaluates an expression. `preset` is asked first for each name in it; where it returns `None`, [`HostClasses::has`] decides.
+    fn holds(&self, class: &ClassExpr, preset: &dyn Fn(&BStr) -> Option<Membership>) -> Membership {
+        let value = |name: &BStr| preset(name).unwrap_or_else(|| self.has(name));
         Membership::of_expression(class, &value)
     }
 
@@ -303,6 +336,7 @@ impl<'a> HostClasses<'a> {
         match value {
             Value::Call(call) => (self.call(call), false),
             Value::Expression(expression) => {
+                // Within an expression, a placeholder name stands for each call of a function.
                 let call = |name: &BStr| expression.call(name).map(|call| self.call(call));
                 (self.holds(&expression.class, &call), expression.removes)
             }
@@ -314,6 +348,7 @@ impl<'a> HostClasses<'a> {
         }
     }
 
+    /// Whether a member that is a plain word holds: as a name of the host, or else as an expression of classes.
     fn word(&self, word: &[u8]) -> Membership {
         // Netgroups, commands, and variables that differ by host.
         if matches!(word.first(), Some(b'+' | b'@' | b'/')) || word.contains(&b'$') {
@@ -327,6 +362,7 @@ impl<'a> HostClasses<'a> {
         {
             return Membership::Yes;
         }
+        // Only the short name `web1` is known, so `web1.example.com` is taken to mean this host.
         if self.is_offline
             && !self.host.name.contains('.')
             && same_host(self.host.name, HostName::new(&word.to_str_lossy()).short())
@@ -336,8 +372,9 @@ impl<'a> HostClasses<'a> {
         ClassExpr::parse(word.replace("-", "_")).map_or(Membership::No, |class| self.holds(&class, &|_| None))
     }
 
+    /// The result of a function. Only `IPRange` and `HostRange` can be decided here, and only without variables in their arguments.
     fn call(&self, call: &Call) -> Membership {
-        let holds = match (call.name.to_ascii_lowercase().as_slice(), call.args.as_slice()) {
+        let result = match (call.name.to_ascii_lowercase().as_slice(), call.args.as_slice()) {
             _ if call.whole.contains(&b'$') => None,
             (b"iprange", _) if self.is_offline => None,
             (b"iprange", _) => ranges::parse(&call.whole)
@@ -345,10 +382,11 @@ impl<'a> HostClasses<'a> {
                 .map(|range| self.host.addresses.iter().any(|address| range.contains(address))),
             (b"hostrange", [base, range]) => {
                 let in_range = |name| ranges::host_in_range(HostName::new(name).short().as_bytes(), base, range).ok();
+                // True if any name of the host is in the range.
                 self.names().map(in_range).max().flatten()
             }
             _ => None,
         };
-        holds.map_or(Membership::Unknown, |holds| Membership::of(holds != call.negated))
+        result.map_or(Membership::Unknown, |is_true| Membership::of(is_true != call.negated))
     }
 }

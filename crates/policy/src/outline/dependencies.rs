@@ -96,6 +96,7 @@ impl Outline {
 
     fn path_rule(&self, rule: &Rule, guards: &[Guard], path: &[u8]) -> Option<PathRule> {
         let promiser = rule.promiser.as_bstr();
+        // A rule reaches the path if its object is at or below the path, or is above it and the rule descends into directories.
         let reaches = |pattern: &[u8]| may_be_within(pattern, path) || (rule.may_recurse() && may_cover(pattern, path));
 
         let mut copies = Vec::new();

@@ -55,16 +55,19 @@ impl Guard {
     }
 }
 
+/// A file that is still to be read.
 #[derive(Clone)]
 struct Import {
     name: BString,
     place: String,
     guards: Vec<Guard>,
+    /// The chain of files whose imports lead here, to detect circles.
     importers: Vec<BString>,
+    /// Set if the file is the `role.cf` of this role.
     role: Option<String>,
 }
 
-/// The name relative to `inputs`. An absolute name is that of the copy on each host.
+/// The name of an import relative to `inputs`. A name such as `$(workdir)/inputs/cf.web` means the copy of `inputs/cf.web` on each host.
 pub fn relative_import(name: &BStr) -> &BStr {
     let is_rooted = matches!(name.as_bytes(), [b'/' | b'$', ..]);
     let below_inputs = name
@@ -97,11 +100,13 @@ impl Outline {
             role: None,
         }]);
 
+        // The names of all files in `inputs`, listed when the first import with a variable needs them.
         let mut names = None;
         // Files that every host reads. A host reads no file twice.
         let mut common = HashSet::from([BString::from(entry)]);
+        // The pairs of pattern and file that were queued from within other imports with variables.
         let mut nested_matches = HashSet::new();
-        let mut count = 0;
+        let mut files_read = 0;
         if entry == "cfagent.conf" {
             outline.roles = files.roles();
         }
@@ -112,6 +117,7 @@ impl Outline {
             .pop_front()
             .or_else(|| roles.find_map(|role| outline.import_of(role)))
         {
+            // An import with a variable is replaced by one import for each file that it could name.
             if import.name.contains(&b'$') {
                 outline.has_variable_imports = true;
                 let names: &Vec<BString> = names.get_or_insert_with(|| files.names());
@@ -133,8 +139,9 @@ impl Outline {
                 continue;
             }
 
-            count += 1;
-            let bytes = if count <= MAX_FILES {
+            // Read and parse the file.
+            files_read += 1;
+            let bytes = if files_read <= MAX_FILES {
                 files.read(import.name.as_bstr())
             } else {
                 None
@@ -147,9 +154,10 @@ impl Outline {
             };
 
             let importers = [import.importers.as_slice(), std::slice::from_ref(&import.name)].concat();
-            let under = |class: &ClassExpr| {
-                let own = (!class.is_any()).then(|| Guard::Class(class.clone()));
-                import.guards.iter().cloned().chain(own).collect::<Vec<Guard>>()
+            // The guards of a statement in this file that stands under `class`.
+            let guards_under = |class: &ClassExpr| {
+                let predicate = (!class.is_any()).then(|| Guard::Class(class.clone()));
+                import.guards.iter().cloned().chain(predicate).collect::<Vec<Guard>>()
             };
             let mut parsed = parse(&source, &mut cache);
             if let Some(role) = &import.role {
@@ -164,11 +172,13 @@ impl Outline {
                     .flat_map(|predicate| predicate.class.names())
                     .map(BString::from),
             );
+
+            // Record its statements, and queue its imports.
             for stmt in parsed.stmts {
                 match stmt {
                     Stmt::Import { class, name, pos } => {
                         let name = relative_import(outline.constants.expand(name.as_bstr()).as_bstr()).to_owned();
-                        let guards = under(&class);
+                        let guards = guards_under(&class);
                         if guards.is_empty() {
                             common.insert(name.clone());
                         }
@@ -187,9 +197,9 @@ impl Outline {
                     Stmt::Assign(assignment) if assignment.groups && import.role.is_some() => {
                         Arc::make_mut(&mut outline.role_classes).insert(assignment.name);
                     }
-                    Stmt::Assign(assignment) => outline.add(under(&assignment.class), assignment),
+                    Stmt::Assign(assignment) => outline.add(guards_under(&assignment.class), assignment),
                     Stmt::Rule(rule, _) => {
-                        let guards = under(&rule.class);
+                        let guards = guards_under(&rule.class);
                         outline.add_rule(rule, guards);
                     }
                     _ => {}
@@ -200,6 +210,7 @@ impl Outline {
         outline
     }
 
+    /// The import of the rules of a role, for the hosts of its group. `None` if the role is not used.
     fn import_of(&self, role: String) -> Option<Import> {
         if !self.uses_role(&role) {
             return None;

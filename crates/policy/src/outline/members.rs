@@ -51,7 +51,9 @@ impl Outline {
         self.index.by_name.contains_key(&first_class(name))
     }
 
+    /// Builds the [`MemberIndex`], and fills in the fields of each line that describe its members.
     pub(super) fn index_members(&mut self) {
+        // Number the groups, and split words such as `a,b` into single members.
         let mut names = GroupNames::default();
         for group in &mut self.groups {
             group.number = names.add(&group.assignment.name);
@@ -68,6 +70,8 @@ impl Outline {
         }
 
         self.index.groups = Arc::new(names);
+
+        // Sort the members into host names and the rest.
         for (line, group) in self.groups.iter_mut().enumerate() {
             // Whether the previous member removes a host. `None` if that member is not a host name.
             let mut removes_last = None;
@@ -86,7 +90,7 @@ impl Outline {
                         .or_default()
                         .push((line, at));
                 } else {
-                    group.others.push(at);
+                    group.non_hosts.push(at);
                 }
 
                 if is_name && removes_last != Some(removes) {
@@ -98,8 +102,9 @@ impl Outline {
         }
     }
 
-    /// A file of the policy without most members of the groups that only list hosts, for a reader that has decided these groups by
-    /// the outline. Every statement keeps its position.
+    /// Shortens a file of the policy: `web = ( web1 web2 web3 )` becomes `web = ( web1 )` if the group only lists hosts. This is for a
+    /// caller that takes these groups from the outline, and need not parse long lists again. Every statement keeps its position.
+    /// A file with errors or with `#line` directives is returned as it is.
     pub fn without_host_lists(&self, text: Vec<u8>) -> Vec<u8> {
         let source = match look_alikes::source(&"".into(), text.clone()) {
             Ok((source, errors)) if errors.is_empty() && !text.contains_str("#line ") => source,
@@ -150,7 +155,8 @@ impl Outline {
     }
 }
 
-/// Cuts the names out of a line, if only separators are between them, and no statement follows.
+/// Cuts the columns `names` out of a line. The line stays whole unless only separators are between the names, and at most `)` and a
+/// comment follow them.
 fn without(line: &[u8], names: &[std::ops::Range<usize>]) -> Vec<u8> {
     let (Some(first), Some(last)) = (names.first(), names.last()) else {
         return line.into();

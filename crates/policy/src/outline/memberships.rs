@@ -7,7 +7,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use crate::ClassExpr;
 
-/// Classes of one expression that only the client can evaluate. With more, the expression counts as such a class.
+/// How many unknown classes of one expression are tried in all combinations. An expression with more is unknown itself.
 const MAX_UNKNOWN: usize = 8;
 
 /// Whether a class holds on a host.
@@ -24,7 +24,7 @@ impl Membership {
         if holds { Membership::Yes } else { Membership::No }
     }
 
-    /// Evaluates an expression for every value of the classes that are unknown.
+    /// Evaluates an expression with every combination of its unknown classes. The result is certain if all agree, as for `a|!a`.
     pub fn of_expression(class: &ClassExpr, value: &dyn Fn(&BStr) -> Membership) -> Self {
         let mut unknown = class.names();
         unknown.retain(|name| value(name) == Membership::Unknown);

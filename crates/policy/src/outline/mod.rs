@@ -1,6 +1,9 @@
 //! What a policy says about other hosts, read without running anything: the members of its groups, and its constant variables.
 //!
 //! A master knows the names and addresses of its clients. Whatever else a class depends on, only the client can evaluate.
+//!
+//! A guard is a condition under which a host reads a statement: its predicate, such as `web::`, or that of an import which leads to it.
+//! A constant is a variable that is assigned one text without any guard.
 
 mod classes;
 mod dependencies;
@@ -35,10 +38,10 @@ struct Group {
     /// The number of the group in [`memberships::GroupNames`].
     number: usize,
     /// The positions of the members that are no plain host names.
-    others: Vec<usize>,
-    /// The first of each series of host names that are added, or removed.
+    non_hosts: Vec<usize>,
+    /// The position of the first host name in each series of added names, or of removed names: 0 and 2 for `( a b -c -d )`.
     samples: Vec<usize>,
-    /// It does more than to add hosts by name.
+    /// The line does more than add hosts by name.
     is_mixed: bool,
 }
 
@@ -50,15 +53,17 @@ pub struct Outline {
     index: members::MemberIndex,
     constants: Context,
     unread: Vec<UnreadImport>,
+    /// The names in [`PUBLIC_DIRECTORIES`].
     public: BTreeSet<BString>,
-    /// Unexpanded, as are `class_dir_destinations`.
+    /// The unexpanded sources that every host copies whole from a server.
     common_sources: Vec<BString>,
+    /// The unexpanded destinations of the copies with `classdirs=`.
     class_dir_destinations: Vec<BString>,
     /// The classes in predicates.
     asked: HashSet<BString>,
     /// The conditions of each assignment of a variable.
     variables: HashMap<BString, Vec<Vec<Guard>>>,
-    /// The texts that are assigned to each; `None` for the result of a function.
+    /// The texts that are assigned to each variable; `None` for the result of a function.
     texts: HashMap<BString, Vec<Option<BString>>>,
     /// The assignments of variables, each with its conditions.
     assignments: Vec<(Assignment, Vec<Guard>)>,
@@ -79,6 +84,7 @@ fn bare_name(assignment: &Assignment) -> &[u8] {
 }
 
 impl Outline {
+    /// Records the assignment of a group or a variable.
     fn add(&mut self, guards: Vec<Guard>, mut assignment: Assignment) {
         for value in &mut assignment.values {
             if let Value::Word(word, _) | Value::Text(word, _) = value {
@@ -86,6 +92,7 @@ impl Outline {
             }
         }
 
+        // A module is a program that runs on the host, and can set any variable there.
         let is_module = |value: &Value| match value {
             Value::Word(word, _) | Value::Text(word, _) => word.starts_with(b"module:"),
             _ => value
@@ -114,16 +121,19 @@ impl Outline {
             }
         }
 
+        // Keep the line of a group, or update the constants.
         match assignment.values.as_slice() {
+            // `index_members` fills in the other fields.
             _ if assignment.groups => self.groups.push(Group {
                 guards,
                 assignment,
                 number: 0,
-                others: Vec::new(),
+                non_hosts: Vec::new(),
                 samples: Vec::new(),
                 is_mixed: false,
             }),
-            // Possibly no host reads this file. A constant that it unset would open the groups that use it to every host.
+            // An import with a variable stands for every file that it could name, so possibly no host reads this one. It must not unset a
+            // constant: a group that uses the constant would become unknown, and so open to every host.
             _ if guards.iter().any(Guard::is_variable_import) => {}
             [Value::Word(text, _) | Value::Text(text, _)] if guards.is_empty() => {
                 if assignment.name == PUBLIC_DIRECTORIES {
@@ -131,6 +141,7 @@ impl Outline {
                 }
                 self.constants.set(&assignment.name, text.clone());
             }
+            // The variable may differ between hosts.
             _ => self.constants.unset(&assignment.name),
         }
     }
@@ -267,7 +278,8 @@ impl Outline {
 
     /// Whether a name is that of a class which each host finds out by itself, such as `debian` or `Hr02`.
     pub fn is_hard_class(name: &BStr) -> bool {
-        // Hard classes only begin with `opt_`. So do those that a changed golden file below `/opt` defines.
+        // `opt_…` has the shape of a hard class. But `opt` alone is none, nor is a class such as `opt_app_changed`, which a changed golden
+        // file below `/opt` defines.
         name != "opt" && !name.ends_with(b"_changed") && shape(name) == Shape::Possible
     }
 }

@@ -1,4 +1,4 @@
-//! The rules that put something on a host, also those that its agent has not read today.
+//! Questions about the rules of an outline. It has the rules of all files, also of those that a host imports only under some classes.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::{Rule, Section, variables_in};
 const MAX_DEPTH: usize = 8;
 
 impl Outline {
-    /// The rules of `copy:`, `services:`, `packages:` and `users:` that a host has or may have, each with which of the two holds.
+    /// The rules of `copy:`, `services:`, `packages:` and `users:` that a host has (`Yes`) or may have (`Unknown`).
     pub fn rules_of<'a>(&'a self, host: &'a HostClasses<'_>) -> impl Iterator<Item = (&'a Rule, Membership)> {
         self.all_rules
             .iter()
@@ -79,7 +79,7 @@ impl Outline {
         self.constants.expand(text)
     }
 
-    /// Whether a text has the same value in each run of a host. `is_fixed` knows the names that the policy does not assign.
+    /// Whether a text expands to the same in each run of a host. `is_fixed` answers this for the names that the policy does not assign.
     pub fn is_stable(&self, text: &BStr, host: &HostClasses<'_>, is_fixed: &dyn Fn(&BStr) -> bool) -> bool {
         self.is_stable_within(MAX_DEPTH, text, host, is_fixed)
     }
@@ -97,6 +97,7 @@ impl Outline {
 
         let is_stable = |text: &BStr| self.is_stable_within(depth, text, host, is_fixed);
         variables_in(text).into_iter().all(|reference| {
+            // For `$(ports[$(x)])`, `inner` is `ports[$(x)]` and `name` is `ports`.
             let inner = reference.get(2..reference.len() - 1).unwrap_or_default().as_bstr();
             let name = inner
                 .split(|byte| b"[.".contains(byte))
@@ -104,6 +105,7 @@ impl Outline {
                 .unwrap_or_default()
                 .as_bstr();
             let is_known = match (self.variables.get(name), self.texts.get(name)) {
+                // It must be certain which assignments the host reads, and each must assign a stable text, not the result of a function.
                 (Some(assignments), Some(texts)) => {
                     assignments
                         .iter()
@@ -120,7 +122,8 @@ impl Outline {
 }
 
 impl HostClasses<'_> {
-    fn passes_all(&self, guards: &[Guard]) -> Membership {
+    /// Whether the host meets all these conditions: the least certain answer counts.
+    pub(super) fn passes_all(&self, guards: &[Guard]) -> Membership {
         guards
             .iter()
             .map(|guard| self.passes(guard))

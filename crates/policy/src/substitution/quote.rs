@@ -20,7 +20,7 @@ pub(super) enum Syntax {
     Argument,
 }
 
-/// `before` and `after` are the expanded text around the value. An error completes "the value cannot be used".
+/// The value as it must be written between `before` and `after`, the expanded text around it. The error says why it cannot stand there.
 pub(super) fn quote(value: &str, syntax: Syntax, before: &[u8], after: &[u8]) -> Result<String, String> {
     let is_command = matches!(syntax, Syntax::Shell | Syntax::Words);
     let is_safe = |c: char| c.is_alphanumeric() || "_./@%+=,:-".contains(c);
@@ -32,6 +32,7 @@ pub(super) fn quote(value: &str, syntax: Syntax, before: &[u8], after: &[u8]) ->
         }
         Syntax::Plain | Syntax::Selector => Ok(value.into()),
         Syntax::Argument if value.chars().all(is_safe) => {
+            // The method may use it as a path. An empty argument is allowed, so an `x` after it keeps it from counting as an empty name.
             path(value, b"", if value.is_empty() { b"x" } else { b"" }).map(|()| value.into())
         }
         Syntax::Argument => Err("as the argument of a method, which would not quote it"),
@@ -54,6 +55,7 @@ fn escape_regex(value: &str) -> String {
     escaped
 }
 
+/// Checks that the value cannot lead a path elsewhere, or widen it. Like all errors below, this one continues "cannot be used".
 fn path(value: &str, before: &[u8], after: &[u8]) -> Result<(), &'static str> {
     let start = before.rsplit_str("/").next();
     let end = after.split_str("/").next();
@@ -63,6 +65,7 @@ fn path(value: &str, before: &[u8], after: &[u8]) -> Result<(), &'static str> {
         Err("in a path: it gives the component '.' or '..'")
     } else if value.contains(['*', '?', '[']) {
         Err("in a path: it has a wildcard")
+        // With "" or "/" as the value, `/home/$(user)` would be all of `/home`.
     } else if names.is_empty() || (!before.is_empty() && !value.is_empty() && value.trim_matches('/').is_empty()) {
         Err("in a path: it leaves a name empty")
     } else {
@@ -73,6 +76,7 @@ fn path(value: &str, before: &[u8], after: &[u8]) -> Result<(), &'static str> {
 const CODE: &str = "in the argument of -c, which another program reads as code";
 const SHELLS: [&str; 7] = ["sh", "ash", "bash", "dash", "ksh", "mksh", "zsh"];
 
+/// Whether a word is an option like `-c`, `-lc` or `--command`, whose argument is code.
 fn introduces_code(word: &[u8]) -> bool {
     matches!(word, [b'-', letters @ .., b'c'] if letters.iter().all(u8::is_ascii_alphabetic))
         || matches!(word, b"--command" | b"--command=")
@@ -94,14 +98,15 @@ fn expects_code(words: &[impl AsRef<[u8]>]) -> bool {
     }
 }
 
-/// The quote that is open at the end of a command line, and the index at which its last word begins.
+/// Scans a command line as a shell does. Returns the quote that is open at its end, and the index at which its last word begins.
+/// Fails where no quoting is safe: within a substitution, after `<<`, and directly after `\` or `$`.
 fn open_quote(line: &[u8]) -> Result<(Option<char>, usize), &'static str> {
     const UNSAFE: &str = "at this place of a command: it would have to be quoted within a substitution";
     let mut open = None;
     let mut at = 0;
     let mut substitutions = 0;
     let mut in_backquotes = false;
-    let mut word = 0;
+    let mut word_start = 0;
     while at < line.len() {
         match (open, &line[at..]) {
             (Some('\''), [b'\'', ..]) | (Some('"'), [b'"', ..]) => open = None,
@@ -113,7 +118,7 @@ fn open_quote(line: &[u8]) -> Result<(Option<char>, usize), &'static str> {
             (_, [b'$', b'(' | b'{', ..]) => substitutions += 1,
             (_, [b')' | b'}', ..]) if substitutions > 0 => substitutions -= 1,
             (None, [quote @ (b'\'' | b'"'), ..]) => open = Some(char::from(*quote)),
-            (None, [b' ' | b'\t' | b'\n', ..]) if substitutions == 0 => word = at + 1,
+            (None, [b' ' | b'\t' | b'\n', ..]) if substitutions == 0 => word_start = at + 1,
             _ => {}
         }
         at += 1;
@@ -122,7 +127,7 @@ fn open_quote(line: &[u8]) -> Result<(Option<char>, usize), &'static str> {
     if substitutions > 0 || in_backquotes {
         Err(UNSAFE)
     } else {
-        Ok((open, word))
+        Ok((open, word_start))
     }
 }
 
@@ -131,11 +136,12 @@ fn outside_quotes(word: &str, open: Option<char>) -> String {
     open.map_or_else(|| word.into(), |quote| format!("{quote}{word}{quote}"))
 }
 
-/// As [`open_quote`], where what follows is data for the shell and for the program.
+/// The quote that is open at the end of a command line. Fails if a value there would become part of code, as after `sh -c 'echo `.
 fn data_quote(line: &[u8]) -> Result<Option<char>, &'static str> {
     let (open, start) = open_quote(line)?;
     let (earlier, word) = line.split_at(start);
-    // Code of several words has a quote or a backslash.
+    // Code of several words needs a quote or a backslash. If the last word has one, it is code if the part before that is an option
+    // like `-c`, or if the earlier words end with such an option.
     let option = word.find_byteset(b"'\"\\").map(|end| &word[..end]);
     if option.is_some_and(|option| introduces_code(option) || expects_code(&Vec::from_iter(earlier.fields()))) {
         Err(CODE)
@@ -162,10 +168,12 @@ pub(super) fn environment_variable(name: &str, before: &[u8]) -> Result<String, 
     })
 }
 
+/// Quotes a value for a command that is split into words without a shell.
 fn word(value: &str, before: &[u8], after: &[u8]) -> Result<String, &'static str> {
     let split = |middle: &str| process::split(&[before, middle.as_bytes(), after].concat());
     // A NUL byte marks the place of the value.
     let words = split("\0");
+    // The value is part of code if it follows `--command=`, or is only a part of the word after `-c`.
     let is_code = |(at, word): (usize, &BString)| {
         word.contains(&0) && (word.starts_with(b"--command=") || (word != "\0" && expects_code(&words[..at])))
     };
@@ -173,6 +181,7 @@ fn word(value: &str, before: &[u8], after: &[u8]) -> Result<String, &'static str
         return Err(CODE);
     }
 
+    // Take the first way of quoting with which the command splits into the same words, with the value in place of the mark.
     let wanted: Vec<BString> = words.iter().map(|word| word.replace("\0", value).into()).collect();
     ["", "\"", "'"]
         .into_iter()

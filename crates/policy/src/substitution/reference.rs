@@ -1,5 +1,8 @@
-//! Finds the value of a reference such as `$(db.port)` or `$(limits[$(limits)])`. A list or table on the way stands for one of its
-//! elements, the same in all references of a rule.
+//! Finds the value of a reference such as `$(db.port)` or `$(limits[$(limits)])`.
+//!
+//! A reference may pass through a list or table without naming an element: `$(users.home)`, where each element of `users` has the field
+//! `home`. The lookup then stops with [`Stop::Choose`], and the caller repeats it with each element as a [`Choice`]. All references of a
+//! rule use the same choice.
 
 use bstr::{BStr, ByteSlice};
 use serde_json::Value;
@@ -47,9 +50,11 @@ pub(crate) enum Found<'v> {
 /// A part of a name.
 struct Segment<'t> {
     text: &'t [u8],
+    /// The part is written as `[text]`, not as `.text`.
     is_index: bool,
 }
 
+/// Splits `a.b[c.d]` into `a`, `b` and the index `c.d`. A reference within the name is never split.
 fn segments(name: &[u8]) -> Vec<Segment<'_>> {
     let mut all = Vec::new();
     let mut start = 0;
@@ -65,12 +70,13 @@ fn segments(name: &[u8]) -> Vec<Segment<'_>> {
             start = at + 1;
             is_index = byte == Some(&b'[');
         }
+        // Skip a whole reference, or else one byte.
         at += Cursor::reference_len(&name[at.min(name.len())..]).max(1);
     }
     all
 }
 
-/// The first part of the name in a reference.
+/// The first part of the name in a reference: `db` for `$(db.port)`.
 pub(crate) fn top_name(reference: &[u8]) -> &str {
     let name = &reference[2..reference.len() - 1];
     let end = name.find_byteset(b".[").unwrap_or(name.len());
@@ -84,7 +90,7 @@ pub(crate) fn all_references(text: &[u8]) -> impl Iterator<Item = &[u8]> {
         .filter(|reference| !reference.is_empty())
 }
 
-/// The parts of the name in a reference. One that has a reference itself may be any element.
+/// The parts of the name in a reference. A part that contains a reference itself may stand for any element.
 pub(crate) fn steps(reference: &[u8]) -> Vec<Step> {
     let step = |segment: &Segment<'_>| match segment.text {
         text if text.contains(&b'$') => Step::Element,
@@ -93,7 +99,7 @@ pub(crate) fn steps(reference: &[u8]) -> Vec<Step> {
     segments(&reference[2..reference.len() - 1]).iter().map(step).collect()
 }
 
-/// A text as its literal parts and its references, which are marked.
+/// Splits a text into its literal parts and its references. Each piece comes with whether it is a reference.
 pub(crate) fn pieces(text: &[u8]) -> Vec<(&[u8], bool)> {
     let mut all = Vec::new();
     let mut start = 0;
@@ -123,16 +129,20 @@ impl<'v> Resolver<'v, '_> {
             return Ok(None);
         };
 
+        // Walk down the parts. `path` is the dotted name of `node`, and `name` its last part that is no index.
         let mut path = name.clone();
         for segment in segments(&reference[2..reference.len() - 1]).iter().skip(1) {
             let key = self.name(segment.text)?;
-            let has_fields =
+            // A record is an element that is a table itself. Its keys are its fields.
+            let has_only_records =
                 |table: &crate::values::layer::Table| table.values().all(|node| matches!(node.kind, Kind::Table(_)));
             let has_field = |node: &Node| matches!(&node.kind, Kind::Table(fields) if fields.contains_key(&key));
+
+            // `users.home` is ambiguous if one user is named `home`, and the users have a field `home`.
             if let Kind::Table(table) = &node.kind
                 && !segment.is_index
                 && table.contains_key(&key)
-                && has_fields(table)
+                && has_only_records(table)
                 && table.values().any(has_field)
             {
                 let message = format!(
@@ -143,6 +153,7 @@ impl<'v> Resolver<'v, '_> {
                 return Err(Stop::Error(message, Some(hint)));
             }
 
+            // The table of a role lacks the key, both itself and in its elements: a required value is missing, or its name is misspelled.
             if let Kind::Table(table) = &node.kind
                 && self.context.roles().contains(&path)
                 && !(table.is_empty() || table.contains_key(&key) || table.values().any(has_field))
@@ -155,9 +166,10 @@ impl<'v> Resolver<'v, '_> {
                 ));
             }
 
+            // If the key is a field of the elements, go through the chosen element first.
             let is_field = match &node.kind {
                 Kind::List(_) => !segment.is_index,
-                Kind::Table(table) => !segment.is_index && !table.contains_key(&key) && has_fields(table),
+                Kind::Table(table) => !segment.is_index && !table.contains_key(&key) && has_only_records(table),
                 _ => false,
             };
             if is_field {
@@ -238,14 +250,15 @@ impl<'v> Resolver<'v, '_> {
     }
 }
 
+/// The entry of a table with this key, or the element of a list with this number. `path` names `node` in the error.
 fn member<'v>(node: &'v Node, key: &str, path: &str) -> Result<&'v Node, Stop<'v>> {
-    let (found, hint) = match &node.kind {
+    let (found, table) = match &node.kind {
         Kind::Table(table) => (table.get(key), Some(table)),
         Kind::List(list) => (key.parse().ok().and_then(|index: usize| list.get(index)), None),
         _ => (None, None),
     };
     found.ok_or_else(|| {
-        let hint = hint.and_then(|table| did_you_mean(key.as_bytes(), table.keys().map(String::as_str)));
+        let hint = table.and_then(|table| did_you_mean(key.as_bytes(), table.keys().map(String::as_str)));
         Stop::Error(format!("{path} ({}) has no member '{key}'", node.place()), hint)
     })
 }

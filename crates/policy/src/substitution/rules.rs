@@ -17,10 +17,12 @@ const MAX_DEPTH: usize = 32;
 /// The same limit for [`names_value`]. With [`MAX_DEPTH`], a variable that refers to itself twice would take 2^32 steps.
 const MAX_LOOKUP_DEPTH: usize = 4;
 
+/// The rules of a program with the values put in. An instance is a rule for one combination of the elements of its lists.
 #[derive(Debug, Default)]
 pub struct Instances {
     /// They replace the rules of the program.
     pub rules: Vec<Rule>,
+    /// The copies that make one file for each element of a list.
     pub sets: Vec<ElementSet>,
     /// The errors that do not depend on the class of a rule.
     pub errors: Vec<PolicyError>,
@@ -43,6 +45,7 @@ pub fn instantiate(program: &Program, rules: Vec<Rule>, context: &Context) -> In
         let (instances, is_set) = repeater::repeat(&rule, context);
         match instances.and_then(|instances| checked(instances, context)) {
             Ok(instances) => {
+                // The attributes that the set takes over from the rule, if they are the same for all elements.
                 let is_common = |attr: &&Attr| {
                     matches!(attr.name, "action" | "define" | "inform" | "syslog")
                         && !names_value(&attr.value, context, 0)
@@ -58,6 +61,7 @@ pub fn instantiate(program: &Program, rules: Vec<Rule>, context: &Context) -> In
                 all.rules.extend(instances);
             }
             Err(error) => {
+                // The rule keeps the error, and fails only on hosts where its class holds.
                 let origin = Some(Arc::new(Origin {
                     error: Some(error),
                     ..Origin::default()
@@ -109,10 +113,11 @@ fn misuses(program: &Program, context: &Context) -> Vec<PolicyError> {
     assigned.chain(early).collect()
 }
 
-/// Whether a text refers to a value, directly or through variables.
+/// Whether a text refers to a value, directly or through variables. `depth` counts the recursion; callers pass 0.
 pub(super) fn names_value(text: &[u8], context: &Context, depth: usize) -> bool {
     let is_value = |reference: &[u8]| {
         let name = &reference[2..reference.len() - 1];
+        // The value may also be within the name, as in `$(port_$(db.kind))`, or in the text of the variable.
         let is_behind = |text: &[u8]| names_value(text, context, depth + 1);
         context.values().has(top_name(reference))
             || is_behind(name)
@@ -130,15 +135,18 @@ pub(super) fn names_value(text: &[u8], context: &Context, depth: usize) -> bool 
 pub(super) fn inline_variables<'v>(text: &[u8], resolver: &Resolver<'v, '_>) -> Result<BString, Stop<'v>> {
     let context = resolver.context;
     let mut text = BString::from(text);
+    // Each pass replaces one level of variables, until nothing changes.
     for _ in 0..MAX_DEPTH {
         let mut out = BString::default();
         for (piece, is_reference) in pieces(&text) {
+            // Literal text, direct references to values, and references that involve no value stay as they are.
             if !is_reference || context.values().has(top_name(piece)) || !names_value(piece, context, 0) {
                 out.extend_from_slice(piece);
                 continue;
             }
             let name = resolver.name(&piece[2..piece.len() - 1])?;
             match context.get(&name) {
+                // Only the name had a value in it. The variable is expanded later, like any other.
                 Some(value) if !names_value(&value, context, 0) => {
                     out.extend_from_slice(format!("$({name})").as_bytes())
                 }

@@ -33,6 +33,7 @@ fn write_text(tag: u8, text: &str, out: &mut Vec<u8>) {
 }
 
 impl ValueDigests {
+    /// The digest of one value with its name. `examined` has the names whose content the template looks at; they always count exactly.
     pub(super) fn of(&mut self, key: &str, node: &Node, examined: &Examined, likeness: Likeness) -> [u8; 32] {
         let mut out = Vec::with_capacity(1024);
         self.write_entry(key, node, examined, likeness, &mut out);
@@ -42,6 +43,8 @@ impl ValueDigests {
     fn write_entry(&mut self, key: &str, node: &Node, examined: &Examined, likeness: Likeness, out: &mut Vec<u8>) {
         let likeness = if examined.has(key) { Likeness::Exact } else { likeness };
         write_text(b'k', key, out);
+
+        // A long list or table is written as its digest, which is cached. Anything else is written in full.
         let address = match &node.kind {
             Kind::List(list) if list.len() >= LONG => Arc::as_ptr(list).addr(),
             Kind::Table(table) if table.len() >= LONG => Arc::as_ptr(table).addr(),

@@ -47,17 +47,18 @@ impl TemplateInput<'_> {
         let data = self.data(template)?;
         let content = render(&data)?;
 
-        // A table may have a secret that the template does not use. So the content counts as secret only if other secrets change it.
-        let other = self
+        // A table may have a secret that the template does not use. So render again with every secret altered: the content counts as
+        // secret only if that changes it.
+        let altered = self
             .data_with(template, &|secret| {
                 format!("{}-", secret.map_or("", |secret| &secret.0))
             })
             .map_err(|why| template.error(why))?;
-        let is_secret = other != data && render(&other).ok().as_ref() != Some(&content);
+        let is_secret = altered != data && render(&altered).ok().as_ref() != Some(&content);
         Ok(Rendering { content, is_secret })
     }
 
-    /// Equal data gives equal files.
+    /// The data that the template sees on this host. Hosts with equal data get equal files.
     pub fn data(&self, template: &GoldenTemplate) -> Result<Data, TemplateError> {
         let data = self.data_with(template, &|secret| secret.map_or("<secret>", |secret| &secret.0).into());
         data.map_err(|why| template.error(why))
@@ -70,12 +71,13 @@ impl TemplateInput<'_> {
         likeness: Likeness,
         digests: &mut ValueDigests,
     ) -> Result<Data, TemplateError> {
-        // An element takes the place of other values, so it needs them whole.
+        // If the template is rendered for an element of a list, that element takes the place of other values. Digests cannot show this.
         if self.origin.is_some_and(|origin| !origin.elements.is_empty()) {
             return self.data(template);
         }
         let data = self.data_of_host(template, &mut |name, node| {
             let digest = digests.of(name, node, template.examined(), likeness);
+            // The digest as a JSON list of four numbers.
             Ok(digest
                 .as_chunks()
                 .0
@@ -86,6 +88,7 @@ impl TemplateInput<'_> {
         data.map_err(|why| template.error(why))
     }
 
+    /// The data of the host, and the elements for which the rule is repeated. `secret` gives the text that stands for a secret.
     fn data_with(&self, template: &GoldenTemplate, secret: &dyn Fn(Option<&Secret>) -> String) -> Result<Data, String> {
         let context = self.context;
         let json = |node: &Node| match node.secrets().iter().find(|node| node.kind == Kind::Secret(None)) {
@@ -97,6 +100,7 @@ impl TemplateInput<'_> {
         let mut data = self.data_of_host(template, &mut |_, node| json(node))?;
         for (name, key, element) in self.origin.iter().flat_map(|origin| &origin.elements) {
             data.set_element(name, key.as_deref(), json(element)?);
+            // In the template of a role, the element also replaces its list within the top-level table that has the list.
             if role_of_file(template.file()).is_some_and(|role| context.roles().iter().any(|own| own == role)) {
                 let mut tables = context.values().root.iter();
                 if let Some((table, _)) = tables.find(|(_, table)| has_element(table, name, element)) {
@@ -107,7 +111,7 @@ impl TemplateInput<'_> {
         Ok(data)
     }
 
-    /// `json` gets each value with its name in the template.
+    /// Looks up each name that the template uses. `json` converts a value, and also gets its name in the template.
     fn data_of_host(
         &self,
         template: &GoldenTemplate,
@@ -125,12 +129,12 @@ impl TemplateInput<'_> {
             } else if let Some(text) = context.get(name) {
                 let text = self.with_values(name, text.as_bstr())?;
                 let elements = context.iterate(format!("$({name})").as_bytes().as_bstr());
-                let is_list = !names_value(format!("$({name})").as_bytes(), context, 0);
-                let elements = elements.iter().map(ToString::to_string);
-                let elements = if is_list {
-                    elements.collect()
-                } else {
+                // A variable is a list of its parts, unless it refers to a value: then it is a single element.
+                let has_value = names_value(format!("$({name})").as_bytes(), context, 0);
+                let elements = if has_value {
                     vec![text.clone()]
+                } else {
+                    elements.iter().map(ToString::to_string).collect()
                 };
                 data.set_variable(
                     written,
@@ -140,6 +144,7 @@ impl TemplateInput<'_> {
             } else if context.has(name) {
                 data.set(written, true.into());
             } else {
+                // The name may still be that of variables such as `name[key]`.
                 let array: serde_json::Map<String, Value> = context
                     .array(name)
                     .map(|(key, text)| (key.to_string(), context.expand(text).to_string().into()))
@@ -152,7 +157,7 @@ impl TemplateInput<'_> {
         Ok(data)
     }
 
-    /// In the template of a role, the role's own variables and classes come first.
+    /// The name with the prefix of the role, if the template belongs to a role that has a variable or class of this name.
     fn local_name(&self, template: &GoldenTemplate, name: &str) -> Option<String> {
         let context = self.context;
         let local = local_name_in(template.file(), name)?;
@@ -162,6 +167,7 @@ impl TemplateInput<'_> {
                 || context.values().has(name)
                 || context.array(name).next().is_some()
         };
+        // A check may not know what the role defines on the host. It assumes the prefixed name if the site has no such name.
         let may_be_local = || !is_known(name) && self.is_unknown.is_some_and(|is_unknown| is_unknown(&local));
         (is_known(&local) || may_be_local()).then_some(local)
     }

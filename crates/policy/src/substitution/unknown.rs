@@ -1,4 +1,6 @@
 //! References that are neither to a variable nor to a value. A shell would run such a name as a command, and go on with its empty output.
+//!
+//! A reference is "foreign" if it is meant for another program than the agent, as `${HOME}` in a shell command is.
 
 use bstr::{BStr, BString, ByteSlice};
 
@@ -36,7 +38,7 @@ pub struct UnknownReference<'r> {
     /// The first part of its name.
     pub name: String,
     pub pos: &'r Pos,
-    /// A shell reads the text, or whoever reads an edited file.
+    /// Another program reads the text after the agent: a shell, or the reader of an edited file.
     pub may_be_foreign: bool,
     /// The reference has a form that is common in a shell, as `$(hostname)` and `${HOME}` have.
     pub looks_foreign: bool,
@@ -45,7 +47,8 @@ pub struct UnknownReference<'r> {
 }
 
 impl UnknownReference<'_> {
-    /// Whether an agent skips its rule.
+    /// Whether an agent skips the rule with this reference. On a strict site it always does. Elsewhere it does so only if the host has
+    /// values, and the reference stands in the rule itself, in a text that no other program reads.
     pub fn is_refused(&self, context: &Context) -> bool {
         context.site_rules().refuses_unknown_names
             || (self.is_direct && !self.may_be_foreign && !context.values().is_empty())
@@ -74,20 +77,26 @@ pub fn unknown_references<'r>(rule: &'r Rule, context: &Context) -> Vec<UnknownR
 
 pub(crate) fn in_text<'r>(used: &Used<'r>, context: &Context) -> Vec<UnknownReference<'r>> {
     let may_be_foreign = used.reader != Reader::Agent;
-    // As in `$(dir/x)` and `${dir:-x}`, where the shell does not know `dir`.
-    let begins_with_own = |inner: &str| {
+    // Whether the first word is a variable or a value that the shell does not know, as `dir` in `$(dir/x)` and `${dir:-x}`.
+    let begins_with_policy_name = |inner: &str| {
         let word = inner
             .split(|c: char| !c.is_alphanumeric() && c != '_')
             .next()
             .unwrap_or_default();
-        let is_own = context.values().has(word) || (context.is_set(word) && !uses::is_special(word.as_bytes()));
-        is_own && !looks_foreign(b"", word, used.text)
+        let is_policy_name = context.values().has(word) || (context.is_set(word) && !uses::is_special(word.as_bytes()));
+        is_policy_name && !looks_foreign(b"", word, used.text)
     };
     let unknown = |written: BString| {
         let name = top_name(&written).trim().to_string();
         // Actions set these when they run.
-        let is_set_later = matches!(name.as_str(), "this" | "binserver");
-        (!is_set_later && (!may_be_foreign || is_name(&name) || begins_with_own(&name))).then(|| UnknownReference {
+        if matches!(name.as_str(), "this" | "binserver") {
+            return None;
+        }
+        // What is no name at all, such as `${1}`, is left to the other program, unless it begins with a name of the policy.
+        if may_be_foreign && !is_name(&name) && !begins_with_policy_name(&name) {
+            return None;
+        }
+        Some(UnknownReference {
             looks_foreign: may_be_foreign && looks_foreign(&written, &name, used.text),
             is_direct: used.text.contains_str(&written) && !written.contains(&b' '),
             pos: used.pos,
@@ -112,9 +121,11 @@ fn is_name(name: &str) -> bool {
 /// The texts of the form `$( name )` or `$(name | filter)`, which are no references.
 fn padded(text: &BStr) -> impl Iterator<Item = BString> {
     text.find_iter("$(").filter_map(|at| {
-        let written = &text[at..=at + text[at..].iter().take(256).position(|byte| *byte == b')')?];
+        let closing = text[at..].iter().take(256).position(|byte| *byte == b')')?;
+        let written = &text[at..=at + closing];
         let inner = written[2..written.len() - 1].to_str().ok()?;
-        (inner.contains(' ') && inner.split('|').next()?.trim().split('.').all(is_name)).then(|| written.into())
+        let dotted_name = inner.split('|').next()?.trim();
+        (inner.contains(' ') && dotted_name.split('.').all(is_name)).then(|| written.into())
     })
 }
 

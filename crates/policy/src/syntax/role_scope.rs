@@ -1,4 +1,7 @@
-//! Confines the statements of a `role.cf` to their role: its own names get a prefix, and what would affect the rest of the site is an error.
+//! Confines the statements of a `role.cf` to their role.
+//!
+//! The variables, classes and filters that the role defines get its name as a prefix: in the role `nginx`, `port` becomes `nginx__port`,
+//! both where it is defined and where it is used. A statement that would affect the rest of the site is an error.
 
 use std::collections::BTreeSet;
 
@@ -37,11 +40,14 @@ const DEFINING: [&str; 6] = [
     "ElseDefineClasses",
     "DefineInGroup",
 ];
+/// The edit commands that test classes.
 const TESTING: [&str; 2] = ["BeginGroupIfDefined", "BeginGroupIfNotDefined"];
+/// The attributes that refer to a filter or an ACL by its name.
 const NAMING_FILTERS: [&str; 2] = ["filter", "acl"];
 
 type Names = BTreeSet<BString>;
 
+/// A role, and the names that it defines.
 struct RoleScope<'a> {
     role: &'a str,
     directory: &'a [u8],
@@ -53,6 +59,7 @@ struct RoleScope<'a> {
 
 /// `directory` is that of the role on the master. A refused statement is dropped, and its error is added to `parsed`.
 pub(crate) fn confine(parsed: &mut Parsed, source: &Source, role: &str, directory: &[u8]) {
+    // Collect the names first, because a name may be used before its definition.
     let mut scope = RoleScope {
         role,
         directory,
@@ -64,6 +71,7 @@ pub(crate) fn confine(parsed: &mut Parsed, source: &Source, role: &str, director
         scope.declare(stmt);
     }
 
+    // Drop what a role may not do, and rename within the rest.
     parsed.stmts.retain(|stmt| match scope.refusal(stmt, source) {
         Some(error) => {
             parsed.errors.push(error);
@@ -90,7 +98,7 @@ fn is_among(word: impl AsRef<[u8]>, words: &[&str]) -> bool {
         .any(|one| word.as_ref().eq_ignore_ascii_case(one.as_bytes()))
 }
 
-/// The length of the name at the start of a text. References are a part of it.
+/// The length of the name at the start of a text. References count as part of it, so `port_$(x)` is one name.
 fn name_len(text: &[u8]) -> usize {
     let mut at = 0;
     while let Some(&byte) = text.get(at) {
@@ -103,7 +111,7 @@ fn name_len(text: &[u8]) -> usize {
     at
 }
 
-/// A text as its names and the single bytes between them.
+/// Splits a text into its names and the single bytes between them: `a.!b` into `a`, `.`, `!` and `b`.
 fn tokens(mut text: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || text.split_off(..name_len(text).max(1)))
 }
@@ -135,11 +143,11 @@ fn parts_of(rule: &mut Rule) -> Vec<(&[u8], &mut BString)> {
     parts
 }
 
-fn names_filter(rule: &Rule) -> bool {
+fn defines_filter(rule: &Rule) -> bool {
     matches!(rule.section, Section::Filters | Section::Acl)
 }
 
-fn is_in_role(path: &[u8]) -> bool {
+fn is_in_role_directory(path: &[u8]) -> bool {
     ROLE_REFERENCES
         .iter()
         .any(|reference| path.starts_with(reference.as_bytes()))
@@ -150,19 +158,23 @@ fn announces_classes(assignment: &Assignment) -> bool {
     !assignment.groups && is_among(&assignment.name, &["AddInstallable"])
 }
 
+/// Whether a variable belongs to the whole site: a built-in one, one of [`SITE_VARIABLES`], or one with a scope, such as `main.x`.
 fn is_setting(name: &BString) -> bool {
-    builtin_variables::own(name).is_some() || is_among(name, &SITE_VARIABLES) || name.get(name_len(name)) == Some(&b'.')
+    let has_scope = name.get(name_len(name)) == Some(&b'.');
+    builtin_variables::own(name).is_some() || is_among(name, &SITE_VARIABLES) || has_scope
 }
 
 impl RoleScope<'_> {
+    /// Records the names that a statement defines. It changes nothing; only [`parts_of`] needs the statement to be mutable.
     fn declare(&mut self, stmt: &mut Stmt) {
         match stmt {
             Stmt::Assign(Assignment { groups: true, name, .. }) => self.classes.extend(fixed_names(name)),
             Stmt::Assign(Assignment { name, .. }) if !is_setting(name) => {
+                // Of `ports[http]`, only `ports` is the variable.
                 self.variables.extend(fixed_names(name).next())
             }
             Stmt::Rule(rule, _) => {
-                if names_filter(rule) {
+                if defines_filter(rule) {
                     self.filters.insert(rule.promiser.clone());
                 }
                 for (keyword, text) in parts_of(rule) {
@@ -175,6 +187,7 @@ impl RoleScope<'_> {
         }
     }
 
+    /// The error for a statement that a role may not have.
     fn refusal(&self, stmt: &Stmt, source: &Source) -> Option<PolicyError> {
         let (pos, message, hint) = match stmt {
             Stmt::Import { pos, .. } => (
@@ -205,7 +218,7 @@ impl RoleScope<'_> {
                 ),
                 "move it to inputs",
             ),
-            Stmt::Rule(rule, _) if rule.section != Section::Copy && is_in_role(&rule.promiser) => (
+            Stmt::Rule(rule, _) if rule.section != Section::Copy && is_in_role_directory(&rule.promiser) => (
                 &rule.pos,
                 "$(role) is a directory of the master, which only a copy can read".into(),
                 "put the file below files/, as in files/usr/local/sbin, and name its path on the host",
@@ -224,7 +237,8 @@ impl RoleScope<'_> {
         Some(source.error_at(pos.clone(), message).with_hint(Some(hint.into())))
     }
 
-    /// Whether the member of a class is a host or a group of the site.
+    /// Whether a member in `classes:` names a host or a group of the site. Any name does, except the classes of the role and those of
+    /// the system, such as `debian`. A member that begins with `/` is a command.
     fn names_hosts(&self, member: &Value) -> bool {
         let is_of_system = |name: &BString| name != "any" && shape(name.as_bstr()) == Shape::Possible;
         match member {
@@ -235,14 +249,15 @@ impl RoleScope<'_> {
         }
     }
 
-    fn local(&self, name: &[u8]) -> Vec<u8> {
+    fn prefixed(&self, name: &[u8]) -> Vec<u8> {
         local_name(self.role, &name.to_str_lossy()).into()
     }
 
-    fn rename_words(&self, text: &mut BString, own: &Names) {
+    /// Adds the prefix to each name in the text that is in `declared`.
+    fn rename_words(&self, text: &mut BString, declared: &Names) {
         let renamed = |token: &[u8]| {
-            if own.contains(token) {
-                self.local(token)
+            if declared.contains(token) {
+                self.prefixed(token)
             } else {
                 token.into()
             }
@@ -250,16 +265,21 @@ impl RoleScope<'_> {
         *text = bstr::concat(tokens(text).map(renamed)).into();
     }
 
+    /// Replaces `$(role)` by the directory of the role, and adds the prefix in each reference to a variable of the role.
     fn rename_references(&self, text: &mut BString) {
         for reference in ROLE_REFERENCES {
             *text = text.replace(reference, self.directory).into();
         }
-        // From the end, so that the places stay valid. `$(name.key)` is a value.
+
+        // From the end, so that a longer name does not move the references that are still to come.
         for at in Vec::from_iter(text.rfind_iter("$")) {
             if Cursor::reference_len(&text[at..]) > 0 {
-                let name = at + 2..at + 2 + name_len(&text[at + 2..]);
-                if self.variables.contains(&text[name.clone()]) && text.get(name.end) != Some(&b'.') {
-                    let local = self.local(&text[name.clone()]);
+                let start = at + "$(".len();
+                let name = start..start + name_len(&text[start..]);
+                // `$(name.key)` refers to a value, not to a variable.
+                let is_value = text.get(name.end) == Some(&b'.');
+                if self.variables.contains(&text[name.clone()]) && !is_value {
+                    let local = self.prefixed(&text[name.clone()]);
                     text.splice(name, local);
                 }
             }
@@ -277,6 +297,7 @@ impl RoleScope<'_> {
     fn rename_in_call(&self, call: &mut Call) {
         for text in call.args.iter_mut().chain([&mut call.whole]) {
             self.rename_references(text);
+            // Its argument is the bare name of a variable.
             if is_among(&call.name, &["IsDefined"]) {
                 self.rename_words(text, &self.variables);
             }
@@ -288,7 +309,7 @@ impl RoleScope<'_> {
         self.rename_in_predicate(&mut assignment.class);
         if !announces_classes(assignment) {
             self.rename_references(&mut assignment.name);
-            assignment.name = self.local(&assignment.name).into();
+            assignment.name = self.prefixed(&assignment.name).into();
         }
 
         for value in &mut assignment.values {
@@ -311,7 +332,8 @@ impl RoleScope<'_> {
     }
 
     fn rename_in_rule(&self, rule: &mut Rule) {
-        if is_in_role(&rule.promiser) && rule.attrs.get("server").is_none() {
+        // The files of a role lie on the master, so that is the default server.
+        if is_in_role_directory(&rule.promiser) && rule.attrs.get("server").is_none() {
             rule.attrs.0.push(Attr {
                 name: "server",
                 value: "$(policyhost)".into(),
@@ -320,7 +342,7 @@ impl RoleScope<'_> {
         }
         self.rename_in_predicate(&mut rule.class);
         self.rename_references(&mut rule.promiser);
-        if names_filter(rule) {
+        if defines_filter(rule) {
             self.rename_words(&mut rule.promiser, &self.filters);
         }
 

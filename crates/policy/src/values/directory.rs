@@ -67,10 +67,11 @@ pub fn values_beside(policy_file: &Path) -> Option<PathBuf> {
     Some(inputs.with_file_name("values"))
 }
 
-/// The names in a directory, each with whether it is a directory itself.
+/// Lists a directory: each name in it, and whether that is a directory itself.
 type List<'a> = &'a dyn Fn(&Path) -> io::Result<Vec<(BString, bool)>>;
 
-/// [`crate::World::files_below`], sorted.
+/// The sorted relative paths of the files below `top`, for [`crate::World::files_below`]. Hidden directories are skipped, and a missing
+/// `top` has no files.
 pub fn files_below(top: &Path, list: List<'_>) -> io::Result<Vec<BString>> {
     let mut files = Vec::new();
     let mut pending = vec![BString::default()];

@@ -1,4 +1,4 @@
-//! One file of values.
+//! A layer: one file of values, as a tree whose nodes know their position in the file. The layers of a host are merged in `merge`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -95,6 +95,7 @@ pub struct Layer {
     pub(crate) table: Table,
     /// The dotted names in [`UNSET`].
     pub(crate) unset: Vec<(String, Pos)>,
+    /// The dotted names of the tables without keys.
     pub(crate) empty_tables: Vec<(String, Pos)>,
 }
 
@@ -106,7 +107,7 @@ fn start_of(file: &str) -> Pos {
     }
 }
 
-/// The text of a file as people save it.
+/// The text of a file of values, read by [`text::read`]. It must be UTF-8 without NUL bytes. `pos` is the start of the file.
 fn decode(pos: &Pos, bytes: &[u8]) -> Result<String, PolicyError> {
     let at_line = |line: usize, message: String| {
         let line = u32::try_from(line).unwrap_or(1);
@@ -189,7 +190,8 @@ impl Layer {
         Ok(layer)
     }
 
-    /// One secret, whose name is a path through tables. The last line end of its text is dropped.
+    /// The layer of a file that holds one secret. `name` is its path through tables, such as `["db", "password"]`. `bytes` is `None` while
+    /// the secret is encrypted. The last line end of the text is dropped.
     pub fn secret(file: &str, name: &[&str], bytes: Option<&[u8]>) -> Result<Layer, PolicyError> {
         let pos = start_of(file);
         let text = bytes.map(|bytes| decode(&pos, bytes)).transpose()?;
@@ -201,6 +203,7 @@ impl Layer {
             return Err(too_deep(&pos));
         }
 
+        // Wrap the secret in one table for each key, from the innermost outwards.
         let mut table = Table::new();
         let mut kind = Kind::Secret(text.map(Secret));
         for key in name.iter().rev() {
@@ -278,6 +281,7 @@ struct Parser {
 
 impl Parser {
     fn pos(&self, at: usize) -> Pos {
+        // The number of lines that begin at or before the offset is the number of its line, counted from 1.
         let line = self.lines.partition_point(|start| *start <= at);
         Pos {
             line: line as u32,
@@ -310,7 +314,7 @@ impl Parser {
                 return Err(PolicyError::new(&pos, "a string must not contain NUL"));
             }
             DeValue::String(text) => Kind::Single(text.as_ref().into()),
-            // As a decimal number it would be another mode.
+            // `0o644` would be printed as 420, which is another mode.
             DeValue::Integer(number) if number.radix() == 8 => {
                 let hint = format!("write a mode as a string: \"{}\"", number.as_str());
                 return Err(PolicyError::new(&pos, "octal numbers are not supported").with_hint(Some(hint)));
@@ -324,6 +328,7 @@ impl Parser {
                 )
             }
             DeValue::Float(number) => {
+                // It stays a number only if it would be printed exactly as it is written.
                 let exact = number.as_str().parse::<Number>().ok();
                 let exact = exact.filter(|exact| exact.to_string() == number.as_str());
                 exact.map_or_else(

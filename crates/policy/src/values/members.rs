@@ -15,7 +15,8 @@ pub struct Member {
     pub address: String,
 }
 
-/// For each use of `members` in the tags of a template, or in the references of a policy: the group, if it is spelled out.
+/// One entry for each use of `members` in the tags of a template, or in the references of a policy. It is the name of the group, as
+/// `web` for `members.web`, or `None` if no name is spelled out.
 fn uses(text: &[u8], is_template: bool) -> Vec<Option<String>> {
     let text = dsau_base::text::read(text).unwrap_or_default();
     let is_name = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
@@ -24,6 +25,7 @@ fn uses(text: &[u8], is_template: bool) -> Vec<Option<String>> {
         let before = &text[..at];
         let rest = &text[at + "members".len()..];
         let is_used = if is_template {
+            // The word is within a tag if the last `{{` before it is not closed yet.
             before.rfind("{{") > before.rfind("}}") && !before.last().is_some_and(is_name)
         } else {
             before.ends_with(b"$(") || before.ends_with(b"${")
@@ -45,7 +47,8 @@ pub fn member_groups(text: &[u8], is_template: bool) -> BTreeSet<String> {
     uses(text, is_template).into_iter().flatten().collect()
 }
 
-/// Whether a template or a policy takes the name of a group from a value. In a role, that may be any of [`Layer::texts_below`] its name.
+/// Whether a template or a policy uses `members` without spelling out the group, and so may take its name from a value.
+/// In a role, the group may then be any string among the values of that role; see [`Layer::texts_below`].
 pub fn looks_up_members(text: &[u8], is_template: bool) -> bool {
     uses(text, is_template).contains(&None)
 }

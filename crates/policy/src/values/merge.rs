@@ -24,7 +24,7 @@ struct Candidate<'a> {
 }
 
 impl Values {
-    /// Each layer comes with its class.
+    /// Merges the files of values of one host. Each comes with the rank and the name of its class.
     pub fn merge(
         mut layers: Vec<(Rank, String, Arc<Layer>)>,
         precedence: Precedence<'_>,
@@ -63,7 +63,8 @@ impl Values {
         self.layers.iter().flat_map(|(.., layer)| &layer.unset)
     }
 
-    /// The empty tables that stand where the host inherits keys. Unlike an empty list, they replace nothing.
+    /// Warns of each empty table whose name has inherited keys. An empty list replaces an inherited list, but an empty table is merged
+    /// with the inherited one, so the keys stay.
     pub fn ignored_tables(&self) -> Vec<Finding> {
         let mut found = Vec::new();
         for (at, (.., layer)) in self.layers.iter().enumerate() {
@@ -104,6 +105,8 @@ impl Values {
         if let Some((path, node)) = find(&self.root, name) {
             self.explain_node(path, node, &mut lines);
         }
+
+        // Also show the names above or below `name` that are unset, unless another class has set them again.
         let is_within = |inner: &str, outer: &str| format!("{inner}.").starts_with(&format!("{outer}."));
         for (unset, pos) in self.unset() {
             if (is_within(unset, name) || is_within(name, unset)) && find(&self.root, unset).is_none() {
@@ -123,6 +126,7 @@ impl Values {
             return;
         }
 
+        // The values that other layers have for the same name, and that have lost.
         let replaced: String = self
             .layers
             .iter()
@@ -168,6 +172,7 @@ fn merge_tables(
         .collect()
 }
 
+/// The value of `name` from the candidates, of which the last is the most specific. A tie between different values goes to `errors`.
 fn merge_nodes(
     candidates: &[Candidate<'_>],
     name: &str,
@@ -200,6 +205,7 @@ fn merge_nodes(
         errors.push(PolicyError::new(&winner.node.pos, message).with_hint(Some(hint)));
     }
 
+    // A winning table is merged with the tables before it, back to the first candidate that is no table.
     let mut tables: Vec<_> = candidates
         .iter()
         .rev()
@@ -220,8 +226,9 @@ fn merge_nodes(
 
 fn disagree(one: &Node, other: &Node) -> bool {
     match (&one.kind, &other.kind) {
+        // Tables are compared key by key when they are merged.
         (Kind::Table(_), Kind::Table(_)) => false,
-        // A check without the key must come to the same result.
+        // Secrets are never compared, because a check that cannot decrypt them must come to the same result as the host.
         (Kind::Secret(_), _) | (_, Kind::Secret(_)) => true,
         _ => one.to_public_json() != other.to_public_json(),
     }

@@ -40,7 +40,8 @@ const FAMILIES: [&[&str]; 3] = [
 pub struct Subgroups(BTreeSet<(BString, BString)>);
 
 impl Subgroups {
-    /// For a member of `group` that holds. `has` evaluates the alternatives of `a|b`.
+    /// Records that the host is in `group` through `member`, a word in the list of that group. Of `a|b`, each plain name counts for which
+    /// `has` is true; names within other expressions, such as `a.b` or `!a`, do not.
     pub(crate) fn add(&mut self, group: &BStr, member: &[u8], has: impl Fn(&BStr) -> bool) {
         self.0.extend(
             member
@@ -52,6 +53,7 @@ impl Subgroups {
         );
     }
 
+    /// Whether `member` is a subgroup of `group`, directly or through other groups.
     fn is_below(&self, member: &BString, group: &BString) -> bool {
         let mut seen = BTreeSet::new();
         let mut pending = vec![group];
@@ -95,10 +97,12 @@ impl<'a> Precedence<'a> {
         let names = [name, other_name];
         let [class, other] = names.map(canonify);
         match rank {
+            // Groups that contain each other tie.
             Rank::Group => self.subgroups.is_below(&class, &other) && !self.subgroups.is_below(&other, &class),
             Rank::System | Rank::Alias | Rank::Host => {
                 is_narrower(&class.to_ascii_lowercase(), &other.to_ascii_lowercase())
             }
+            // Only the variants of one role are compared, such as those for `debian` and `debian_12`.
             Rank::Role => match names.map(RolePath::of) {
                 [Some(one), Some(other)] if one.role == other.role => {
                     let [one, other] = [one, other].map(|path| path.variant.unwrap_or("any").to_ascii_lowercase());
@@ -119,14 +123,16 @@ impl<'a> Precedence<'a> {
             .collect();
         items.sort_by_cached_key(|item| {
             let (rank, name) = class_of(item);
-            let below = all
-                .iter()
-                .filter(|other| other.0 == rank && self.overrides((rank, name), (rank, &other.1)));
+            // A class overrides more classes of its rank than any class that it overrides, so this count orders them.
+            let below = all.iter().filter(|(other_rank, other_name)| {
+                *other_rank == rank && self.overrides((rank, name), (rank, other_name))
+            });
             (rank, below.count(), name.to_vec())
         });
     }
 
-    /// Those of the sorted `items` that tie with the last one. On a site that is not strict, only groups can.
+    /// The items that tie with the last of the sorted `items`, which is the winner. Items of the same class always tie. Different classes
+    /// of one rank can tie on a strict site, and elsewhere only if they are groups.
     pub fn rivals<'i, T>(&self, items: &'i [T], class_of: impl Fn(&T) -> Ranked<'_>) -> Vec<&'i T> {
         let Some((last, others)) = items.split_last() else {
             return Vec::new();
@@ -134,21 +140,28 @@ impl<'a> Precedence<'a> {
         let (rank, winner) = class_of(last);
         let can_tie = rank == Rank::Group || (self.site_rules.subgroups_win && rank != Rank::Possible);
         let is_rival = |other: &&T| {
-            let other = class_of(other);
-            other.0 == rank
-                && (other.1 == winner || (can_tie && !items.iter().any(|any| self.overrides(class_of(any), other))))
+            let (other_rank, other_name) = class_of(other);
+            let is_overridden = || {
+                items
+                    .iter()
+                    .any(|item| self.overrides(class_of(item), (other_rank, other_name)))
+            };
+            other_rank == rank && (other_name == winner || (can_tie && !is_overridden()))
         };
         others.iter().filter(is_rival).collect()
     }
 }
 
-/// Whether every host with `class` has `other`, as their names show: `debian_12` and `debian`, `a_example_com` and `example_com`.
+/// Whether the names show that every host with `class` also has `other`. That is so if `other` is `any` or `linux`, and for pairs such as
+/// `debian_12` and `debian`, `a_example_com` and `example_com`, or `ubuntu` and `debian`.
 fn is_narrower(class: &[u8], other: &[u8]) -> bool {
+    // Whether the class is `name` itself, or `name_` and more.
     let extends = |class: &[u8], name: &[u8]| {
         class
             .strip_prefix(name)
             .is_some_and(|rest| matches!(rest, [] | [b'_', ..]))
     };
+    // Whether `other` is the first distribution of the family, and `class` one that is derived from it.
     let is_derived = |family: &&[&str]| {
         let is_of = |class, names: &[&str]| names.iter().any(|name| extends(class, name.as_bytes()));
         is_of(other, &family[..1]) && is_of(class, &family[1..])

@@ -1,4 +1,7 @@
 //! `dsau_unset`: a class drops values that it would inherit from the classes over which it takes precedence.
+//!
+//! A layer is one file of values, with the rank and the name of its class. If `all.toml` sets `proxy`, and `web1.toml` has
+//! `dsau_unset = ["proxy"]`, then `proxy` is removed from the table of `all` before the tables of `web1` are merged.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -7,36 +10,45 @@ use super::layer::{Kind, Layer, Table, find};
 use super::precedence::{Precedence, Rank};
 use crate::PolicyError;
 
-/// The tables of the sorted layers, without what others unset.
+/// The table of each layer, without the names that overriding classes unset. The layers are sorted, the least specific first.
+///
+/// If a class unsets a name that another class sets, and neither overrides the other, that tie is added to `errors`.
 pub(super) fn apply<'l>(
     layers: &'l [(Rank, String, Arc<Layer>)],
     precedence: Precedence<'_>,
     errors: &mut Vec<PolicyError>,
 ) -> Vec<Cow<'l, Table>> {
     let mut tables: Vec<_> = layers.iter().map(|(.., layer)| Cow::Borrowed(&layer.table)).collect();
-    let ranked = |at: usize| (layers[at].0, layers[at].1.as_bytes());
-    let overrides = |one: usize, other: usize| precedence.overrides(ranked(one), ranked(other));
-    // The most specific class comes first, because it settles the ties of the others.
-    for (at, (rank, class, layer)) in layers.iter().enumerate().rev() {
+    // The most specific class comes first. If a host unsets a name, it is then gone before two groups could tie over it.
+    for (rank, class, layer) in layers.iter().rev() {
+        // The host may not have this class at all.
         if *rank == Rank::Possible {
             continue;
         }
+        let unsetter = (*rank, class.as_bytes());
+
         for (name, pos) in &layer.unset {
-            let mut others = Vec::from_iter((0..layers.len()).filter(|other| layers[*other].1 != *class));
-            others.retain(|other| find(&tables[*other], name).is_some());
-            let is_settled = others.iter().any(|other| overrides(*other, at));
-            for other in others {
-                let Some((path, node)) = find(&layers[other].2.table, name) else {
+            // The layers of other classes that still have the name.
+            let setters: Vec<_> = layers
+                .iter()
+                .enumerate()
+                .filter(|(index, (_, setter_class, _))| setter_class != class && find(&tables[*index], name).is_some())
+                .collect();
+            // If a more specific class sets the name again, that class decides, and a tie below it is no error.
+            let is_set_again = setters.iter().any(|(_, (setter_rank, setter_class, _))| {
+                precedence.overrides((*setter_rank, setter_class.as_bytes()), unsetter)
+            });
+
+            for (index, (setter_rank, setter_class, setter_layer)) in setters {
+                let Some((path, node)) = find(&setter_layer.table, name) else {
                     continue;
                 };
-                if overrides(at, other) {
-                    remove(tables[other].to_mut(), &path);
-                } else if !is_settled {
+                if precedence.overrides(unsetter, (*setter_rank, setter_class.as_bytes())) {
+                    remove(tables[index].to_mut(), &path);
+                } else if !is_set_again {
                     let message = format!("{name} is unset here, but set in {}", node.place());
-                    let hint = format!(
-                        "{class} takes no precedence over {}: unset it in the file of the host",
-                        layers[other].1
-                    );
+                    let hint =
+                        format!("{class} takes no precedence over {setter_class}: unset it in the file of the host");
                     errors.push(PolicyError::new(pos, message).with_hint(Some(hint)));
                 }
             }

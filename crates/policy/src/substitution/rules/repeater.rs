@@ -1,5 +1,7 @@
-//! Replaces the references to values in a rule. A list repeats the rule; one that only a repeatable attribute or a line of
-//! `editfiles:` names repeats that part, so that an empty list still leaves the rule.
+//! Replaces the references to values in a rule.
+//!
+//! A reference to a list repeats the rule for each element. But if the list appears only in a repeatable attribute such as `exclude=`, or
+//! in a command of `editfiles:`, just that part is repeated. An empty list then removes the part, and leaves the rule.
 
 use std::sync::Arc;
 
@@ -48,6 +50,7 @@ pub(super) fn repeat(rule: &Rule, context: &Context) -> (Result<Vec<Rule>, Polic
 struct Repeater<'v> {
     context: &'v Context,
     rule: &'v Rule,
+    /// The attempts so far, for [`MAX_REPEATS`].
     count: usize,
     /// The position of the part that is being replaced, for errors.
     pos: &'v Pos,
@@ -56,10 +59,12 @@ struct Repeater<'v> {
     is_set: bool,
 }
 
+/// Makes a rule, or a part of one, from the elements that are chosen so far.
 type Make<'m, 'v, T> = dyn FnMut(&mut Repeater<'v>, &[Choice<'v>]) -> Result<T, Stop<'v>> + 'm;
 
 impl<'v> Repeater<'v> {
-    /// Calls `make` for each combination of the lists that it needs.
+    /// Calls `make` for each combination of the lists that it needs. These are found by trying: where `make` meets a list without a chosen
+    /// element, it stops with [`Stop::Choose`], and is called again with each element added to `choices`.
     fn each<T>(&mut self, choices: &[Choice<'v>], make: &mut Make<'_, 'v, T>) -> Result<Vec<T>, Stop<'v>> {
         self.count += 1;
         if self.count > MAX_REPEATS {
@@ -85,11 +90,13 @@ impl<'v> Repeater<'v> {
             Section::Copy => written.attrs.get("destination"),
             _ => None,
         };
+        // Try the destination only to learn whether it needs a list.
         if let Some(attr) = destination {
             self.is_set |= matches!(self.attribute(attr, choices), Err(Stop::Choose(_)));
         }
         self.pos = &written.pos;
 
+        // First the parts in which a list repeats the whole rule.
         rule.promiser = self.text(
             &written.promiser,
             self.promiser_syntax(),
@@ -103,6 +110,7 @@ impl<'v> Repeater<'v> {
         }
         rule.body = self.body(choices)?;
 
+        // Then the attributes in which a list repeats only the attribute.
         let mut attrs = Vec::new();
         for (attr, from) in rule.attrs.0.into_iter().zip(&written.attrs.0) {
             if REPEATABLE.contains(&attr.name) {
@@ -117,6 +125,8 @@ impl<'v> Repeater<'v> {
         }
 
         rule.attrs.0 = attrs;
+
+        // Record what the rule was made from.
         let element = |choice: &Choice<'_>| {
             (
                 choice.name.clone(),
@@ -133,6 +143,8 @@ impl<'v> Repeater<'v> {
             secrets: std::mem::take(&mut self.secrets),
             error: None,
         }));
+
+        // An empty list has removed an attribute that was written.
         let is_lost = |name: &&str| written.attrs.get(name).is_some() && rule.attrs.get(name).is_none();
         let selects_nothing = SELECTING.iter().any(is_lost);
         Ok((!selects_nothing).then_some(rule))
@@ -278,16 +290,16 @@ impl<'v> Repeater<'v> {
         };
         let text = inline_variables(text, &resolver)?;
         let mut out = BString::default();
-        let mut at = 0;
+        let mut piece_end = 0;
         for (piece, is_reference) in pieces(&text) {
-            at += piece.len();
+            piece_end += piece.len();
             let found = if is_reference { resolver.find(piece)? } else { None };
             let Some(found) = found else {
                 out.extend_from_slice(piece);
                 continue;
             };
 
-            let [before, after] = [out.as_slice(), &text[at..]].map(|text| self.context.expand(text.into()));
+            let [before, after] = [out.as_slice(), &text[piece_end..]].map(|text| self.context.expand(text.into()));
             let quoted = match found {
                 Found::Text(value) => {
                     quote(&value, syntax, &before, &after).map_err(|why| format!("{}: {why}", piece.as_bstr()))?
@@ -315,7 +327,12 @@ impl<'v> Repeater<'v> {
         let plain = path.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
         let mut name = format!("SECRET_{plain}");
         let secret = secret.cloned();
-        while self.secrets.iter().any(|known| known.0 == name && known.1 != secret) {
+        // Different secrets may give the same name, as `a.b` and `a_b` do.
+        while self
+            .secrets
+            .iter()
+            .any(|(known_name, known_secret)| *known_name == name && *known_secret != secret)
+        {
             name.push('_');
         }
         self.secrets.push((name.clone(), secret));
