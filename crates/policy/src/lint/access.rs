@@ -39,6 +39,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
     let denies = access_paths(lint, Section::Deny);
     let mut found = Vec::new();
     for (at, admit) in admits.iter().enumerate() {
+        // An earlier rule for a parent directory decides first.
         let shadow = admits[..at].iter().find(|earlier| {
             // All rules for one path count together.
             earlier.path != admit.path
@@ -54,10 +55,11 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             continue;
         }
 
+        // A deny rule takes back all that this rule admits.
         let denied = denies.iter().find(|deny| {
-            let hosts =
+            let denies_same_hosts =
                 deny.for_all() || (!admit.hosts.is_empty() && admit.hosts.iter().all(|host| deny.hosts.contains(host)));
-            hosts
+            denies_same_hosts
                 && covers(deny.path.as_bstr(), admit.path.as_bstr())
                 && satisfy::implies(&admit.rule.class, &deny.rule.class)
         });
@@ -75,6 +77,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             continue;
         }
 
+        // A private path is open to all.
         let private = PRIVATE.iter().find(|(path, _)| admit.path == *path);
         let keys = admit.path.ends_with(b"/ppkeys") || admit.path.ends_with(b"localhost.priv");
         let why = private.map(|(_, why)| *why).or(keys.then_some("the server's keys"));

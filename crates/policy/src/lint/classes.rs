@@ -1,4 +1,6 @@
 //! Classes: impossible predicates, undefined and unused classes, classes defined after their use.
+//!
+//! A predicate is a class expression before `::`. `asked` is the list of the expressions that the policy tests, with their positions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,6 +48,7 @@ fn schedule(lint: &Lint<'_>) -> Vec<(ClassExpr, Pos)> {
         .collect()
 }
 
+/// Finds expressions that can never be true, and says why.
 fn never_runs(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
     for (class, pos) in asked {
         if satisfy::possible(&[(class, true)]) {
@@ -58,6 +61,7 @@ fn never_runs(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
             Shape::Never(how) => Some((name, how)),
             _ => None,
         });
+        // Two classes that exclude each other, such as two hours.
         let rivals = names.iter().enumerate().find_map(|(at, name)| {
             let kind = hard_classes::rivals(name)?;
             let other = names[..at]
@@ -79,8 +83,8 @@ fn never_runs(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
     }
 }
 
-/// Whether a name is unlikely to be a host name.
-fn is_own_word(name: &BStr) -> bool {
+/// Whether a name is unlikely to be a host name: it has `_` or a capital letter, and no digit at its end.
+fn is_unlike_host_name(name: &BStr) -> bool {
     let upper = name.iter().any(u8::is_ascii_uppercase);
     let ends_in_digit = name.last().is_some_and(u8::is_ascii_digit);
     (name.contains(&b'_') || upper) && !ends_in_digit
@@ -104,7 +108,9 @@ fn hosts(lint: &Lint<'_>) -> BTreeSet<BString> {
     hosts
 }
 
+/// Finds classes that are tested, but that nothing defines.
 fn unknown(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
+    // For each class, its first use and the number of its uses.
     let mut places: BTreeMap<&BStr, (&Pos, usize)> = BTreeMap::new();
     // If all hosts are known, `members::check` reports the members of groups.
     let mut members = BTreeSet::new();
@@ -113,7 +119,8 @@ fn unknown(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
     }
     for (class, pos) in asked.iter().filter(|(_, pos)| !members.contains(pos)) {
         for name in class.names() {
-            places.entry(name).or_insert((pos, 0)).1 += 1;
+            let (_, count) = places.entry(name).or_insert((pos, 0));
+            *count += 1;
         }
     }
 
@@ -126,9 +133,10 @@ fn unknown(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
             continue;
         }
 
+        // `near` is a hint at a similar known name. Hard classes, which hosts detect by themselves, are never reported.
         let near = match hard_classes::shape(name) {
             Shape::Free => near(lint, name),
-            // Perhaps a host that is not managed from here.
+            // The domain may be that of a host that is not managed from here, so only a likely misspelling is reported.
             Shape::Domain if !lint.host_classes.is_empty() => match near(lint, name) {
                 None => continue,
                 near => near,
@@ -136,11 +144,12 @@ fn unknown(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
             _ => continue,
         };
 
-        let whole = lint.whole && !lint.definers.open;
-        let severity = match (&near, is_own_word(name)) {
+        let sees_all_definers = lint.is_whole_policy && !lint.definers.open;
+        let severity = match (&near, is_unlike_host_name(name)) {
             (Some(_), _) => Severity::Warning,
             _ if lint.is_closed => Severity::Warning,
-            (None, _) if !whole || hosts.contains(name) => continue,
+            // Something unseen may define the class, or a group lists it as a host.
+            (None, _) if !sees_all_definers || hosts.contains(name) => continue,
             (None, true) => Severity::Warning,
             (None, false) => Severity::Note,
         };
@@ -180,14 +189,18 @@ fn unknown(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
 /// Finds classes that are used before they are defined.
 fn too_late(lint: &mut Lint<'_>) {
     let Some(text) = &lint.program.text else { return };
+    // The number of each assignment in the order of evaluation.
     let order: BTreeMap<&Pos, usize> = text
         .assignments
         .iter()
         .enumerate()
         .map(|(at, assignment)| (&assignment.pos, at))
         .collect();
+
+    // The expressions that are evaluated while the policy is read, each with the number of its assignment.
     let mut asked: Vec<(usize, ClassExpr, &Pos)> = Vec::new();
     for (at, assignment) in text.assignments.iter().enumerate() {
+        // The words of some control lists keep their predicate, so it is not decided here.
         let bound = builtin_variables::own(&assignment.name).is_some_and(|own| builtin_variables::BOUND.contains(&own));
         if !bound || assignment.groups {
             asked.push((at, assignment.class.clone(), &assignment.pos));
@@ -199,6 +212,7 @@ fn too_late(lint: &mut Lint<'_>) {
         }
     }
 
+    // Imports count as coming after all assignments.
     for (class, pos) in &text.imports {
         asked.push((usize::MAX, class.clone(), pos));
     }
@@ -214,14 +228,19 @@ fn too_late(lint: &mut Lint<'_>) {
                 continue;
             }
 
-            let early = definers.iter().any(|definer| {
+            let is_defined_earlier = definers.iter().any(|definer| {
                 definer.when() == When::Reading && order.get(&definer.pos).is_none_or(|defined| *defined < at)
             });
-            let own = text
+            // As in `web = ( web web3 )`.
+            let extends_itself = text
                 .assignments
                 .get(at)
                 .is_some_and(|assignment| assignment.groups && assignment.name == name);
-            if early || own || lint.definers.open || !reported.insert((class.text().into(), name.into())) {
+            if is_defined_earlier || extends_itself || lint.definers.open {
+                continue;
+            }
+            let is_first_report = reported.insert((class.text().into(), name.into()));
+            if !is_first_report {
                 continue;
             }
 
@@ -246,11 +265,13 @@ fn too_late(lint: &mut Lint<'_>) {
     }
 }
 
-/// Finds groups that get further members after another group was derived from them.
+/// Finds groups that get further members after another group was derived from them. After `web = ( web1 )`, `prod = ( web )` and
+/// `web = ( web2 )`, the host `web2` is not in `prod`.
 fn members_too_late(lint: &mut Lint<'_>) {
     let program = lint.program;
     // For each group that is defined so far, the groups that have been derived from it.
     let mut derived: BTreeMap<BString, BTreeMap<&BString, &Pos>> = BTreeMap::new();
+    // For each pair of a group and one derived from it: the line that came too late, and the line of the derived group.
     let mut outdated = BTreeMap::new();
     for assignment in program.assignments().filter(|assignment| assignment.groups) {
         for class in assignment
@@ -260,12 +281,14 @@ fn members_too_late(lint: &mut Lint<'_>) {
             .chain([assignment.class.clone()])
         {
             for name in class.names().into_iter().filter(|name| assignment.name != **name) {
+                // This line derives its group from `name`, with all members that `name` has got so far.
                 if let Some(groups) = derived.get_mut(name) {
                     groups.insert(&assignment.name, &assignment.pos);
                     outdated.remove(&(BString::from(name), &assignment.name));
                 }
             }
         }
+        // It comes too late for the groups that were already derived from its own group.
         for (group, pos) in derived.entry(assignment.name.clone()).or_default().iter() {
             outdated.insert((assignment.name.clone(), *group), (&assignment.pos, *pos));
         }
@@ -278,8 +301,9 @@ fn members_too_late(lint: &mut Lint<'_>) {
     }
 }
 
+/// Finds classes that are defined, but that nothing tests.
 fn unused(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
-    if !lint.whole || lint.definers.open || uses::looks_at_all(lint.program) {
+    if !lint.is_whole_policy || lint.definers.open || uses::looks_at_all(lint.program) {
         return;
     }
 
@@ -303,9 +327,9 @@ fn unused(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
             continue;
         }
 
-        // Classes in the action sequence and persistent classes count as used.
         let first = &definers[0];
-        let elsewhere = definers.iter().any(|definer| {
+        // Classes of the action sequence, persistent classes and those of methods count as used.
+        let counts_as_used = definers.iter().any(|definer| {
             matches!(
                 definer.kind,
                 DefinerKind::Sequence | DefinerKind::SetState | DefinerKind::Method
@@ -314,7 +338,8 @@ fn unused(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
 
         let is_group = first.kind == DefinerKind::Group;
         // With `classdirs=true` a group may be the name of a directory.
-        if !(elsewhere || first.kind == DefinerKind::AutoDefine || (is_group && lint.definers.changed_files)) {
+        let may_name_directory = is_group && lint.definers.changed_files;
+        if !counts_as_used && !may_name_directory && first.kind != DefinerKind::AutoDefine {
             let message = if is_group {
                 format!("the class '{name}' is defined but never used")
             } else {

@@ -6,9 +6,13 @@ use super::Lint;
 use crate::syntax::ast::{Call, Value};
 use crate::{Body, Pos, Rule, Section};
 
-/// World-writable directories.
-static COMMON: &[&str] = &["/tmp", "/var/tmp", "/usr/tmp", "/dev/shm"];
+/// How many paths of one rule are checked, because a list may expand to very many.
+const MAX_PATHS: usize = 100;
 
+/// Directories in which every user can create files.
+static WORLD_WRITABLE: &[&str] = &["/tmp", "/var/tmp", "/usr/tmp", "/dev/shm"];
+
+/// Directories whose whole content no rule should remove, or give one mode.
 static SYSTEM: &[&str] = &[
     "/",
     "/bin",
@@ -63,6 +67,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
         }
     }
 
+    // Commands also run in these functions, and as members of groups.
     let functions = ["execresult", "execshellresult", "returnszero", "returnszeroshell"];
     for assignment in lint.program.assignments() {
         for value in &assignment.values {
@@ -90,6 +95,7 @@ fn has_value(rule: &Rule, name: &str, values: &[&str]) -> bool {
     value.is_some_and(|value| values.iter().any(|one| value == one.as_bytes()))
 }
 
+/// Finds a mode that lets everybody write. That is normal below `/dev`.
 fn writable(lint: &mut Lint<'_>, rule: &Rule) {
     let Some(attr) = rule.attrs.get("mode") else { return };
     let context = &lint.program.context;
@@ -137,11 +143,12 @@ fn open_to_all(mode: &BString) -> bool {
     open && !sticky
 }
 
+/// Finds a command whose program lies in a world-writable directory.
 fn command(lint: &mut Lint<'_>, text: &BStr, pos: &Pos) {
     let text = lint.program.context.expand(text);
     let program = text.fields().next().unwrap_or_default();
     let program = program.trim_with(|c| matches!(c, '"' | '\'' | '(' | ';'));
-    if let Some(dir) = COMMON
+    if let Some(dir) = WORLD_WRITABLE
         .iter()
         .find(|dir| super::access::covers(dir.as_bytes().as_bstr(), program.as_bstr()))
     {
@@ -174,23 +181,24 @@ fn is_narrowed(rule: &Rule, by: &[&str]) -> bool {
 /// Finds a rule that acts like `chmod -R 600 /etc`.
 fn one_mode(lint: &mut Lint<'_>, rule: &Rule) {
     let Some(mode) = rule.attrs.get("mode") else { return };
-    let is_whole = mode.value.first().is_some_and(u8::is_ascii_digit);
+    let is_numeric = mode.value.first().is_some_and(u8::is_ascii_digit);
     let fixes = rule
         .attrs
         .get("action")
         .is_some_and(|attr| attr.value.starts_with(b"fix"));
-    if !is_whole || !fixes || !is_deep(rule) || is_narrowed(rule, &["filter", "exclude", "include"]) {
+    if !is_numeric || !fixes || !is_deep(rule) || is_narrowed(rule, &["filter", "exclude", "include"]) {
         return;
     }
 
     let dirs = lint.program.context.iterate(rule.promiser.as_bstr());
-    for dir in dirs.into_iter().take(100).filter(is_system) {
+    for dir in dirs.into_iter().take(MAX_PATHS).filter(is_system) {
         let message = format!("everything below {dir} gets mode {}", mode.value);
         let hint = "symbolic modes such as o-w change individual permissions";
         lint.warn("recursive-mode", &mode.pos, message, hint);
     }
 }
 
+/// Finds a rule that acts like `rm -r /etc/*`.
 fn tidy(lint: &mut Lint<'_>, rule: &Rule) {
     let everything = rule
         .attrs
@@ -207,7 +215,7 @@ fn tidy(lint: &mut Lint<'_>, rule: &Rule) {
         .context
         .iterate(rule.promiser.as_bstr())
         .into_iter()
-        .take(100)
+        .take(MAX_PATHS)
     {
         if is_system(&dir) {
             let message = format!("this removes every file below {dir}, regardless of age");
@@ -216,12 +224,19 @@ fn tidy(lint: &mut Lint<'_>, rule: &Rule) {
     }
 }
 
+/// Finds a purging copy to a system directory.
 fn purge(lint: &mut Lint<'_>, rule: &Rule) {
     let Some(dest) = rule.attrs.get("destination") else {
         return;
     };
 
-    for dir in lint.program.context.iterate(dest.value.as_bstr()).into_iter().take(100) {
+    for dir in lint
+        .program
+        .context
+        .iterate(dest.value.as_bstr())
+        .into_iter()
+        .take(MAX_PATHS)
+    {
         if is_system(&dir) {
             let message = format!("purge=true removes everything in {dir} that is not in the source");
             lint.warn(

@@ -60,14 +60,17 @@ pub(super) fn check(lint: &mut Lint<'_>, hosts: &[String]) {
             || lint.host_classes.contains(class.to_ascii_lowercase().as_bstr())
             || matches!(hard_classes::shape(class.as_bstr()), Shape::Possible | Shape::Never(_))
     };
+    // A member exists as a class, as a conjunction `a.b` of classes, or as the full name of a host that is listed by its short name.
     let exists = |member: &Member<'_>| {
         let parts = || member.name.split_str(".");
         is_class(member.name) || parts().all(is_class) || parts().take(1).any(|short| without_domain.contains(short))
     };
     let (known, unknown): (Vec<_>, Vec<_>) = plain(lint.program).partition(exists);
+    // The groups with at least one member that exists.
     let populated: BTreeSet<_> = known.iter().map(|member| member.group).collect();
 
-    // Very short names are all alike, so they count only for a host that no group has.
+    // A host whose name differs in one character may be meant. Names of one or two characters are all alike, so such a host is
+    // suggested only if no group names it.
     let named: BTreeSet<_> = known
         .iter()
         .filter_map(|member| member.name.split_str(".").next())
@@ -80,6 +83,7 @@ pub(super) fn check(lint: &mut Lint<'_>, hosts: &[String]) {
         Some(format!("list it in cfrun.hosts, or remove it; did you mean '{host}'?"))
     };
 
+    // The classes that predicates test.
     let mut asked = BTreeSet::new();
     if lint.is_closed && !unknown.is_empty() {
         uses::predicates(lint.program, &mut |class, _, _| {
@@ -88,17 +92,19 @@ pub(super) fn check(lint: &mut Lint<'_>, hosts: &[String]) {
     }
 
     for Member { group, name, pos } in unknown.into_iter().take(super::MAX_FINDINGS) {
-        let has_content = ((lint.is_closed || !lint.program.is_survey) && lint.site.needs_members(&group.to_string()))
-            || (lint.is_closed && lint.site.has_golden_files(&group.to_string()));
+        // A member without a similar name is reported only if its group matters: the site has values or golden files for the group, or
+        // a predicate tests it and it has other members that exist. An incomplete survey cannot tell.
+        let has_values = (lint.is_closed || !lint.program.is_survey) && lint.site.needs_members(&group.to_string());
+        let has_content = has_values || (lint.is_closed && lint.site.has_golden_files(&group.to_string()));
         let matters = has_content || (asked.contains(group) && populated.contains(group));
         let mut similar = near(lint, canonify(name).as_bstr());
         if similar.is_none() && matters {
             similar = resembling(name);
         }
-        let is_waiting = lint.program.is_survey && similar.is_none() && !populated.contains(group);
+        let awaits_hosts = lint.program.is_survey && similar.is_none() && !populated.contains(group);
         let unlisted = || matters.then(|| format!("list it in cfrun.hosts, or remove it from '{group}'"));
         if let Some(hint) = similar.or_else(unlisted) {
-            let check = if is_waiting { "empty-group" } else { "unknown-class" };
+            let check = if awaits_hosts { "empty-group" } else { "unknown-class" };
             lint.warn(check, pos, format!("no host or class is named '{name}'"), &hint);
         }
     }

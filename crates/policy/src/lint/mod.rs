@@ -1,6 +1,9 @@
 //! `cfagent -p --lint`: statements that are valid but probably not intended. When
 //! unsure, a check stays silent: a false finding costs more than a missed one.
 //!
+//! A *survey* is a program that is read for the check of a whole site, not for a run on one host. A *definer* is a statement that can
+//! define a class. The definers are *open* if a module or a variable may define any class.
+//!
 //! | file | owns |
 //! |---|---|
 //! | `classes` | undefined and unused classes, rules that never run, classes defined too late |
@@ -64,7 +67,7 @@ struct Lint<'a> {
     definers: Definers,
     /// The program has an action sequence or access rules. Otherwise it is a fragment, and classes and variables from
     /// elsewhere are not reported.
-    whole: bool,
+    is_whole_policy: bool,
     /// Classes that managed hosts have by their names.
     host_classes: BTreeSet<BString>,
     site: &'a dyn SiteNames,
@@ -150,7 +153,8 @@ pub fn lint_in_site(program: &Program, hosts: &[String], site: &dyn SiteNames) -
     overrides::check(&mut lint);
     accounts::check(&mut lint);
 
-    // `contradictions` knows which classes meet on a host.
+    // A note says that two rules contradict if both their classes hold. The check of a site needs no such guess: it calls
+    // `contradictions` with the rules of each host.
     lint.findings
         .retain(|one| !(program.is_survey && one.check == "contradiction" && one.severity == Severity::Note));
     access::check(&mut lint);
@@ -163,6 +167,8 @@ pub fn lint_in_site(program: &Program, hosts: &[String], site: &dyn SiteNames) -
 
     // Last, so that `MAX_FINDINGS` drops these first.
     missing_action::check(&mut lint);
+
+    // Sort by file, in the order of reading, and then by position.
     let order: HashMap<&str, usize> = program
         .text
         .iter()
@@ -205,7 +211,7 @@ impl<'a> Lint<'a> {
             program,
             is_closed: program.is_survey && site.is_complete() && !definers.open,
             definers,
-            whole: program.is_survey
+            is_whole_policy: program.is_survey
                 || !program.sequence.is_empty()
                 || program.rules.iter().any(|rule| rule.section == crate::Section::Admit),
             host_classes: host_classes(hosts),

@@ -22,8 +22,9 @@ struct DesiredState<'a> {
     group: Option<(BString, &'a Pos)>,
     /// The source of a copy.
     copied: Option<BString>,
+    /// The target of a link.
     linked: Option<BString>,
-    /// Depth and patterns. Rules that reach different objects do not contradict.
+    /// The depth and the patterns of the rule, as a text. The modes and owners of two rules are compared only if this is equal.
     reach: BString,
 }
 
@@ -62,6 +63,7 @@ fn severity(a: &ClassExpr, b: &ClassExpr) -> Severity {
     }
 }
 
+/// Reports the contradictions between two rules for one object that may both be active. `first` is earlier in the policy.
 fn compare(lint: &mut Lint<'_>, object: &BString, first: &DesiredState<'_>, second: &DesiredState<'_>) {
     let a = first.rule;
     let b = second.rule;
@@ -71,6 +73,8 @@ fn compare(lint: &mut Lint<'_>, object: &BString, first: &DesiredState<'_>, seco
     } else {
         format!(", where '{}' and '{}' are both true", a.class.text(), b.class.text())
     };
+
+    // Different modes, owners or groups.
     if first.reach == second.reach {
         let mut differ = |what: &str, mine: Option<(String, &Pos)>, other: Option<(String, &Pos)>| {
             if let (Some((mine, pos)), Some((other, there))) = (mine, other)
@@ -94,6 +98,7 @@ fn compare(lint: &mut Lint<'_>, object: &BString, first: &DesiredState<'_>, seco
         differ("group", as_text(&second.group), as_text(&first.group));
     }
 
+    // Different sources or targets.
     for (one, other, how) in [
         (&second.copied, &first.copied, "is copied from"),
         (&second.linked, &first.linked, "is a link to"),
@@ -111,16 +116,22 @@ fn compare(lint: &mut Lint<'_>, object: &BString, first: &DesiredState<'_>, seco
             );
         }
     }
-    meets(lint, object, first, second, severity);
-    meets(lint, object, second, first, severity);
+    report_undoing(lint, object, first, second, severity);
+    report_undoing(lint, object, second, first, severity);
 }
 
 fn as_text<'a>(value: &Option<(BString, &'a Pos)>) -> Option<(String, &'a Pos)> {
     value.as_ref().map(|(text, pos)| (text.to_string(), *pos))
 }
 
-/// Reports a copy and an edit of one file, or one rule that creates and another that removes it.
-fn meets(lint: &mut Lint<'_>, object: &BString, one: &DesiredState<'_>, other: &DesiredState<'_>, severity: Severity) {
+/// Reports that `other` undoes the work of `one`: it edits a file that `one` copies, or removes an object that `one` creates.
+fn report_undoing(
+    lint: &mut Lint<'_>,
+    object: &BString,
+    one: &DesiredState<'_>,
+    other: &DesiredState<'_>,
+    severity: Severity,
+) {
     let a = one.rule;
     let b = other.rule;
     if b.section == Section::EditFiles && one.copied.is_some() && compares_content(a) {
@@ -150,12 +161,14 @@ fn meets(lint: &mut Lint<'_>, object: &BString, one: &DesiredState<'_>, other: &
     let removes = b.section == Section::Disable && b.attrs.get("rotate").is_none() && !warns;
 
     // `type=file` ignores links, `type=link` ignores files.
-    let other_kind = b
-        .attrs
-        .get("type")
-        .is_some_and(|attr| attr.value.to_ascii_lowercase().starts_with(b"link") != (a.section == Section::Links));
-    let moved_first = b.destination().is_some() || a.section == Section::Links;
-    if makes && removes && !other_kind && !moved_first {
+    let makes_link = a.section == Section::Links;
+    let spares_this_kind = b.attrs.get("type").is_some_and(|attr| {
+        let removes_links = attr.value.to_ascii_lowercase().starts_with(b"link");
+        removes_links != makes_link
+    });
+    // Moving a file to a destination, or out of the way of a link, prepares its replacement on purpose.
+    let moved_first = b.destination().is_some() || makes_link;
+    if makes && removes && !spares_this_kind && !moved_first {
         let message = format!(
             "{object} is removed here, but created by {} at {}",
             a.section.name(),
@@ -200,7 +213,8 @@ fn desired_states<'a>(lint: &Lint<'_>, rule: &'a Rule) -> Vec<(BString, DesiredS
         reach: reach(rule, lint.program.is_survey),
     };
 
-    let plain = |object: BString| {
+    // `/etc/.` and `/etc/` are `/etc`.
+    let normalized = |object: BString| {
         let object = object.strip_suffix(b"/.").map_or(object.clone(), BString::from);
         let trimmed = if object.len() > 1 {
             object.trim_end_with(|c| c == '/')
@@ -219,7 +233,7 @@ fn desired_states<'a>(lint: &Lint<'_>, rule: &'a Rule) -> Vec<(BString, DesiredS
                     .iterate(promiser)
                     .into_iter()
                     .take(MAX_OBJECTS)
-                    .map(|object| (plain(object), state())),
+                    .map(|object| (normalized(object), state())),
             );
         }
         // With this setting the first copy of a file wins.
@@ -245,7 +259,7 @@ fn desired_states<'a>(lint: &Lint<'_>, rule: &'a Rule) -> Vec<(BString, DesiredS
                         format!("{server}:{source}").into()
                     });
                 }
-                found.push((plain(dest), state));
+                found.push((normalized(dest), state));
             }
         }
         Section::Links => {
@@ -255,10 +269,10 @@ fn desired_states<'a>(lint: &Lint<'_>, rule: &'a Rule) -> Vec<(BString, DesiredS
             {
                 let mut state = state();
                 state.linked = Some(context.expand(to.as_bstr()));
-                found.push((plain(context.expand(promiser)), state));
+                found.push((normalized(context.expand(promiser)), state));
             }
         }
-        Section::EditFiles => found.push((plain(context.expand(promiser)), state())),
+        Section::EditFiles => found.push((normalized(context.expand(promiser)), state())),
         _ => {}
     }
     found
@@ -271,6 +285,7 @@ fn reach(rule: &Rule, is_survey: bool) -> BString {
     for attr in &rule.attrs.0 {
         match attr.name {
             "recurse" => recurse = attr.value != "0",
+            // For a single object, `fixall`, `fixplain` and `fixdirs` count as the same action.
             "action" if is_survey && rule.attrs.get("recurse").is_none() && attr.value.starts_with(b"fix") => {
                 reach.extend(b"action=fix ")
             }
@@ -281,7 +296,7 @@ fn reach(rule: &Rule, is_survey: bool) -> BString {
         }
     }
 
-    // A single object is compared across sections, a tree only with the same kind of sweep.
+    // Rules for a single object can match across sections. Recursive rules match only within their section.
     match recurse {
         false if rule.section == Section::Copy => BString::default(),
         false => reach,

@@ -7,6 +7,7 @@ use crate::keywords::builtin_variables;
 use crate::program::uses::{self, Reader, Used};
 use crate::substitution::template::TEMPLATE_SUFFIX;
 use crate::substitution::unknown::shell_sets;
+use crate::values::layer::top_key;
 use crate::{Finding, Pos};
 use dsau_base::template::is_helper;
 
@@ -21,15 +22,19 @@ pub(super) fn check(lint: &mut Lint<'_>) {
     let mut special = Vec::new();
     uses::texts(lint.program, &mut |used| {
         special.extend(special_variable(&used, &is_name));
-        for (_, name) in template_tags(used.text).filter(|(_, name)| {
-            used.reader != Reader::Other || is_of_ansible(name) || name.split('.').take(1).any(is_name)
-        }) {
+
+        // Tags such as `{{ port }}`. An edited file may have tags of its own, so there only the names of the site and of Ansible count.
+        for (_, name) in template_tags(used.text)
+            .filter(|(_, name)| used.reader != Reader::Other || is_of_ansible(name) || is_name(top_key(name)))
+        {
             found.push((used.pos, format!("{{{{{name}}}}}"), name));
         }
 
         if used.reader == Reader::Other {
             return;
         }
+
+        // `$port` without brackets, unless it is quoted, or the shell sets it in the same command.
         for at in used.text.find_iter("$") {
             let name = leading_name(&used.text[at + 1..], b"_");
             let before = &used.text[..at];
@@ -56,6 +61,7 @@ fn special_variable(used: &Used<'_>, is_name: &dyn Fn(&str) -> bool) -> Option<F
     let written = uses::references(used.text).into_iter().find_map(|reference| {
         let name = reference.name;
         let own = builtin_variables::own(reference.name)?;
+        // The text is for another program, has the braces of a shell, and does not spell the name in lower case as the agent does.
         let is_foreign = used.reader != Reader::Agent && reference.written.starts_with(b"${") && name != own;
         (is_foreign && builtin_variables::FACTS.contains(&own) && !is_name(&name.to_str_lossy()))
             .then_some(reference.written)
@@ -91,6 +97,7 @@ pub fn stray_text(file: &str, text: &[u8], site: &dyn SiteNames) -> Option<Findi
         ));
     }
 
+    // Whether the tag at this offset names something of the site. Helpers before the name are skipped, as in `{{#if (eq port 80)}}`.
     let names_value = |at: &usize| {
         let mut rest = &text[at + 2..];
         loop {
@@ -119,6 +126,7 @@ pub fn stray_text(file: &str, text: &[u8], site: &dyn SiteNames) -> Option<Findi
     ))
 }
 
+/// The letters, digits and bytes of `punctuation` at the start of a text.
 fn leading_name<'t>(text: &'t [u8], punctuation: &[u8]) -> &'t str {
     let length = text
         .iter()

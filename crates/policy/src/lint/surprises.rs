@@ -11,7 +11,7 @@ pub(super) fn check(lint: &mut Lint<'_>, hosts: &[String]) {
     split_urls(lint);
 }
 
-/// A host has its name as a class, whether the group of that name lists it or not.
+/// Finds a group with the name of a host that it does not list. That host has the class anyway, by its name.
 fn groups_named_as_hosts(lint: &mut Lint<'_>, hosts: &[String]) {
     let assignments = || lint.program.assignments();
     let short = |host: &[u8]| canonify(host.split_str(".").next().unwrap_or_default());

@@ -47,16 +47,16 @@ struct UnsetVariable {
     count: usize,
 }
 
+/// Finds variables that are used, but that nothing sets. `set` has those that the policy sets.
 fn unset(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
     let program = lint.program;
-    let modules = lint.definers.open;
-    let methods = program.rules.iter().any(|rule| rule.section == Section::Methods);
+    let has_methods = program.rules.iter().any(|rule| rule.section == Section::Methods);
     let asked: HashSet<BString> = uses::asked_by_name(program).into_iter().collect();
     let site = lint.site;
     let is_value = |name: &str| program.context.values().has(name) || site.has_value(name) || site.sets_variable(name);
     let known = |reference: &Reference<'_>| {
         let name = reference.name;
-        uses::is_special(name)
+        let is_set = uses::is_special(name)
             || set.contains_key(name)
             || asked.contains(name)
             || is_value(&reference.scope.unwrap_or(name).to_str_lossy())
@@ -64,16 +64,21 @@ fn unset(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
             || program
                 .context
                 .lookup(&reference.written[2..reference.written.len() - 1])
-                .is_some()
-            || name.iter().all(u8::is_ascii_digit)
-            || reference
+                .is_some();
+        // As `${1}` in a shell.
+        let is_positional = || name.iter().all(u8::is_ascii_digit);
+        // A method, or a file that the check does not see, may set variables in a scope of its own.
+        let may_be_in_other_scope = || {
+            reference
                 .scope
-                .is_some_and(|scope| !lint.is_closed && scope != "main" && scope != "update")
-            || (program.is_survey && unknown::may_be_in_environment(&name.to_str_lossy(), &program.context))
-            || (methods && reference.scope.is_some())
+                .is_some_and(|scope| has_methods || (!lint.is_closed && scope != "main" && scope != "update"))
+        };
+        let may_be_in_environment =
+            || program.is_survey && unknown::may_be_in_environment(&name.to_str_lossy(), &program.context);
+        is_set || is_positional() || may_be_in_other_scope() || may_be_in_environment()
     };
 
-    let whole = lint.whole && !modules;
+    let sees_all_assignments = lint.is_whole_policy && !lint.definers.open;
     let mut found: BTreeMap<BString, UnsetVariable> = BTreeMap::new();
     uses::texts(program, &mut |used| {
         for reference in references(used.text) {
@@ -86,9 +91,10 @@ fn unset(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
             }
 
             let near = near(set, reference.name);
-            if near.is_none()
-                && (!whole || !is_for_agent(&reference, used.text, used.reader, program.context.site_rules()))
-            {
+            // Without a similar name that suggests a typo, report only a reference that is certain to fail.
+            let site_rules = program.context.site_rules();
+            let must_fail = || sees_all_assignments && is_for_agent(&reference, used.text, used.reader, site_rules);
+            if near.is_none() && !must_fail() {
                 continue;
             }
 
@@ -134,14 +140,15 @@ fn is_for_agent(reference: &Reference<'_>, text: &BStr, reader: Reader, site_rul
     }
 }
 
+/// The hint at a variable with a similar name. Short names get none, nor do names that differ only in digits, as `disk1` and `disk2`.
 fn near(set: &BTreeMap<BString, Pos>, name: &BStr) -> Option<String> {
     if name.len() < 4 {
         return None;
     }
     let letters = |text: &[u8]| -> Vec<u8> { text.iter().filter(|byte| !byte.is_ascii_digit()).copied().collect() };
-    let most = if name.len() < 9 { 1 } else { 2 };
+    let max_distance = if name.len() < 9 { 1 } else { 2 };
     let alike = set.keys().filter(|known| {
-        letters(known) != letters(name) && (known.eq_ignore_ascii_case(name) || distance(known, name) <= most)
+        letters(known) != letters(name) && (known.eq_ignore_ascii_case(name) || distance(known, name) <= max_distance)
     });
     did_you_mean(name, alike.filter_map(|known| known.to_str().ok()))
 }
@@ -149,6 +156,7 @@ fn near(set: &BTreeMap<BString, Pos>, name: &BStr) -> Option<String> {
 /// Functions run while the policy is read, so their variables must be set before the call.
 fn too_late(lint: &mut Lint<'_>) {
     let Some(text) = &lint.program.text else { return };
+    // The variables that are not set yet, each with its first assignment. They are removed as the loop below passes them.
     let mut later: BTreeMap<&BString, &Pos> = BTreeMap::new();
     for assignment in text.assignments.iter().rev().filter(|assignment| !assignment.groups) {
         later.insert(&assignment.name, &assignment.pos);
@@ -184,7 +192,7 @@ fn too_late(lint: &mut Lint<'_>) {
 
 fn unused(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
     // The policy that `update.conf` fetches may use its variables.
-    if !lint.whole || lint.program.context.scope() == Scope::Update {
+    if !lint.is_whole_policy || lint.program.context.scope() == Scope::Update {
         return;
     }
 
@@ -217,13 +225,13 @@ fn unused(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
         }
     }
 
-    let own: Vec<(&BString, &Pos)> = set
+    let unused: Vec<(&BString, &Pos)> = set
         .iter()
         .filter(|(name, _)| {
             !uses::is_special(name) && !used.contains(*name) && !lint.site.is_in_template(&name.to_str_lossy())
         })
         .collect();
-    for (name, pos) in own {
+    for (name, pos) in unused {
         let hint = did_you_mean(
             name,
             builtin_variables::SCALARS

@@ -36,7 +36,8 @@ pub(crate) fn read(cursor: &mut Cursor) -> Option<Result<Call, String>> {
     }))
 }
 
-/// Length of the argument list. The cursor is after the opening bracket.
+/// The length of the argument list, without its closing bracket. The cursor is after the opening bracket. Brackets within quoted
+/// arguments and references, or after a backslash, do not count.
 fn inside_len(cursor: &Cursor) -> Option<usize> {
     let text = &cursor.rest()[..cursor.rest().len().min(MAX_LEN)];
     let lead = leading_quoted(text);
@@ -80,6 +81,7 @@ fn inside_len(cursor: &Cursor) -> Option<usize> {
         }
         at += 1;
     }
+    // No bracket balances. Take the first that counts, or else any on the line.
     first_close.or_else(|| text[lead..line_end].find_byte(b')').map(|at| lead + at))
 }
 
@@ -152,12 +154,14 @@ fn split(text: &[u8]) -> Vec<BString> {
         at += 1;
     }
 
+    // `f()` has no argument, but `f(a,)` has an empty second one.
     if !args.is_empty() || !text[start..].trim_with(|c| c.is_ascii_whitespace()).is_empty() {
         args.push(argument(&text[start..]));
     }
     args
 }
 
+/// One argument without the blanks around it. If it is quoted as a whole, its quotes and escapes are removed.
 fn argument(text: &[u8]) -> BString {
     let text = text.trim_with(|c| c.is_ascii_whitespace());
     if quoted_end(text, 0) == Some(text.len()) {

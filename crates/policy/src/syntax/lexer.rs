@@ -102,15 +102,19 @@ impl<'a> Cursor<'a> {
         self.bytes()[start..self.at].iter().all(|byte| is_blank(*byte))
     }
 
+    /// Reads a class predicate such as `web.!debian::`, if one is at the cursor.
     pub fn predicate(&mut self) -> Predicate {
         let run = self.run();
         let Some(len) = run.find(b"::") else {
             return Predicate::None;
         };
 
+        // The `::` must end the word, or be followed directly by a quote, a brace or a comment.
         let after = run.get(len + 2);
-        let closed = after.is_none_or(|byte| is_quote(*byte) || matches!(byte, b'{' | b'#'));
-        if !closed || len == 0 || is_quote(run[0]) || run[0] == b'/' || self.option_name().is_some() {
+        let is_delimited = after.is_none_or(|byte| is_quote(*byte) || matches!(byte, b'{' | b'#'));
+        // Quoted texts, paths and attributes may end in `::` too.
+        let is_other_token = is_quote(run[0]) || run[0] == b'/' || self.option_name().is_some();
+        if !is_delimited || len == 0 || is_other_token {
             return Predicate::None;
         }
 
@@ -120,6 +124,7 @@ impl<'a> Cursor<'a> {
                 self.at += len + 2;
                 Predicate::Text(start, start + len)
             }
+            // With an illegal character and more text after the `::`, the word was probably not meant as a predicate.
             Some(_) if after.is_some() => Predicate::None,
             Some(bad) => {
                 self.at += len + 2;
@@ -141,6 +146,7 @@ impl<'a> Cursor<'a> {
         if run.first().is_some_and(|byte| *byte == b'"' || *byte == b'\'') {
             let near = &self.rest()[..self.rest().len().min(MAX_VALUE_LEN)];
             let line = &near[..near.find_byte(b'\n').unwrap_or(near.len())];
+            // `len` is the length of the text between the two quotes.
             if let Some(len) = line[1..].find_byte(run[0])
                 && line.get(len + 2).is_none_or(|byte| is_blank(*byte))
             {
@@ -196,7 +202,7 @@ impl<'a> Cursor<'a> {
         (len > 0 && rest.get(end) == Some(&b'(')).then(|| (&rest[bangs..end], bangs % 2 == 1, end + 1))
     }
 
-    /// Length of the reference `$(…)` or `${…}` at an offset, with nested ones; 0 if there is none.
+    /// The length of the reference `$(…)` or `${…}` at the start of `bytes`, with nested ones. 0 if there is none, or if it has a blank.
     pub fn reference_len(bytes: &[u8]) -> usize {
         let (open, close) = match bytes {
             [b'$', b'(', ..] => (b'(', b')'),

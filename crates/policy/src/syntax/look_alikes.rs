@@ -1,5 +1,7 @@
-//! Policies from wikis, PDF manuals and word processors. Outside of quoted text a no-break space is a blank and an invisible
-//! character is nothing; a typographic quote is an error that names it.
+//! Cleans policies that were pasted from wikis, PDF manuals and word processors, of characters that only look like ASCII.
+//!
+//! Outside of quoted text, a no-break space becomes a blank, an invisible character is dropped, and a typographic quote is an error.
+//! Each replacement is padded with blanks to its original length in bytes, so that messages give the right columns.
 
 use std::sync::Arc;
 
@@ -10,7 +12,7 @@ use super::source::Source;
 use crate::{PolicyError, Pos};
 use dsau_base::text::{self, Kind, look_alike};
 
-/// The text of a policy file, and the errors about typographic quotes. Lines and columns stay.
+/// The cleaned text of a policy file, and the errors about typographic quotes.
 pub(crate) fn source(file: &Arc<str>, bytes: Vec<u8>) -> Result<(Source, Vec<PolicyError>), PolicyError> {
     let text = text::read(&bytes).map_err(|why| PolicyError {
         pos: Pos {
@@ -38,7 +40,7 @@ pub(crate) fn source(file: &Arc<str>, bytes: Vec<u8>) -> Result<(Source, Vec<Pol
     Ok((source, errors))
 }
 
-/// Adds to each error the character of its line that may be the cause.
+/// If the line of an error has an unusual character that may be the cause, adds a hint that names it.
 pub(crate) fn name_in(errors: &mut [PolicyError]) {
     for error in errors {
         let line = error
@@ -57,8 +59,9 @@ pub(crate) fn name_in(errors: &mut [PolicyError]) {
 #[derive(Default)]
 struct Cleaner {
     out: Vec<u8>,
-    /// Removed bytes. As many blanks follow the word, so that columns after it stay.
+    /// The number of bytes that were dropped from the current word. As many blanks are added after it.
     removed: usize,
+    /// The offset in `out` and the message for each typographic quote that opens a text.
     quotes: Vec<(usize, String)>,
 }
 
@@ -71,6 +74,7 @@ impl Cleaner {
                 .out
                 .last()
                 .is_none_or(|last| is_blank(*last) || b"(,={".contains(last));
+            // Comments and quoted texts are copied as they are.
             let taken = match byte {
                 b'#' if self.out.last().is_none_or(|last| is_blank(*last)) => {
                     let end = (0..rest.len()).find(|&at| rest[at] == b'\n' || text::line_break(&rest[at..]) > 0);
@@ -84,6 +88,7 @@ impl Cleaner {
         }
     }
 
+    /// Copies `len` bytes, and returns `len`.
     fn copy(&mut self, rest: &[u8], len: usize) -> usize {
         if rest.first().is_some_and(|byte| is_blank(*byte)) {
             self.pad();
@@ -97,7 +102,7 @@ impl Cleaner {
         self.out.resize(self.out.len() + removed, b' ');
     }
 
-    /// A character that is not ASCII. Returns its length.
+    /// Cleans a character that is not ASCII. Returns the number of bytes that it has consumed.
     fn special(&mut self, rest: &[u8], word_begins: bool) -> usize {
         let Some(found) = look_alike(rest) else {
             return self.copy(rest, bstr::decode_utf8(rest).1.max(1));
@@ -132,12 +137,15 @@ impl Cleaner {
         let line = &rest[..rest.find_byte(b'\n').unwrap_or(rest.len())];
         let mut at = len;
         while at < line.len() {
-            let end = look_alike(&line[at..]).filter(|end| end.kind == Kind::Quote);
-            let end = end.map(|end| end.len).or((line[at] == b'"').then_some(1));
-            if let Some(end) = end {
+            // A typographic or a plain quote closes the text, or else the end of the line does.
+            let closing_len = match look_alike(&line[at..]) {
+                Some(found) if found.kind == Kind::Quote => Some(found.len),
+                _ => (line[at] == b'"').then_some(1),
+            };
+            if let Some(closing_len) = closing_len {
                 self.out.push(b'"');
-                self.out.resize(self.out.len() + end - 1, b' ');
-                return at + end;
+                self.out.resize(self.out.len() + closing_len - 1, b' ');
+                return at + closing_len;
             }
             self.out.push(line[at]);
             at += 1;

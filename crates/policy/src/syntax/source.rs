@@ -1,4 +1,4 @@
-//! A policy file that is being parsed: its lines, and what cfengine 2 says of its errors.
+//! A policy file that is being parsed: its lines, and the wording that cfengine 2 has for its errors.
 
 use std::sync::Arc;
 
@@ -13,8 +13,9 @@ pub(crate) struct Source {
     /// The name for messages.
     pub name: Arc<str>,
     pub bytes: Vec<u8>,
+    /// The offset at which each line begins.
     lines: Vec<u32>,
-    /// `#line N "file"` directives of a preprocessor: the line after them (from 0), the line number and file they set.
+    /// The `#line N "file"` directives of a preprocessor. Each has the index of the line after it, counted from 0, then `N` and `file`.
     marks: Vec<(u32, u32, Arc<str>)>,
 }
 
@@ -26,7 +27,7 @@ impl Source {
         for at in bytes.find_iter(b"#line ") {
             let line = lines.partition_point(|start| *start as usize <= at) - 1;
             if lines[line] as usize == at {
-                let text = bytes[at + 6..].lines().next().unwrap_or_default();
+                let text = bytes[at + "#line ".len()..].lines().next().unwrap_or_default();
                 marks.extend(mark(text, &name).map(|(number, file)| (line as u32 + 1, number, file)));
             }
         }
@@ -73,6 +74,7 @@ impl Source {
 
     /// The source line of a position, cut at 200 bytes.
     pub fn line(&self, pos: &Pos) -> BString {
+        // The real number of the line, from 1. A directive may have changed the number in `pos`.
         let index = self
             .marks
             .iter()

@@ -90,12 +90,13 @@ impl Layer {
     }
 }
 
-/// The keys that a name may stand for, which count as used from now on. `start` are the tables in which it may begin.
+/// The keys that a name may stand for; they are marked as used. `start` are the tables in which the name may begin.
 pub(super) fn resolve<'k, 'l>(start: &[&'k Key<'l>], path: &[Step]) -> Result<Vec<&'k Key<'l>>, Missing<'k, 'l>> {
     resolve_with(start, path, |before| before.iter().any(|step| *step != Step::This))
 }
 
-/// As [`resolve`], but an element is never taken for a list. Otherwise the test of an optional field would make a misspelled one count as used.
+/// As [`resolve`], but a word that the element of a loop lacks is not also looked for one level deeper. Otherwise the test of an
+/// optional field would make a misspelled key count as used.
 pub(super) fn resolve_in_role<'k, 'l>(
     start: &[&'k Key<'l>],
     path: &[Step],
@@ -126,7 +127,7 @@ fn resolve_with<'k, 'l>(
                 }
 
                 let found: Vec<_> = keys.iter().filter_map(|key| key.child(word)).collect();
-                // The elements of an empty list may have any field.
+                // `keys` is empty within an empty list, whose elements may have any field. Only a misspelled `this` is reported there.
                 if found.is_empty() && (!keys.is_empty() || is_typo(word, "this")) {
                     return Err(Missing {
                         word: word.clone(),

@@ -21,6 +21,7 @@ pub(super) struct Sample {
 /// `sides` has the values that each of the two operands may have.
 pub(super) fn check(comparison: &Comparison, sides: &[BTreeSet<Sample>; 2]) -> Option<Finding> {
     if matches!(comparison.helper.as_str(), "eq" | "ne") {
+        // Either operand may be the mistaken one. Below, `side` is its index, and `1 - side` that of the other.
         (0..2).find_map(|side| {
             misspelled_literal(comparison, side, &sides[1 - side]).or_else(|| missing_quotes(comparison, side, sides))
         })
@@ -36,7 +37,7 @@ fn misspelled_literal(comparison: &Comparison, side: usize, values: &BTreeSet<Sa
         return None;
     };
 
-    let is_word = text
+    let may_be_typo = text
         .rsplit(|c: char| !c.is_alphanumeric())
         .next()
         .is_some_and(|last| last.len() > 3);
@@ -44,16 +45,17 @@ fn misspelled_literal(comparison: &Comparison, side: usize, values: &BTreeSet<Sa
         return None;
     }
 
+    // `host` is the short name, so it never equals a full one.
     let is_host = comparison.operands[1 - side] == [Operand::Name(vec![Step::Key("host".into())])];
     let meant = values.iter().find(|value| {
-        (is_word && is_typo(text, &value.text)) || (is_host && HostName::new(text).short() == value.text)
+        (may_be_typo && is_typo(text, &value.text)) || (is_host && HostName::new(text).short() == value.text)
     })?;
     let message = format!("no host has the value '{text}' here");
     let hint = format!("did you mean '{}'?", meant.text);
     Some(Finding::warning("unknown-name", &comparison.pos, message, Some(hint)))
 }
 
-/// A name without a value, which is spelled as a value of the other side.
+/// Finds a text that lacks its quotes, as `prod` in `eq stage prod`: nothing has this name, but the other operand has it as a value.
 fn missing_quotes(comparison: &Comparison, side: usize, sides: &[BTreeSet<Sample>; 2]) -> Option<Finding> {
     let ([Operand::Name(path)], [Operand::Name(_)]) =
         (&comparison.operands[side][..], &comparison.operands[1 - side][..])
@@ -76,6 +78,7 @@ fn missing_quotes(comparison: &Comparison, side: usize, sides: &[BTreeSet<Sample
 /// Finds a comparison that orders versions as text or as decimal numbers.
 fn text_order(Comparison { helper, pos, .. }: &Comparison, sides: &[BTreeSet<Sample>; 2]) -> Option<Finding> {
     let number = |sample: &Sample| sample.text.trim().parse::<serde_json::Number>().ok()?.as_f64();
+    // A version such as `1.2.3` is no number, so it is ordered as text. For a date that order is right.
     let is_text = |sample: &&Sample| {
         let is_date = sample
             .text
@@ -84,6 +87,7 @@ fn text_order(Comparison { helper, pos, .. }: &Comparison, sides: &[BTreeSet<Sam
         number(sample).is_none() && !is_date && versions::compare(&sample.text, "0").is_some()
     };
 
+    // 1.10 is less than 1.9 as a number, but greater as a version.
     let is_ambiguous = |(one, other): &(&Sample, &Sample)| {
         if one.is_quantity && other.is_quantity {
             return false;

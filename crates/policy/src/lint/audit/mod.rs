@@ -1,5 +1,8 @@
 //! Compares the values of a whole site with what its rules and templates ask for. This finds what no rendering shows: a name in a
 //! condition may be absent, and a key that nobody reads is valid.
+//!
+//! The keys of all files of values form one tree (`catalog`). Each name in a rule or a template is resolved in it, which marks the keys on
+//! the way as used. A template is *repeated* if its rule names a list: it is then rendered for each element, whose fields it sees by name.
 
 mod catalog;
 mod comparisons;
@@ -76,8 +79,11 @@ impl<'l> Audit<'l> {
         found
     }
 
-    /// `lists` are those by which a rule repeats the template, see [`crate::values::origin::Origin::lists`].
+    /// Marks the values that a template uses, and checks its names and comparisons. `lists` are those by which a rule repeats the template,
+    /// see [`crate::values::origin::Origin::lists`].
     pub fn template(&self, usage: &Usage, lists: &BTreeSet<String>) -> Vec<Finding> {
+        // The tables in which a name may begin: the top level, and in a repeated template also the elements of its lists and the tables
+        // that contain these lists.
         let mut start = vec![&self.root];
         if !lists.is_empty() {
             for (word, key) in self.root.descendants() {
@@ -124,8 +130,8 @@ impl<'l> Audit<'l> {
         Some(RolePath::of(pos.file.as_bytes())?.role).filter(|role| self.outline.uses_role(role))
     }
 
-    /// Where a name begins in a repeated template of a role, unless it is that of the list. The field of an element hides any other
-    /// value of its name, so that one does not count as used.
+    /// The tables in which a name may begin in a repeated template of a role. `None` if the template is not repeated, or the name is that
+    /// of one of its lists.
     fn start_in_role(&self, path: &[Step], lists: &BTreeSet<String>) -> Option<Vec<&Key<'l>>> {
         let Some(Step::Key(word)) = path.iter().find(|step| **step != Step::This) else {
             return None;
@@ -141,6 +147,8 @@ impl<'l> Audit<'l> {
             .filter(|(name, _)| lists.contains(*name))
             .flat_map(|(_, table)| table.children.values())
             .collect();
+        // The field of an element hides a top-level value of the same name, which must then not count as used. The table of a role is
+        // never hidden.
         let is_field = start.iter().any(|element| element.children.contains_key(word.as_str()));
         if !is_field || self.outline.uses_role(word) {
             start.push(&self.root);
@@ -148,7 +156,7 @@ impl<'l> Audit<'l> {
         Some(start)
     }
 
-    /// What an operand is on the hosts, as far as the site tells.
+    /// The values that an operand of a comparison has on the hosts, as far as the files of the site show them.
     fn samples(&self, start: &[&Key<'l>], operand: &Operand, is_in_role: bool) -> Vec<comparisons::Sample> {
         let resolve_name = if is_in_role { resolve_in_role } else { resolve };
         let sample = |text: String, is_quantity: bool| comparisons::Sample { text, is_quantity };
@@ -188,7 +196,8 @@ impl<'l> Audit<'l> {
         self.root.children.contains_key(top) || self.outline.assigns(top) || ["host", "fqhost", "domain"].contains(&top)
     }
 
-    /// A name that nothing sets may be optional, so it is a mistake only if the site has one that was probably meant.
+    /// The finding for a name that nothing sets. The name may be optional, so it is a warning only if the site has another name that was
+    /// probably meant.
     fn unknown_name(&self, missing: &Missing<'_, 'l>, pos: &Pos) -> Option<Finding> {
         let word = missing.word.as_str();
         let is_of_role = local_name_in(&pos.file, word).is_some_and(|local| self.other_names.contains(&local));
@@ -226,13 +235,14 @@ impl<'l> Audit<'l> {
     fn hint_for(&self, missing: &Missing<'_, 'l>, pos: &Pos) -> Option<String> {
         let word = missing.word.as_str();
         let suggest = |key: &Key<'_>| Some(format!("did you mean '{}' ({})?", key.name, key.nodes.first()?.place()));
+        // The best hint is a similar key in a table where the word was looked for.
         let mut hint = missing
             .tables
             .iter()
             .flat_map(|table| &table.children)
             .find(|(name, _)| is_typo(word, name))
             .and_then(|(_, key)| suggest(key));
-        let others = || {
+        let classes_and_variables = || {
             self.other_names
                 .iter()
                 .map(String::as_str)
@@ -240,13 +250,15 @@ impl<'l> Audit<'l> {
         };
 
         if missing.is_first {
+            // The word begins the name, so it may also be meant as a class, a variable, or a key at another level.
             let stem = word.trim_end_matches(|c: char| c.is_ascii_digit() || c == '_');
-            let class = || others().find(|name| is_typo(word, name) || (is_typo(stem, name) && name.len() > 4));
-            let moved = || self.root.descendants().into_iter().find(|(name, _)| *name == word);
-            let of_role = || self.root.children.get(self.role_of(pos)?)?.children.get(word);
+            let similar_class =
+                || classes_and_variables().find(|name| is_typo(word, name) || (is_typo(stem, name) && name.len() > 4));
+            let in_other_table = || self.root.descendants().into_iter().find(|(name, _)| *name == word);
+            let below_role = || self.root.children.get(self.role_of(pos)?)?.children.get(word);
 
-            // The site has copied a template of a role.
-            let local = || {
+            // The site may have copied a template out of a role, where the names of the role need no prefix.
+            let with_role_prefix = || {
                 self.outline
                     .roles()
                     .iter()
@@ -254,13 +266,14 @@ impl<'l> Audit<'l> {
                     .find(|name| self.role_of(pos).is_none() && self.other_names.contains(name))
             };
             hint = hint
-                .or_else(|| Some(format!("outside of its role, write '{}'", local()?)))
-                .or_else(|| suggest(of_role()?))
-                .or_else(|| Some(format!("did you mean '{}'?", class()?)))
-                // The optional fields of a role must not depend on the other keys that a site has.
+                .or_else(|| Some(format!("outside of its role, write '{}'", with_role_prefix()?)))
+                .or_else(|| suggest(below_role()?))
+                .or_else(|| Some(format!("did you mean '{}'?", similar_class()?)))
+                // Not in a role: its optional fields must not cause warnings just because the site has such a key elsewhere.
                 .or_else(|| {
                     if self.role_of(pos).is_none() {
-                        suggest(moved()?.1)
+                        let (_, key) = in_other_table()?;
+                        suggest(key)
                     } else {
                         None
                     }
@@ -271,7 +284,7 @@ impl<'l> Audit<'l> {
             hint = hint.or_else(|| {
                 Some(format!(
                     "did you mean '{}'?",
-                    others().find(|name| is_typo(word, name))?
+                    classes_and_variables().find(|name| is_typo(word, name))?
                 ))
             });
         } else if missing.is_bare_field
@@ -279,7 +292,8 @@ impl<'l> Audit<'l> {
                 || self.other_names.contains(word)
                 || Outline::is_hard_class(word.into()))
         {
-            // Rendering reports a name of the host in a loop, but only while it is true.
+            // Within a loop, the word is looked up in the element, but the host has something of this name. Rendering reports that too,
+            // but only on hosts where it is true.
             hint = hint.or(Some(format!(
                 "in a loop, write @root.{word} for the name of the host, or this.{word} for a field"
             )));
@@ -293,6 +307,8 @@ impl<'l> Audit<'l> {
     pub fn values(&self, changes: &Changes<'_>, roles: &BTreeMap<&str, bool>) -> Vec<Finding> {
         let keys = self.root.descendants();
         let mut found = unused::find(&self.root, &self.missing.borrow(), changes, roles);
+
+        // Misspelled elements, and references within the texts of values.
         for (_, key) in &keys {
             found.extend(unused::misspelled_elements(key));
             for node in &key.nodes {
@@ -311,6 +327,7 @@ impl<'l> Audit<'l> {
             }
         }
 
+        // Names in `dsau_unset` that no other file sets.
         for (name, pos) in self.layers.iter().flat_map(|layer| &layer.unset) {
             let names = keys
                 .iter()
@@ -336,7 +353,8 @@ impl<'l> Audit<'l> {
 
     /// The first tag or reference in the text of a value that was probably meant to be expanded.
     fn reference_in(&self, text: &[u8]) -> Option<String> {
-        // Jinja is usually written with blanks, and the `{{instance}}` of Grafana without.
+        // `{{ name }}` with blanks is probably left from Jinja. A tag without them may be meant for another program, as `{{instance}}` for
+        // Grafana, so it counts only if the site has the name, or the name has an underscore.
         let tag = template_tags(text)
             .find(|(at, name)| text[at + 2] == b' ' || self.is_name(name) || name.contains('_'))
             .map(|(_, name)| format!("{{{{{name}}}}}"));

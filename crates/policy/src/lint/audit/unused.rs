@@ -29,6 +29,8 @@ pub(super) fn find(
     changes: &Changes<'_>,
     roles: &BTreeMap<&str, bool>,
 ) -> Vec<Finding> {
+    // Walk down the used keys. `unused` gets the topmost unused ones, each with its table and its last word. `read` gets the used keys
+    // that were asked for by name, or that have keys below them.
     let mut tables = vec![root];
     let mut unused = Vec::new();
     let mut read = Vec::new();
@@ -42,8 +44,11 @@ pub(super) fn find(
                     read.push(key);
                 }
                 tables.push(key);
-            } else if roles.get(top_key(&key.name)) != Some(&false) {
-                unused.push((table, *word, key));
+            } else {
+                let role_has_hosts = roles.get(top_key(&key.name));
+                if role_has_hosts != Some(&false) {
+                    unused.push((table, *word, key));
+                }
             }
         }
     }
@@ -58,10 +63,11 @@ pub(super) fn find(
             .chain([UNSET])
             .find(|asked| is_typo(word, asked));
 
-        // A file does not override its own keys.
-        let is_overridden =
+        // A used key at another level, as `sshd.port` for `port`. It must be in other files, because a file does not override itself.
+        let is_meant_to_override =
             |other: &&&Key<'_>| is_at_other_level(&key.name, &other.name) && files(key).is_disjoint(&files(other));
-        let misplaced = || Some(read.iter().find(is_overridden)?.name.as_str());
+        let misplaced = || Some(read.iter().find(is_meant_to_override)?.name.as_str());
+        // A name that templates miss, and that resembles this key, or that the previous revision had when it did not have this key.
         let renamed = || {
             missing
                 .iter()
@@ -82,6 +88,7 @@ pub(super) fn find(
         ))
     };
 
+    // Report each unused key in every file that sets it, with the best hint.
     let mut found = Vec::new();
     for (at, (table, word, key)) in unused.into_iter().enumerate() {
         let stale = || {
@@ -141,36 +148,38 @@ fn files<'l>(key: &Key<'l>) -> BTreeSet<&'l str> {
     key.nodes.iter().map(|node| &*node.pos.file).collect()
 }
 
-/// `port` and `sshd_port` for `sshd.port`, and the other way round.
+/// Whether two dotted names differ only in their nesting, as `port` or `sshd_port` differ from `sshd.port`.
 fn is_at_other_level(one: &str, other: &str) -> bool {
     let ends_with = |long: &str, short: &str| long.strip_suffix(short).is_some_and(|rest| rest.ends_with('.'));
     ends_with(one, other) || ends_with(other, one) || one.split(['.', '_']).eq(other.split(['.', '_']))
 }
 
-/// `allow_from` and `vhosts.allow`: one has all words of the other.
+/// Whether the key has all words of the last part of a dotted name, or the other way round: `allow_from` and `vhosts.allow`.
 fn shares_words(key: &str, dotted: &str) -> bool {
     let [one, other] =
         [key, dotted.rsplit('.').next().unwrap_or(dotted)].map(|name| BTreeSet::from_iter(name.split(['_', '-'])));
     one.is_subset(&other) || other.is_subset(&one)
 }
 
-/// The elements that seem to override some fields of one in another file, but have a slightly different name, and so lack a field
-/// that all others have.
+/// Finds elements of a table that were meant to override an element of another file, but misspell its name. If `web.toml` sets only
+/// `users.alcie.shell`, it does not change `users.alice`: it adds an element, which lacks a field that all others have.
 pub(super) fn misspelled_elements(table: &Key<'_>) -> Vec<Finding> {
     let finding = |(word, key): (&&str, &Key<'_>)| {
         let [node] = key.nodes[..] else { return None };
-        let is_lacking = |field: &&str| {
+        let only_this_lacks = |field: &&str| {
             table
                 .children
                 .iter()
                 .all(|(name, element)| element.children.contains_key(field) == (name != word))
         };
         let (_, meant) = table.children.iter().take(MAX_COMPARED).find(|(name, other)| {
-            (1..other.children.len()).contains(&key.children.len())
-                && key.children.keys().all(|field| other.children.contains_key(field))
-                && other.nodes.iter().all(|other| other.pos.file != node.pos.file)
+            let has_some_of_its_fields = (1..other.children.len()).contains(&key.children.len())
+                && key.children.keys().all(|field| other.children.contains_key(field));
+            let is_in_other_files = || other.nodes.iter().all(|other| other.pos.file != node.pos.file);
+            has_some_of_its_fields
+                && is_in_other_files()
                 && is_typo(word, name)
-                && other.children.keys().any(is_lacking)
+                && other.children.keys().any(only_this_lacks)
         })?;
 
         let message = format!("{} overrides nothing, and adds an element", key.name);

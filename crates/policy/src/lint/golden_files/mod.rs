@@ -77,20 +77,23 @@ impl Check<'_> {
         }
     }
 
+    /// Finds entries at the top of the tree whose files no host gets.
     fn directories(&mut self, program: &Program, definers: &Definers, files: &[GoldenFile], hosts: &[String]) {
         let classes = Classes::new(program, definers, hosts, self.site);
         let site = self.site;
-        // Git keeps no empty directory, so a clone would come to another result.
+        // The top-level names that have files. Empty directories are ignored, because a clone by git would lack them.
         let filled: BTreeSet<_> = files
             .iter()
             .filter(|file| !file.is_dir)
-            .map(|file| file.parts().0)
+            .map(|file| file.parts())
+            .map(|(top, _)| top)
             .collect();
 
         let is_about_tree = |name: &[u8]| name.starts_with(b".") || name.starts_with(b"README");
         let public = program.context.get(PUBLIC_DIRECTORIES).unwrap_or_default();
         let is_public = |name: &[u8]| public.split_str(":").any(|public| public.trim() == name);
-        let is_top = |file: &&GoldenFile| {
+        // An entry at the top must be the directory of a class, unless it documents the tree, is public, or is the source of a rule.
+        let should_be_class = |file: &&GoldenFile| {
             !file.path.contains(&b'/')
                 && filled.contains(file.path.as_bstr())
                 && !is_about_tree(&file.path)
@@ -99,7 +102,7 @@ impl Check<'_> {
                 && !sources::is_source_of_rule(program, self.dir, &file.path)
         };
 
-        for file in files.iter().filter(is_top) {
+        for file in files.iter().filter(should_be_class) {
             let class = canonify(&file.path);
             if file.is_link {
                 let message = format!(
@@ -120,7 +123,7 @@ impl Check<'_> {
         }
     }
 
-    /// A copy defines `etc_motd_changed` when it has changed `/etc/motd`.
+    /// Finds predicates such as `etc_motd_changed` that no golden file can define. A copy defines that class when it changes `/etc/motd`.
     fn changed_classes(&mut self, program: &Program, definers: &Definers, files: &[GoldenFile]) {
         let made: BTreeSet<BString> = files
             .iter()
@@ -148,15 +151,18 @@ impl Check<'_> {
         }
     }
 
-    /// Rules that change a file which the copy puts back.
+    /// Finds rules that change a file which the copy of the golden files then restores.
     fn rules(&mut self, program: &Program, files: &[GoldenFile]) {
+        // The golden files by their path on the hosts.
         let mut kept = BTreeMap::<BString, Vec<&GoldenFile>>::new();
         for file in files.iter().filter(|file| !file.is_dir) {
-            kept.entry(file.parts().1).or_default().push(file);
+            let (_, host_path) = file.parts();
+            kept.entry(host_path).or_default().push(file);
         }
         for rule in &program.rules {
             let path = match rule.section {
                 Section::EditFiles => program.context.expand(rule.promiser.as_bstr()),
+                // With one of these attributes, the rule may leave the file alone.
                 Section::Disable
                     if program.is_survey
                         && ["action", "type", "size"]
@@ -173,7 +179,10 @@ impl Check<'_> {
             };
             let mut candidates = kept.get(&path).into_iter().flatten();
 
-            if let Some(file) = candidates.rfind(|file| self.site.overlaps(file.parts().0, &rule.class)) {
+            if let Some(file) = candidates.rfind(|file| {
+                let (class_dir, _) = file.parts();
+                self.site.overlaps(class_dir, &rule.class)
+            }) {
                 let message = format!(
                     "{path} is changed here and restored from {}: both happen on every run",
                     self.name(file)
@@ -194,6 +203,7 @@ impl Check<'_> {
         }
     }
 
+    /// Checks the mode of a golden file, and looks for tokens of a template that were never replaced.
     fn content(&mut self, file: &GoldenFile) {
         let (_, path) = file.parts();
         if file.mode & 0o002 != 0 && path.starts_with(b"/etc/") {

@@ -10,13 +10,16 @@ use crate::syntax::call;
 use crate::syntax::lexer::{is_blank, is_quote};
 use crate::{Body, EditCommand, Pos, Section};
 
+/// Further errors of one group of `editfiles:` are dropped.
+const MAX_EDIT_ERRORS: usize = 100;
+
 impl<'a> Parser<'a> {
     /// `name = ( value … )`.
     pub(super) fn assignment(&mut self, groups: bool) {
         let pos = self.pos();
         let rest = self.cursor.rest();
         let len = name_len(rest);
-        if len == 0 || !self.opens(len) {
+        if len == 0 || !self.list_follows(len) {
             return self.no_assignment(pos, len);
         }
 
@@ -29,7 +32,7 @@ impl<'a> Parser<'a> {
         let open = self.pos();
         self.cursor.at += 1; // '('
         let values = self.values(&open, &name, groups);
-        if self.keeps() {
+        if self.class_valid {
             let class = self.class.clone();
             self.out.stmts.push(Stmt::Assign(Assignment {
                 groups,
@@ -42,7 +45,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Whether `= (` follows a name of this length.
-    fn opens(&mut self, len: usize) -> bool {
+    fn list_follows(&mut self, len: usize) -> bool {
         let at = self.cursor.at;
         self.cursor.at += len;
         self.cursor.skip_blank();
@@ -56,11 +59,12 @@ impl<'a> Parser<'a> {
         found
     }
 
+    /// Reports and skips a statement that is not `name = ( … )`. `len` is the length of the valid name at its start.
     fn no_assignment(&mut self, pos: Pos, len: usize) {
         let run = self.cursor.run();
         let word: BString = run.into();
         let whole = run.find_byteset(b"=(").unwrap_or(run.len());
-        if whole > len && !word.ends_with(b":") && self.opens(whole) {
+        if whole > len && !word.ends_with(b":") && self.list_follows(whole) {
             // A list follows, so this is a name with a character that names do not have.
             let name: BString = run[..whole].into();
             let bad = name[len..].chars().next().unwrap_or_default();
@@ -91,7 +95,7 @@ impl<'a> Parser<'a> {
         };
 
         let hint = Some("variables and classes are set by 'name = ( value )'".into());
-        if self.fresh_line(&pos) {
+        if self.is_line_without_error(&pos) {
             self.error(pos, message, hint);
         }
         if !word.ends_with(b":") {
@@ -99,6 +103,7 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// Reads the values of a list, and its closing bracket. `open` and `name` are for the error if that bracket is missing.
     fn values(&mut self, open: &Pos, name: &BString, groups: bool) -> Vec<Value> {
         let mut values = Vec::new();
         self.muted = false;
@@ -126,7 +131,7 @@ impl<'a> Parser<'a> {
                 continue;
             }
 
-            // People write lists with commas.
+            // People write lists with commas. Outside of groups, a comma is skipped only after a call or a quoted text.
             let is_separator = groups || matches!(values.last(), Some(Value::Call(_) | Value::Text(..)));
             if byte == b',' && is_separator {
                 self.cursor.at += 1;
@@ -186,7 +191,7 @@ impl<'a> Parser<'a> {
             return run.len() > 2;
         }
         let len = name_len(self.cursor.rest());
-        len > 0 && self.opens(len)
+        len > 0 && self.list_follows(len)
     }
 
     fn unclosed(&mut self, open: &Pos, name: &BString) {
@@ -203,7 +208,7 @@ impl<'a> Parser<'a> {
             if run.ends_with(b":") {
                 let text = format!("There seems to be an action or class syntax error: {}", run.as_bstr());
                 self.error(open, text, None);
-            } else if self.fresh_line(&open) {
+            } else if self.is_line_without_error(&open) {
                 let text = format!("syntax error: '{}' is outside of braces", run.as_bstr());
                 let hint = format!("{}: holds {{ … }} groups", section.name());
                 self.error(open, text, Some(hint));
@@ -238,13 +243,14 @@ impl<'a> Parser<'a> {
             Section::Acl => self.word_body(&open),
             _ => self.pair_body(&open),
         };
+        // The errors of the body belong to the new rule, so keep `begin` from flushing them with the previous one.
         let late = std::mem::take(&mut self.late);
         self.begin(name, quoted, body, pos);
         self.late = late;
         self.flush();
     }
 
-    /// A word inside braces. A `}` at its end closes the group.
+    /// Reads a word inside braces. An unmatched `}` at its end closes the group, and is left unread.
     fn brace_word(&mut self) -> &'a [u8] {
         let run = self.cursor.run();
         let mut len = run.len();
@@ -257,8 +263,9 @@ impl<'a> Parser<'a> {
         &run[..len]
     }
 
-    /// Skips blanks inside braces. False after the closing `}`, and if it is missing, which is reported.
-    fn inside(&mut self, open: &Pos) -> bool {
+    /// Skips blanks, and says whether the group goes on. False after the closing `}`. Also false, with an error, if that brace is missing:
+    /// at the end of the file, or where a line begins with a lone `{` or has only a section keyword.
+    fn has_more_in_braces(&mut self, open: &Pos) -> bool {
         self.cursor.skip_blank();
         match self.cursor.peek() {
             Some(b'}') => {
@@ -296,7 +303,7 @@ impl<'a> Parser<'a> {
     fn edit_body(&mut self, open: &Pos) -> Body {
         let mut commands = Vec::new();
         let errors_before = self.out.errors.len();
-        while self.inside(open) {
+        while self.has_more_in_braces(open) {
             let pos = self.pos();
             if self.cursor.peek().is_some_and(is_quote) {
                 let _ = self.quoted();
@@ -309,6 +316,7 @@ impl<'a> Parser<'a> {
                 self.cursor.at += 1;
                 continue;
             }
+            // `find` gives the name of the command, and whether it takes an argument.
             match edit::find(&word) {
                 Some((name, true)) => {
                     if let Some(arg) = self.edit_argument(name, &pos) {
@@ -329,13 +337,17 @@ impl<'a> Parser<'a> {
                     if self.cursor.peek().is_some_and(is_quote) {
                         let _ = self.quoted();
                     }
-                    let hint = if self.late.len() < 100 { edit::hint(&word) } else { None };
+                    let hint = if self.late.len() < MAX_EDIT_ERRORS {
+                        edit::hint(&word)
+                    } else {
+                        None
+                    };
                     self.edit_error(pos, format!("Unknown edit action \"{word}\""), hint);
                 }
             }
         }
 
-        // Structure errors may follow from errors above; report only the first kind.
+        // Wrongly nested commands may only be a consequence of the errors above, so check the structure only if there are none.
         if self.late.is_empty() && self.out.errors.len() == errors_before {
             for (pos, message) in edit::check(&commands) {
                 self.edit_error(pos, message, None);
@@ -387,7 +399,7 @@ impl<'a> Parser<'a> {
 
     /// An error that is reported only if the class of the group can become true.
     fn edit_error(&mut self, pos: Pos, message: String, hint: Option<String>) {
-        if self.late.len() < 100 {
+        if self.late.len() < MAX_EDIT_ERRORS {
             let error = self.cursor.source.error_at(pos, message).with_hint(hint);
             self.late.push(error);
         }
@@ -396,7 +408,7 @@ impl<'a> Parser<'a> {
     /// `key: "value" …`
     fn pair_body(&mut self, open: &Pos) -> Body {
         let mut pairs = Vec::new();
-        while self.inside(open) {
+        while self.has_more_in_braces(open) {
             let pos = self.pos();
             if self.cursor.peek().is_some_and(is_quote) {
                 let _ = self.quoted();
@@ -405,6 +417,7 @@ impl<'a> Parser<'a> {
             }
 
             let word = self.brace_word();
+            // `glued` is a value that follows the colon without a blank.
             let (key, glued) = match word.find_byte(b':') {
                 Some(at) => (BString::from(&word[..at]), BString::from(&word[at + 1..])),
                 None => (BString::from(word), BString::default()),
@@ -447,7 +460,7 @@ impl<'a> Parser<'a> {
 
     fn word_body(&mut self, open: &Pos) -> Body {
         let mut words = Vec::new();
-        while self.inside(open) {
+        while self.has_more_in_braces(open) {
             let pos = self.pos();
             let word: Option<BString> = if self.cursor.peek().is_some_and(is_quote) {
                 self.quoted()

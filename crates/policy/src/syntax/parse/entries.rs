@@ -11,12 +11,11 @@ use crate::{Body, Pos, Section};
 use dsau_base::text::did_you_mean;
 
 impl Parser<'_> {
-    /// One token of such a section.
+    /// Reads one token of a section without brackets: an attribute of the current rule, or the beginning of the next rule.
     pub(super) fn entry(&mut self, section: Section) {
         let pos = self.pos();
         if self.cursor.option_name().is_some() {
-            let muted = self.muted || self.rule.is_none();
-            let before = self.out.errors.len();
+            let errors_before = self.out.errors.len();
             let attr = self.option(section);
             match (&mut self.rule, attr) {
                 (Some(rule), Some(attr)) => rule.attrs.0.push(attr),
@@ -24,10 +23,11 @@ impl Parser<'_> {
                     self.error(pos, "expected an object before the attribute", None);
                     self.muted = true;
                 }
-                (_, None) if muted && self.muted => self.out.errors.truncate(before),
+                // The object before it was invalid, so errors in its attributes are not reported.
+                (_, None) if self.muted => self.out.errors.truncate(errors_before),
                 _ => {}
             }
-            self.hold_back(before);
+            self.hold_back(errors_before);
             return;
         }
 
@@ -98,6 +98,7 @@ impl Parser<'_> {
         }
     }
 
+    /// Reads the function call that begins a rule of `alerts:` or `methods:`.
     fn call_entry(&mut self, section: Section, pos: Pos) {
         match call::read(&mut self.cursor) {
             Some(Ok(call)) => {
@@ -121,7 +122,7 @@ impl Parser<'_> {
                 let word = self.cursor.run();
                 self.cursor.at += word.len();
                 self.flush();
-                if self.fresh_line(&pos) {
+                if self.is_line_without_error(&pos) {
                     let text = format!("Unknown command or name out of context: {}", word.as_bstr());
                     let hint = match section {
                         Section::Alerts => "an alert is a quoted message or a function call",
@@ -144,7 +145,7 @@ impl Parser<'_> {
     }
 
     fn link(&mut self, from: BString, quoted: bool, pos: Pos) {
-        let line_end = self.cursor.at;
+        let after_source = self.cursor.at;
         self.cursor.skip_blank();
         let (children, force) = match self.cursor.run() {
             b"->" => (false, false),
@@ -153,19 +154,19 @@ impl Parser<'_> {
             b"+>!" => (true, true),
             _ => {
                 self.flush();
-                if self.fresh_line(&pos) {
+                if self.is_line_without_error(&pos) {
                     let text = format!("syntax error: '{from}' is not followed by '->' or '+>'");
                     self.error(pos, text, Some("a link is written FROM -> TO".into()));
                 }
                 self.muted = true;
-                self.cursor.at = line_end;
+                self.cursor.at = after_source;
                 return;
             }
         };
 
         let len = self.cursor.run().len();
         self.cursor.at += len;
-        let after = self.cursor.at;
+        let after_arrow = self.cursor.at;
         self.cursor.skip_blank();
         let to = match self.cursor.peek() {
             Some(byte) if is_quote(byte) => self.quoted(),
@@ -175,7 +176,7 @@ impl Parser<'_> {
                 Some(word.into())
             }
             _ => {
-                self.cursor.at = after;
+                self.cursor.at = after_arrow;
                 None
             }
         };
@@ -195,8 +196,9 @@ impl Parser<'_> {
         if let Some(rule) = &mut self.rule
             && let Body::Members(words) = &mut rule.body
         {
-            let room = words.is_empty() || (words.len() == 1 && !text.contains(&b'/'));
-            if room {
+            // The first word after the source is the mount point. A second one belongs to the rule only if it is no path.
+            let continues_rule = words.is_empty() || (words.len() == 1 && !text.contains(&b'/'));
+            if continues_rule {
                 words.push((text, pos));
                 return;
             }
@@ -231,6 +233,7 @@ impl Parser<'_> {
         }
     }
 
+    /// Reads one word or attribute of `admit:` or `deny:`. Those under one predicate are collected in one statement.
     pub(super) fn access(&mut self, section: Section) {
         let pos = self.pos();
         let part = if self.cursor.option_name().is_some() {
@@ -249,10 +252,10 @@ impl Parser<'_> {
 
         match self.out.stmts.last_mut() {
             Some(Stmt::Access {
-                section: before,
+                section: last_section,
                 class,
                 parts,
-            }) if *before == section && *class == self.class => {
+            }) if *last_section == section && *class == self.class => {
                 parts.push(part);
             }
             _ => {

@@ -1,4 +1,4 @@
-//! Parses the members of `groups:` that join function calls and classes by operators.
+//! Parses the members of `groups:` that join function calls and classes by operators, such as `linux.!FileExists(/etc/x)`.
 
 use bstr::{BString, ByteSlice};
 
@@ -8,7 +8,9 @@ use crate::syntax::call;
 use crate::syntax::lexer::Cursor;
 
 enum Term {
+    /// A class, an operator or a bracket.
     Text(BString),
+    /// The number of a call.
     Call(usize),
 }
 
@@ -21,11 +23,13 @@ pub(super) fn expression(cursor: &mut Cursor) -> Option<Result<Value, String>> {
     if removes {
         cursor.at += 1;
     }
+
+    // Split the member into terms.
     let mut terms = Vec::new();
     let mut calls = Vec::new();
     let mut depth = 0usize;
     while let Some(byte) = cursor.peek() {
-        // Without an operator between them the next member begins.
+        // After an operand, anything but an operator or `)` begins the next member.
         let is_operator = |text: &BString| matches!(text.as_slice(), b"!" | b"." | b"&" | b"|" | b"(");
         let after_operand = terms.last().is_some_and(|term| match term {
             Term::Text(text) => !is_operator(text),
@@ -66,18 +70,22 @@ pub(super) fn expression(cursor: &mut Cursor) -> Option<Result<Value, String>> {
         cursor.at += len;
     }
 
-    let is_single = |term: &Term| matches!(term, Term::Call(_)) || matches!(term, Term::Text(text) if text == "!");
-    if calls.is_empty() || (!removes && terms.iter().all(is_single) && calls.len() == 1) {
+    // A member without a call, or a single call with at most `!` before it, is left to the caller.
+    let is_call_or_not = |term: &Term| matches!(term, Term::Call(_)) || matches!(term, Term::Text(text) if text == "!");
+    let is_lone_call = !removes && calls.len() == 1 && terms.iter().all(is_call_or_not);
+    if calls.is_empty() || is_lone_call {
         cursor.at = start;
         return None;
     }
 
+    // Each call becomes a class `call0`, `call1`, … whose name must not occur in the text.
     let written: BString = cursor.bytes()[start..cursor.at].into();
     let mut placeholder = "call".to_string();
     while written.contains_str(&placeholder) {
         placeholder.push('_');
     }
 
+    // `text` is the expression with these placeholders. `asked` has `any` for each call, and so shows what is required of the classes.
     let mut text = BString::default();
     let mut asked = BString::default();
     for term in &terms {

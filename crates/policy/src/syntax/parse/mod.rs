@@ -1,5 +1,7 @@
 //! The parser: turns one file into statements and errors. After an error it continues on the next line, so one run
 //! reports all errors.
+//!
+//! A predicate such as `web::` sets the class of the statements after it. A promiser is the object of a rule, such as a path.
 
 mod braces;
 mod entries;
@@ -65,7 +67,9 @@ fn any(cache: &mut ClassCache) -> ClassExpr {
 pub(crate) struct Parser<'a> {
     pub cursor: Cursor<'a>,
     pub section: Option<Section>,
+    /// The predicate in force.
     pub class: ClassExpr,
+    /// False while the predicate in force has an error. The statements under it are parsed, but dropped.
     pub class_valid: bool,
     /// The rule that the next attributes belong to.
     pub rule: Option<Rule>,
@@ -106,7 +110,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Whether this line has no error yet. Errors that follow from the first one are not reported.
-    pub fn fresh_line(&self, pos: &Pos) -> bool {
+    pub fn is_line_without_error(&self, pos: &Pos) -> bool {
         self.out
             .errors
             .last()
@@ -186,6 +190,7 @@ impl<'a> Parser<'a> {
                 self.skipping = false;
                 self.out.stmts.push(Stmt::Section(section, pos));
             }
+            // Within a skipped section, only a word at the start of a line is reported as another unknown section.
             None if self.skipping && !self.cursor.first_on_line() => return false,
             None => {
                 self.flush();
@@ -215,12 +220,14 @@ impl<'a> Parser<'a> {
         let line = self.cursor.source.line_start(self.cursor.at);
         let before = self.cursor.bytes()[line..self.cursor.at].trim_with(|c| c.is_ascii_whitespace());
         let last = before.rsplit(|byte| is_blank(*byte)).next()?;
+        // The word before belongs to the predicate if it could be part of one, and an operator stands on either side of the blank.
         let is_part = !last.is_empty() && last.iter().all(|byte| is_class_byte(*byte));
         let joins = |byte: Option<&u8>| byte.is_some_and(|byte| b".&|".contains(byte));
-        let open = joins(last.last()) || matches!(last.last(), Some(b'!' | b'('));
-        (is_part && (open || joins(self.cursor.run().first()))).then_some(before)
+        let ends_in_operator = joins(last.last()) || matches!(last.last(), Some(b'!' | b'('));
+        (is_part && (ends_in_operator || joins(self.cursor.run().first()))).then_some(before)
     }
 
+    /// Reads a class predicate, and puts it in force. Returns whether there was one.
     fn predicate(&mut self) -> bool {
         let start = self.pos();
         let torn = self.torn_predicate();
@@ -296,6 +303,7 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// Finishes the current rule, and begins the next one.
     pub fn begin(&mut self, promiser: BString, quoted: bool, body: Body, pos: Pos) {
         self.flush();
         self.muted = false;
@@ -383,10 +391,5 @@ impl<'a> Parser<'a> {
                 None
             }
         }
-    }
-
-    /// False while the predicate in force is invalid.
-    pub fn keeps(&self) -> bool {
-        self.class_valid
     }
 }
