@@ -28,6 +28,7 @@ pub fn served_path(path: &[u8]) -> Option<&[u8]> {
     let served = path.strip_suffix(DOWNLOAD_SUFFIX.as_bytes())?;
     let depth = path.find_iter("/").count();
     let name = served.rsplit_str("/").next()?;
+    // At least as deep as `master_files/CLASS/NAME` or `roles/ROLE/files/NAME`.
     let is_inside = (path.starts_with(b"master_files/") && depth >= 2) || (RolePath::of(path).is_some() && depth >= 3);
     let is_plain_name = !matches!(name, b"" | b"." | b"..") && installed_name(name) == name;
     (is_inside && is_plain_name).then_some(served)
@@ -117,8 +118,9 @@ impl Download {
             line: 1,
             col: 1,
         };
+        let address_key = keys[0];
         let (address, pos) =
-            text(keys[0])?.ok_or_else(|| error(&start, "a download needs url or git", "see cfdownload(5)"))?;
+            text(address_key)?.ok_or_else(|| error(&start, "a download needs url or git", "see cfdownload(5)"))?;
         check_address(transport, &address, &pos)?;
 
         Ok(Download {
@@ -174,6 +176,7 @@ impl Download {
         } else {
             lines.push(format!("{} = \"{pin}\"", self.transport.pin_key()));
         }
+        // Parse the result again, to be sure that the right text was replaced.
         let new = format.write((lines.join("\n") + "\n").as_bytes()).ok()?;
         let written_pin = Download::parse("", &new).ok()?.pin().ok()?;
         (written_pin == pin).then_some(new)
@@ -189,9 +192,11 @@ fn split_url(address: &str) -> Option<(&str, &str, &str)> {
 }
 
 fn check_address(transport: Transport, address: &str, pos: &Pos) -> Result<(), PolicyError> {
+    // `file:/path` is a URL too, although it lacks `://`.
     let url = split_url(address).or_else(|| Some(("file", "", address.strip_prefix("file:/")?)));
     let (scheme, user, _) = url.unwrap_or_default();
     let before_path = address.split('/').next().unwrap_or_default();
+    // A password may be in a URL, or in the short form `USER:PASSWORD@HOST:PATH`.
     if user.contains(':') || before_path.split_once('@').is_some_and(|(user, _)| user.contains(':')) {
         let hint = "keep it in ~/.netrc, or in a credential helper of git";
         return Err(error(pos, "the address has a password", hint));

@@ -47,7 +47,7 @@ pub struct Ere {
     /// Set where a character of several bytes makes a difference.
     characters: Option<Characters>,
     /// The pattern has alternatives, so a longer match than that of the `regex` crate has to be tried.
-    alternatives: bool,
+    has_alternatives: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -96,10 +96,12 @@ impl Compiled {
 impl Ere {
     pub fn new(pattern: impl AsRef<[u8]>) -> Result<Ere, EreError> {
         let pattern = pattern.as_ref();
-        // Characters also matter for a pattern that matches the empty text: it must not match inside a character.
-        let is_text = pattern.is_utf8() && (!pattern.is_ascii() || pattern.find_byteset(br".[\*?{|(").is_some());
+        // Bytes and characters give different results if the pattern is not ASCII, can match any character, or can match the empty text,
+        // which must not happen inside a character.
+        let depends_on_unit =
+            pattern.is_utf8() && (!pattern.is_ascii() || pattern.find_byteset(br".[\*?{|(").is_some());
         Ok(Ere {
-            characters: is_text.then(|| Characters {
+            characters: depends_on_unit.then(|| Characters {
                 pattern: pattern.into(),
                 compiled: OnceLock::new(),
             }),
@@ -115,7 +117,7 @@ impl Ere {
             bytes: Compiled::new(pattern, Unit::Byte).map_err(refuse)?,
             characters: None,
             // The longer match is tried on parts of the text, where `$` and `\b` would match at the wrong place.
-            alternatives: pattern.contains_str("|") && !pattern.contains_str("$") && !pattern.contains_str(r"\"),
+            has_alternatives: pattern.contains_str("|") && !pattern.contains_str("$") && !pattern.contains_str(r"\"),
         })
     }
 
@@ -135,12 +137,14 @@ impl Ere {
 
     /// Whether the whole text matches.
     pub fn matches(&self, text: &[u8]) -> bool {
-        self.compiled_for(text).0.whole.is_match(text)
+        let (compiled, _) = self.compiled_for(text);
+        compiled.whole.is_match(text)
     }
 
     /// Whether the expression matches anywhere.
     pub fn found_in(&self, text: &[u8]) -> bool {
-        self.compiled_for(text).0.part.is_match(text)
+        let (compiled, _) = self.compiled_for(text);
+        compiled.part.is_match(text)
     }
 
     /// For several searches in one text.
@@ -150,7 +154,7 @@ impl Ere {
             text,
             compiled,
             unit,
-            alternatives: self.alternatives,
+            has_alternatives: self.has_alternatives,
         }
     }
 
@@ -165,7 +169,7 @@ pub struct Search<'e> {
     text: &'e [u8],
     compiled: &'e Compiled,
     unit: Unit,
-    alternatives: bool,
+    has_alternatives: bool,
 }
 
 impl Search<'_> {
@@ -181,9 +185,9 @@ impl Search<'_> {
         let found = compiled.part.find_at(text, from)?;
         let start = found.start();
         let mut end = found.end();
-        // The crate prefers the first alternative.
-        if self.alternatives {
-            let longer = |&e: &usize| compiled.whole.is_match(&text[start..e]);
+        // The crate takes the first alternative that matches, POSIX the longest. So try the later ends, from the last one.
+        if self.has_alternatives {
+            let longer = |&longer_end: &usize| compiled.whole.is_match(&text[start..longer_end]);
             end = (end + 1..=text.len()).rev().find(longer).unwrap_or(end);
         }
         Some((start, end))
@@ -206,6 +210,7 @@ struct Level {
     repeated: bool,
 }
 
+/// Rewrites a pattern in the syntax of the `regex` crate. An atom is what a repetition operator applies to.
 fn translate(pattern: &[u8], unit: Unit) -> Result<String, String> {
     let mut out = String::new();
     let mut level = Level::default();
@@ -260,6 +265,7 @@ fn translate(pattern: &[u8], unit: Unit) -> Result<String, String> {
             b'\\' => at = escape(pattern, at, unit, &mut out)?,
             _ => at = literal(pattern, at - 1, unit, &mut out),
         }
+        // The arms that do not `continue` have added an atom.
         level.atom = Some(start);
         level.repeated = false;
     }
@@ -343,7 +349,7 @@ fn class(name: &[u8], unit: Unit) -> Option<&'static str> {
 
 /// Translates a bracket expression, where a backslash is literal. Returns the position after it.
 fn bracket(pattern: &[u8], mut at: usize, unit: Unit, out: &mut String) -> Result<usize, String> {
-    let open = "a [ is not closed";
+    let unclosed = "a [ is not closed";
     out.push('[');
     if pattern.get(at) == Some(&b'^') {
         out.push('^');
@@ -352,17 +358,20 @@ fn bracket(pattern: &[u8], mut at: usize, unit: Unit, out: &mut String) -> Resul
 
     let first = at;
     loop {
-        let byte = *pattern.get(at).ok_or(open)?;
+        let byte = *pattern.get(at).ok_or(unclosed)?;
         match byte {
+            // At the first position, `]` is a member.
             b']' if at > first => {
                 out.push(']');
                 return Ok(at + 1);
             }
+            // `[:class:]`, `[.c.]` or `[=c=]`. The last two are supported only for a single character.
             b'[' if matches!(pattern.get(at + 1), Some(b':' | b'.' | b'=')) => {
                 let mark = pattern[at + 1];
-                let close = pattern[at + 2..].find([mark, b']']).ok_or(open)?;
-                let name = &pattern[at + 2..at + 2 + close];
-                at += close + 4;
+                let name_start = at + 2;
+                let name_len = pattern[name_start..].find([mark, b']']).ok_or(unclosed)?;
+                let name = &pattern[name_start..name_start + name_len];
+                at = name_start + name_len + 2;
                 if mark == b':' {
                     let unknown = || format!("unknown character class [:{}:]", BStr::new(name));
                     out.push_str(class(name, unit).ok_or_else(unknown)?);
@@ -372,6 +381,7 @@ fn bracket(pattern: &[u8], mut at: usize, unit: Unit, out: &mut String) -> Resul
                     return Err(format!("unknown collating element {}", BStr::new(name)));
                 }
             }
+            // A range. At the first and last position, `-` is a member.
             b'-' if at > first && pattern.get(at + 1).is_some_and(|&next| next != b']') => {
                 out.push('-');
                 at += 1;

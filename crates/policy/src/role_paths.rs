@@ -90,6 +90,7 @@ pub fn policy_file_in_site(name: &str) -> String {
 pub fn short_policy_name(file: &str) -> &str {
     // The end of the path that has this many names.
     let last = |names: usize| &file[file.rmatch_indices('/').nth(names - 1).map_or(0, |(at, _)| at + 1)..];
+    // The path of a role's policy has three names.
     if RolePath::of(last(3).as_bytes()).is_some() {
         last(3)
     } else {

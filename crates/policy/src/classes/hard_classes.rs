@@ -1,5 +1,5 @@
-//! Recognizes the names of hard classes (system, time, addresses, measurements): which exclude each other, and which
-//! are misspelled.
+//! Recognizes the names of hard classes: those that the agent detects by itself, for the system, the time, addresses and measurements.
+//! It also knows which of them exclude each other, and which are misspelled.
 
 use bstr::{BStr, ByteSlice};
 
@@ -180,6 +180,7 @@ pub(crate) fn shape(name: &BStr) -> Shape {
         return Shape::Free;
     }
 
+    // Versions such as `debian_12`, and measurements such as `loadavg_high`.
     let begins = |names: &[&str]| {
         names
             .iter()
@@ -190,11 +191,14 @@ pub(crate) fn shape(name: &BStr) -> Shape {
         return Shape::Possible;
     }
 
+    // Addresses such as `10_1_2`.
     let parts: Vec<&str> = text.split('_').collect();
     let digits = |part: &&str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
     if parts.len() > 1 && parts.iter().all(digits) {
         return Shape::Possible;
     }
+
+    // Domains such as `example_com`, or with a country code, as `www_example_de`.
     match parts.as_slice() {
         [_, .., last] if DOMAINS.contains(last) => Shape::Domain,
         [_, _, .., last] if last.len() == 2 && last.bytes().all(|byte| byte.is_ascii_lowercase()) => Shape::Domain,
@@ -284,6 +288,7 @@ pub(crate) fn rivals(name: &BStr) -> Option<&'static str> {
         return None;
     }
 
+    // It is a valid time class, so its first letter tells the kind: `GMT_Hr`, `Hr`, `Min`, `Day`, `Yr` or `Q`.
     Some(match text.as_bytes() {
         [b'G', ..] => "the hour in UTC",
         [b'H', ..] if text.contains('_') => "the quarter hour",

@@ -8,8 +8,8 @@ use bstr::{BString, ByteSlice};
 pub(crate) enum Range {
     /// Address prefix of 4 or 16 bytes, and its length in bits.
     Prefix(Vec<u8>, u32),
-    /// The lower and upper bound of each part of an address; missing parts match anything. The Boolean is true for IPv6.
-    Parts(Vec<(u32, u32)>, bool),
+    /// The lower and upper bound of each part of an address; missing parts match anything.
+    Parts { parts: Vec<(u32, u32)>, is_ipv6: bool },
 }
 
 impl Range {
@@ -17,10 +17,10 @@ impl Range {
         match (self, address) {
             (Range::Prefix(bytes, bits), IpAddr::V4(v4)) if bytes.len() == 4 => same_bits(bytes, &v4.octets(), *bits),
             (Range::Prefix(bytes, bits), IpAddr::V6(v6)) if bytes.len() == 16 => same_bits(bytes, &v6.octets(), *bits),
-            (Range::Parts(parts, false), IpAddr::V4(v4)) => {
+            (Range::Parts { parts, is_ipv6: false }, IpAddr::V4(v4)) => {
                 within(parts, v4.octets().iter().map(|part| u32::from(*part)))
             }
-            (Range::Parts(parts, true), IpAddr::V6(v6)) => {
+            (Range::Parts { parts, is_ipv6: true }, IpAddr::V6(v6)) => {
                 within(parts, v6.segments().iter().map(|part| u32::from(*part)))
             }
             _ => false,
@@ -79,7 +79,7 @@ pub(crate) fn parse(range: &BString) -> Result<Range, String> {
         })
         .collect();
     match parts {
-        Some(parts) if parts.len() <= max_parts => Ok(Range::Parts(parts, is_ipv6)),
+        Some(parts) if parts.len() <= max_parts => Ok(Range::Parts { parts, is_ipv6 }),
         _ => Err(invalid()),
     }
 }

@@ -28,6 +28,7 @@ pub(crate) fn possible(wanted: &[(&ClassExpr, bool)]) -> bool {
         return true;
     }
 
+    // Names with the same entry here exclude each other, so a combination in which two of them are true is a clash.
     let rivals: Vec<Option<&str>> = free.iter().map(|name| hard_classes::rivals(name)).collect();
     // Each bit of `bits` is the value of one name in `free`.
     (0u32..1 << free.len()).any(|bits| {

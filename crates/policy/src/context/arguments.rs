@@ -25,6 +25,11 @@ impl Context {
     }
 }
 
+/// Escapes a text so that no reference in it is expanded. It can still be split as a list.
+pub(crate) fn escape_dollars(text: &[u8]) -> BString {
+    inert(text, false)
+}
+
 /// Escapes a text so that it expands to itself. With `whole`, colons are escaped too, so that the text is not split as a list.
 pub fn inert(text: &[u8], whole: bool) -> BString {
     let mut out = Vec::with_capacity(text.len());

@@ -3,6 +3,9 @@
 //! A value may contain references that were unknown when it was assigned; they are expanded on use. The result of an
 //! expansion is not expanded again, so `$(dollar)(x)` gives the text `$(x)`. Depth, size and number of substitutions
 //! are limited; a text that exceeds a limit keeps its references.
+//!
+//! A list is a text with separators, by default `:`. For iteration, a text is cut into fragments: its references, and the literal parts
+//! between them. With `x = ( a:b )`, the text `/etc/$(x)` has the fragments `/etc/` and `$(x)`, and the second has the choices `a` and `b`.
 
 use bstr::{BStr, BString, ByteSlice};
 
@@ -101,7 +104,7 @@ impl Context {
 
     /// Expands one reference.
     fn reference(&self, written: &[u8], mode: Mode, depth: usize, budget: &mut Budget, out: &mut Vec<u8>) {
-        let literal = |budget: &mut Budget, out: &mut Vec<u8>| {
+        let keep_as_text = |budget: &mut Budget, out: &mut Vec<u8>| {
             if let Some(unresolved) = &mut budget.unresolved {
                 unresolved.push(written.into());
             }
@@ -111,7 +114,7 @@ impl Context {
             }
         };
         if depth >= MAX_DEPTH || budget.steps == 0 || budget.bytes == 0 {
-            return literal(budget, out);
+            return keep_as_text(budget, out);
         }
         budget.steps -= 1;
 
@@ -124,16 +127,18 @@ impl Context {
         }
         if !is_name(&name) {
             // The outer reference is unknown: `$(arr[$(key)])` stays as written even if `key` is known.
-            return literal(budget, out);
+            return keep_as_text(budget, out);
         }
 
+        // Names such as `dollar` and `colon` stand for a character, unless the policy sets them.
         let is_char = builtin_variables::character(&name).is_some() && !self.is_set(&name);
         if is_char && mode == Mode::Assign && (name == b"dollar" || name == b"colon") {
-            return literal(budget, out);
+            return keep_as_text(budget, out);
         }
         match self.lookup(&name) {
-            None => literal(budget, out),
+            None => keep_as_text(budget, out),
             Some(value) => match mode {
+                // A separator in these values is text, so it must not split the result.
                 Mode::Split(separator) if is_char || name.eq_ignore_ascii_case(b"allclasses") => {
                     append(&escape(&value, separator), budget, out);
                 }
@@ -155,6 +160,7 @@ impl Context {
         let left = self.fragments(a);
         let right = self.fragments(b);
         let lists = |fragments: &[Fragment]| fragments.iter().filter(|f| f.choices.len() > 1).count();
+        // With a list on at most one side, every source goes with every destination.
         if lists(&left) == 0 || lists(&right) == 0 {
             let left = product(&left, MAX_PRODUCTS);
             let right = product(&right, MAX_PRODUCTS);
@@ -164,6 +170,7 @@ impl Context {
             return bounded(pairs);
         }
 
+        // Different lists that give the same number of texts are paired in order.
         let ties = tie_lists(&left, &right);
         if ties.iter().all(Option::is_none) && count(&left) == count(&right) {
             return product(&left, MAX_PRODUCTS)
@@ -183,7 +190,10 @@ impl Context {
                 .iter()
                 .zip(&ties)
                 .map(|(fragment, tie)| match tie {
-                    Some(at) => Fragment::one(fragment.choices[odometer.at[*at]].clone()),
+                    Some(left_index) => {
+                        let choice = odometer.at[*left_index];
+                        Fragment::one(fragment.choices[choice].clone())
+                    }
                     None => fragment.clone(),
                 })
                 .collect();
@@ -265,6 +275,7 @@ impl Context {
         };
         let mut fragments = Vec::new();
         let mut rest = text;
+        // The search goes on at `from`, which is behind any `$` that begins no reference.
         let mut from = 0;
 
         while let Some(at) = rest[from..].find_byte(b'$').map(|at| at + from) {
@@ -297,6 +308,7 @@ impl Context {
         };
         let mut choices = Vec::new();
         for name in &names {
+            // The reference with this name between its original brackets.
             let mut reference = written[..2].to_vec();
             reference.extend_from_slice(name);
             reference.push(written[written.len() - 1]);

@@ -16,7 +16,7 @@ use crate::keywords::builtin_variables;
 use crate::values::merge::Values;
 use crate::values::precedence::{Precedence, Subgroups};
 use crate::{ClassExpr, Pos};
-use arguments::inert;
+use arguments::escape_dollars;
 
 /// The context of a user variable, as in `$(update.x)`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -61,8 +61,9 @@ pub struct Context {
     values: Arc<Values>,
     pub(crate) roles: Vec<String>,
     pub(crate) subgroups: Subgroups,
-    /// Arguments of a method, and how many are bound to parameters.
+    /// The arguments of a method.
     pub(crate) arguments: Vec<BString>,
+    /// How many of the arguments are bound to parameters so far.
     pub(crate) parameters: usize,
 }
 
@@ -206,7 +207,7 @@ impl Context {
         }
     }
 
-    /// Whether a policy file refers to this variable.
+    /// Whether a policy file refers to this variable. [`Context::learn_env`] has cached each such name.
     pub(crate) fn is_asked_for(&self, name: &BString) -> bool {
         self.env.contains_key(name) || self.not_in_env.contains(name)
     }
@@ -266,7 +267,7 @@ impl Context {
         if name.eq_ignore_ascii_case(b"allclasses") {
             return Some(self.all_classes());
         }
-        self.env.get(name.as_bstr()).map(|value| inert(value, false))
+        self.env.get(name.as_bstr()).map(|value| escape_dollars(value))
     }
 
     /// The value that the policy or the machine has set.
@@ -275,6 +276,7 @@ impl Context {
             if let Some(value) = self.variables[scope as usize].get(bare.as_bstr()) {
                 return Some(value);
             }
+            // Control variables can be named with any scope but `global.`.
             return match (scope, builtin_variables::own(bare)) {
                 (Scope::Global, _) | (_, None) => None,
                 (_, Some(builtin)) => self.builtin.get(builtin),
@@ -338,6 +340,7 @@ impl Context {
         self.places.insert(builtin, pos.clone());
     }
 
+    /// Appends a word to a list control variable, and to its text, in which the words are separated by blanks.
     pub(crate) fn push_list(&mut self, builtin: &'static str, class: &ClassExpr, word: BString, pos: &Pos) {
         let words = self.lists.entry(builtin).or_default();
         words.push(Word {
@@ -423,7 +426,7 @@ impl Context {
                 }
                 Some(b'=') if line[1..].contains(&b'=') => {
                     let (name, value) = line[1..].split_once_str("=").unwrap_or((&line[1..], b""));
-                    self.set(name, inert(value, false));
+                    self.set(name, escape_dollars(value));
                 }
                 _ if line.trim().is_empty() => {}
                 _ => rest.push(line.into()),

@@ -1,4 +1,7 @@
 //! Evaluates `control:` in text order, with the classes and variables known at that point.
+//!
+//! `builtin` is the lower-case name of a variable that the agent itself reads or sets, such as `actionsequence`. It is `None` for a
+//! variable of the user.
 
 use bstr::{BStr, BString, ByteSlice};
 
@@ -24,26 +27,26 @@ impl Evaluation<'_> {
     }
 
     pub(super) fn control(&mut self, class: &ClassExpr, name: &BString, values: Vec<Value>, pos: Pos) {
-        let own = builtin_variables::own(name);
-        if let Some(own) = own
-            && builtin_variables::BOUND.contains(&own)
+        let builtin = builtin_variables::own(name);
+        if let Some(builtin) = builtin
+            && builtin_variables::BOUND.contains(&builtin)
         {
-            return self.extend_bound_list(class, own, values);
+            return self.extend_bound_list(class, builtin, values);
         }
         if !self.program.context.holds(class) {
             return;
         }
 
-        match own {
+        match builtin {
             Some("checksumdatabase") if self.phase != Phase::Server => self.deprecated(pos),
-            Some(own) if builtin_variables::is_list(own) => self.extend_list(own, values),
-            Some(own) => {
-                if self.check_redefinition(own, &pos) {
+            Some(builtin) if builtin_variables::is_list(builtin) => self.extend_list(builtin, values),
+            Some(builtin) => {
+                if self.check_redefinition(builtin, &pos) {
                     return;
                 }
-                self.program.context.place(own, &pos);
-                self.assign(Some(own), name, values);
-                match own {
+                self.program.context.place(builtin, &pos);
+                self.assign(Some(builtin), name, values);
+                match builtin {
                     "compress" => self.check_compress(&pos),
                     "strictsite" => self.check_strict(pos),
                     _ => {}
@@ -56,7 +59,7 @@ impl Evaluation<'_> {
         }
     }
 
-    /// `ChecksumDatabase` ends a run before it begins. With `-p` it is only a warning, as in cfengine 2.
+    /// `ChecksumDatabase` is an error. For a mere check of the syntax with `-p` it is only a warning, as in cfengine 2.
     fn deprecated(&mut self, pos: Pos) {
         let message = "ChecksumDatabase variable is deprecated - comment it out";
         let hint = "file digests are stored in the state directory";
@@ -90,37 +93,37 @@ impl Evaluation<'_> {
     }
 
     /// Reports a second assignment of a variable that may be set only once, and returns true for it.
-    fn check_redefinition(&mut self, own: &'static str, pos: &Pos) -> bool {
-        let message = match own {
+    fn check_redefinition(&mut self, builtin: &'static str, pos: &Pos) -> bool {
+        let message = match builtin {
             "site" => "Multiple declaration of variable faculty/site",
             "netmask" => "Multiple declaration of variable netmask",
             "repository" => "Redefinition of system variable repository",
             _ => return false,
         };
-        let first = self.program.declared.iter().find(|(name, _)| *name == own);
+        let first = self.program.declared.iter().find(|(name, _)| *name == builtin);
         if let Some(hint) = first.map(|(_, first)| format!("it is already set at {first}")) {
             self.error(pos.clone(), message, Some(&hint));
             return true;
         }
-        self.program.declared.push((own, pos.clone()));
+        self.program.declared.push((builtin, pos.clone()));
         false
     }
 
     /// Remembers a user variable that looks like a misspelled control variable.
     fn note_near_miss(&mut self, name: &BString, pos: &Pos) {
         if self.program.near_misses.len() < MAX_NEAR_MISSES
-            && let Some(own) = builtin_variables::nearly(name)
+            && let Some(builtin) = builtin_variables::nearly(name)
         {
             let error = self.source.error_at(
                 pos.clone(),
                 format!("'{name}' is not a setting, and is never used as a variable"),
             );
-            self.program.near_misses.push((own, name.clone(), error));
+            self.program.near_misses.push((builtin, name.clone(), error));
         }
     }
 
-    /// Appends words that stay bound to their predicate.
-    fn extend_bound_list(&mut self, class: &ClassExpr, own: &'static str, values: Vec<Value>) {
+    /// Appends to a list such as `actionsequence`. Each word keeps the predicate of its assignment, to be evaluated on use.
+    fn extend_bound_list(&mut self, class: &ClassExpr, builtin: &'static str, values: Vec<Value>) {
         for value in values {
             let (word, pos) = match value {
                 Value::Word(text, pos) | Value::Text(text, pos) => (text, pos),
@@ -132,19 +135,20 @@ impl Evaluation<'_> {
             };
             let word = self.program.context.expand_value(word.as_ref());
 
-            if own == "actionsequence" {
+            if builtin == "actionsequence" {
                 self.check_action(word.as_bstr(), &pos);
+                // The suffixes of an entry such as `copy.early` are classes.
                 if let Some((_, suffixes)) = word.split_once_str(".") {
                     self.program.context.may_set(suffixes);
                 }
                 let entry = SequenceEntry::new(class.clone(), word.clone(), pos.clone());
                 self.program.sequence.push(entry);
             }
-            self.program.context.push_list(own, class, word, &pos);
+            self.program.context.push_list(builtin, class, word, &pos);
         }
     }
 
-    /// An unknown action ends a run when it is reached. This warning comes earlier.
+    /// Warns of an unknown action in the action sequence. A run would end only when it reaches that action.
     fn check_action(&mut self, word: &BStr, pos: &Pos) {
         let action = word.split(|byte| *byte == b'.').next().unwrap_or_default();
         // The variables in the word may still change, and a module may have any name.
@@ -157,7 +161,7 @@ impl Evaluation<'_> {
         self.warn_with(pos.clone(), message, hint);
     }
 
-    fn extend_list(&mut self, own: &'static str, values: Vec<Value>) {
+    fn extend_list(&mut self, builtin: &'static str, values: Vec<Value>) {
         let any = ClassExpr::any();
         for value in values {
             let (word, pos) = match value {
@@ -167,14 +171,14 @@ impl Evaluation<'_> {
                     }
                     (self.program.context.expand_value(text.as_ref()), pos)
                 }
-                Value::Call(call) => match self.value_of(&call, &BString::from(own)) {
+                Value::Call(call) => match self.value_of(&call, &BString::from(builtin)) {
                     Some(text) => (text, call.pos),
                     None => continue,
                 },
                 Value::Expression(_) => continue,
             };
 
-            match own {
+            match builtin {
                 "addclasses" => {
                     for name in crate::context::class_list(&word) {
                         if hard_classes::RESERVED
@@ -186,26 +190,26 @@ impl Evaluation<'_> {
                             self.program.context.define(&name)
                         }
                     }
-                    self.program.context.push_list(own, &any, word, &pos);
+                    self.program.context.push_list(builtin, &any, word, &pos);
                 }
                 "addinstallable" => {
                     for name in crate::context::class_list(&word) {
                         self.program.context.may_set(&name);
-                        self.program.context.push_list(own, &any, name, &pos);
+                        self.program.context.push_list(builtin, &any, name, &pos);
                     }
                 }
                 _ => {
-                    if own == "methodparameters" {
+                    if builtin == "methodparameters" {
                         self.program.context.bind_parameter(word.as_ref());
                     }
-                    self.program.context.push_list(own, &any, word, &pos);
+                    self.program.context.push_list(builtin, &any, word, &pos);
                 }
             }
         }
     }
 
     /// Assigns each word in turn; the last one stays.
-    fn assign(&mut self, own: Option<&'static str>, name: &BString, values: Vec<Value>) {
+    fn assign(&mut self, builtin: Option<&'static str>, name: &BString, values: Vec<Value>) {
         for value in values {
             let (text, pos) = match value {
                 Value::Call(call) => (self.value_of(&call, name), call.pos),
@@ -222,17 +226,17 @@ impl Evaluation<'_> {
                     };
                     (self.value_of(&call, name), call.pos)
                 }
-                Value::Word(text, pos) | Value::Text(text, pos) => (self.value_text(own, name, &text, &pos), pos),
+                Value::Word(text, pos) | Value::Text(text, pos) => (self.value_text(builtin, name, &text, &pos), pos),
             };
             if let Some(text) = text {
-                self.warn_of_redefinition(own, name, &text, &pos);
-                self.store(own, name, text, pos);
+                self.warn_of_redefinition(builtin, name, &text, &pos);
+                self.store(builtin, name, text, pos);
             }
         }
     }
 
     /// Expands the text that is assigned to `name`. Returns `None` after reporting an error.
-    fn value_text(&mut self, own: Option<&str>, name: &BString, text: &BString, pos: &Pos) -> Option<BString> {
+    fn value_text(&mut self, builtin: Option<&str>, name: &BString, text: &BString, pos: &Pos) -> Option<BString> {
         if !self.check_defined(text, pos) {
             return None;
         }
@@ -240,7 +244,7 @@ impl Evaluation<'_> {
         let refers_to_itself = [(b"$(", b")"), (b"${", b"}")]
             .into_iter()
             .any(|(open, close)| text.contains_str([open, name.as_slice(), close].concat()));
-        if refers_to_itself && !self.program.context.is_set(name) && own != Some("split") {
+        if refers_to_itself && !self.program.context.is_set(name) && builtin != Some("split") {
             let message = format!("the value of '{name}' refers to '{name}' itself, which is not set");
             self.error(pos.clone(), message, None);
             return None;
@@ -259,9 +263,10 @@ impl Evaluation<'_> {
         }
     }
 
-    fn warn_of_redefinition(&mut self, own: Option<&str>, name: &BString, text: &BString, pos: &Pos) {
-        // A default that a class overrides is no mistake.
-        if own.is_some() || self.program.is_survey || !self.program.context.is_set(name) {
+    /// Warns if a variable of the user gets a second, different value, unless `AllowRedefinitionOf` lists it.
+    fn warn_of_redefinition(&mut self, builtin: Option<&str>, name: &BString, text: &BString, pos: &Pos) {
+        // In the check of a whole site, a default that a class overrides is no mistake.
+        if builtin.is_some() || self.program.is_survey || !self.program.context.is_set(name) {
             return;
         }
         let allowed = self.program.context.list("allowredefinitionof");
@@ -272,13 +277,13 @@ impl Evaluation<'_> {
         }
     }
 
-    fn store(&mut self, own: Option<&str>, name: &BString, text: BString, pos: Pos) {
+    fn store(&mut self, builtin: Option<&str>, name: &BString, text: BString, pos: Pos) {
         self.program.held += text.len();
         if self.program.held > MAX_VALUE_BYTES {
             let message = format!("the variables of this policy exceed {} MiB", MAX_VALUE_BYTES >> 20);
             return self.error(pos, message, None);
         }
-        match own {
+        match builtin {
             Some("netmask") => self.program.context.set_netmask(&text),
             Some("underscoreclasses") if text.eq_ignore_ascii_case(b"on") || text.eq_ignore_ascii_case(b"true") => {
                 self.program.context.underscore_classes();

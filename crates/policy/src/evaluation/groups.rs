@@ -33,6 +33,8 @@ impl Effect {
 }
 
 impl Evaluation<'_> {
+    /// Evaluates one line `name = ( members )` under the predicate `class`. The last member that holds decides whether the host is in the
+    /// group: `web1` adds it, `-web1` removes it.
     pub(super) fn group(&mut self, class: &ClassExpr, name: &BString, values: &[Value], pos: Pos) {
         if hard_classes::RESERVED
             .iter()
@@ -107,9 +109,9 @@ impl Evaluation<'_> {
             return true;
         }
 
-        // `a | b` means the same as the two members `a` and `b`.
+        // `|` is not reported, because `a | b` means the same as the two members `a` and `b`.
         let begins_with_operator = matches!(word.first(), Some(b'.' | b'&'));
-        // A fully qualified name may end in a dot.
+        // A fully qualified name may end in a dot, so a final dot counts only if it is the only one, and another member follows.
         let ends_with_operator = match word.last() {
             Some(b'&' | b'!') => true,
             Some(b'.') => next.is_some() && word.find_byte(b'.') == Some(word.len() - 1),

@@ -224,7 +224,8 @@ impl Loader<'_> {
         }
     }
 
-    /// The next import whose predicate holds. It is evaluated only here, after the importing file is read. The roles come last.
+    /// The next import whose predicate holds. Predicates are evaluated only here, after the importing file is read. A survey takes every
+    /// import. When the queue is empty for the first time, the roles are added to it.
     fn next_import(&mut self) -> Option<Import> {
         loop {
             match self.queue.pop_front() {
@@ -272,10 +273,10 @@ impl Loader<'_> {
             errors.push(with_excerpt.with_hint(error.hint));
         }
 
-        // A variable that is used is a user variable, not a misspelled control variable.
-        for (own, name, warning) in std::mem::take(&mut program.near_misses) {
-            if !program.context.is_asked_for(&name) && !program.context.is_set(own) {
-                let hint = format!("did you mean '{own}'?");
+        // Warn of names that resemble a control variable, unless the policy uses the name, or also sets that control variable.
+        for (builtin, name, warning) in std::mem::take(&mut program.near_misses) {
+            if !program.context.is_asked_for(&name) && !program.context.is_set(builtin) {
+                let hint = format!("did you mean '{builtin}'?");
                 program.warnings.push(warning.with_hint(Some(hint)));
             }
         }

@@ -36,6 +36,7 @@ pub(super) fn apply_values(
 
     let rules = std::mem::take(&mut program.rules);
     let mut instances = instantiate(program, rules, &program.context);
+    // A rule that does not fit its values stops the policy only if its class holds already.
     instances.errors.extend(
         instances
             .rules

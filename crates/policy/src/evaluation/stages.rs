@@ -43,6 +43,7 @@ pub(crate) fn arrange(program: &mut Program) {
     let start = program.sequence.iter().position(is_dependent).unwrap_or(0);
     let mut rest = program.sequence.split_off(start);
 
+    // The actions run a first time in the stage before the packages.
     let mut early: Vec<_> = program
         .sequence
         .iter()
@@ -50,7 +51,8 @@ pub(crate) fn arrange(program: &mut Program) {
         .filter(|entry| entry.is_plain(&FILE_ACTIONS) || entry.is_plain(&OTHER_ACTIONS))
         .map(|entry| entry.in_stage(Stage::BeforePackages))
         .collect();
-    // useradd(8) reads some of the files, and a package must not take a fixed user ID.
+    // Files come first, because useradd(8) reads some of them. Users come next, before a package can take a fixed user ID.
+    // The keys are negated because `false` sorts first.
     early.sort_by_key(|entry| (!entry.is_plain(&FILE_ACTIONS), !entry.is_of("users")));
     program.sequence.extend(early);
 
@@ -75,6 +77,7 @@ pub(crate) fn arrange(program: &mut Program) {
 
 /// Adds entries for the sections that have rules and that no entry names, each before the actions that usually follow it.
 fn add_unnamed(program: &mut Program) {
+    // Find the sections for which the sequence has no action.
     let is_named = |word: &&str| program.sequence.iter().any(|entry| entry.is_of(word));
     let mut sections: Vec<Section> = program.rules.iter().map(|rule| rule.section).collect();
     sections.sort_unstable();
@@ -96,6 +99,7 @@ fn add_unnamed(program: &mut Program) {
             }
         }
 
+        // Insert the entries before the first action that comes later in `order`.
         let next = program
             .sequence
             .iter()

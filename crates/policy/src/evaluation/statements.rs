@@ -29,6 +29,7 @@ pub(super) struct Import {
 pub(super) struct Evaluation<'a> {
     pub(super) source: &'a Source,
     pub(super) phase: Phase,
+    /// See [`Options::any_section`].
     pub(super) any_section: bool,
     pub(super) program: &'a mut Program,
     pub(super) world: &'a mut dyn World,
@@ -125,7 +126,8 @@ impl<'a> Evaluation<'a> {
         !found.is_empty() && self.world.runs_commands()
     }
 
-    /// Records what must not be a value of the site: see [`Program::early_uses`].
+    /// Records the assigned variable, and the references that are expanded at once. The values of the site are not known yet, so it is an
+    /// error if one of these turns out to name a value: see [`Program::early_uses`].
     fn note_uses(&mut self, groups: bool, name: &BString, values: &[Value], pos: &Pos) {
         let is_variable = !groups && builtin_variables::own(name).is_none();
         if is_variable {
@@ -195,7 +197,7 @@ impl<'a> Evaluation<'a> {
 
     fn import(&mut self, class: ClassExpr, name: BString, pos: Pos) {
         self.note_early_use(&name, &pos, false);
-        // Such a name means something only with the variables of a host that has the class.
+        // A survey follows imports of any class. But a name with variables can be expanded only on a host that has the class.
         if self.program.is_survey && name.contains(&b'$') && !self.program.context.holds(&class) {
             return;
         }
@@ -241,6 +243,7 @@ impl<'a> Evaluation<'a> {
     /// Checks and stores a rule. `errors` are those that the parser has found in it.
     fn rule(&mut self, rule: Rule, mut errors: Vec<PolicyError>) {
         let source = self.source;
+        // An edit with errors lacks some of its commands, so it is not validated further.
         if errors.is_empty() || rule.section != Section::EditFiles {
             for mut error in validate::rule(&rule, &self.program.context) {
                 error.excerpt = Some(source.line(&error.pos));

@@ -1,4 +1,4 @@
-//! The rules that touch an object.
+//! Explains a path: which rules change or read it, and which of them decides each of its properties, such as its mode.
 
 use bstr::{BStr, BString, ByteSlice};
 
@@ -15,7 +15,9 @@ const MAX_SHOWN_COMMANDS: usize = 3;
 
 /// The effect of a rule on an object.
 struct Effect {
+    /// `touches` or `reads`.
     relation: &'static str,
+    /// What the rule does, for the message.
     does: String,
     /// The properties it sets.
     decides: Vec<&'static str>,
@@ -65,7 +67,7 @@ pub(super) fn explain(program: &Program, path: &BStr) -> Explained {
     let is_single_link = |rule: &Rule| matches!(rule.body, Body::Link { children: false, .. });
     found.sort_by_key(|(number, rule, mention)| (mention.turn.unwrap_or(usize::MAX), is_single_link(rule), *number));
     let mut mentions: Vec<Mention> = found.into_iter().map(|(.., mention)| mention).collect();
-    let mut facts = last_words(&mut mentions);
+    let mut facts = keep_last_deciders(&mut mentions);
     facts.extend(autodefined(program, path));
     if let Some(text) = access(program, path) {
         facts.push(text);
@@ -80,25 +82,27 @@ pub(super) fn explain(program: &Program, path: &BStr) -> Explained {
     }
 }
 
-/// Keeps in each mention only the properties it has the last word on, and lists the properties that several rules set.
-fn last_words(mentions: &mut [Mention]) -> Vec<String> {
+/// If several rules set a property, the last one that runs decides. Removes the property from the other mentions, and returns a
+/// sentence for each property that one rule overrides. The mentions are in run order.
+fn keep_last_deciders(mentions: &mut [Mention]) -> Vec<String> {
     let mut facts = Vec::new();
     for aspect in ["existence", "content", "mode", "owner", "group"] {
-        let acting: Vec<usize> = (0..mentions.len())
+        let setters: Vec<usize> = (0..mentions.len())
             .filter(|at| mentions[*at].decides.contains(&aspect))
             .collect();
-        let live: Vec<usize> = acting
+        // A rule runs if its class holds, and the action sequence has its action.
+        let running: Vec<usize> = setters
             .iter()
             .copied()
             .filter(|at| mentions[*at].holds && mentions[*at].turn.is_some())
             .collect();
-        for at in &acting {
-            if Some(at) != live.last() {
+        for at in &setters {
+            if Some(at) != running.last() {
                 mentions[*at].decides.retain(|known| *known != aspect);
             }
         }
 
-        if let [.., before, last] = live.as_slice() {
+        if let [.., before, last] = running.as_slice() {
             let before = &mentions[*before];
             let last = &mentions[*last];
             facts.push(format!(
@@ -185,6 +189,7 @@ fn effect(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
             )
         }
         Section::Tidy => {
+            // `tidy:` acts on the content of a directory even without recursion, and never on the directory itself.
             let levels = recursion_depth(program, rule).saturating_add(1);
             let reached = objects().find_map(|object| match reach(&object, path)? {
                 Reach::Named => None,
@@ -203,6 +208,7 @@ fn effect(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
                     format!("makes the directory:{}", attributes(program, rule, &[])),
                     decides.clone(),
                 ),
+                // The arguments are reversed: the directory of the rule is below the path.
                 _ if path != "/" && matches!(reach(&path.into(), object.as_bstr()), Some(Reach::Below(_))) => {
                     touches(format!("creates it as a parent of {object}"), Vec::new())
                 }
@@ -279,7 +285,7 @@ struct Sweep {
     is_excluded: bool,
 }
 
-/// Whether a sweep of `object` reaches the path within `levels`.
+/// How a rule comes from its `object` to the path, if it descends at most `levels`. `None` if it does not get there.
 fn swept(program: &Program, rule: &Rule, object: &BString, path: &BStr, levels: usize) -> Option<Sweep> {
     let (description, is_excluded) = match reach(object, path)? {
         Reach::Named => (String::new(), false),
@@ -345,6 +351,7 @@ fn link(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
     let from = program.context.expand(rule.promiser.as_bstr());
     let rest = attributes(program, rule, &[]);
     for to in program.context.iterate(to.as_bstr()).into_iter().take(MAX_OBJECTS) {
+        // `->` makes one link. `+>` makes a link below `from` for each child of the target.
         match (children, reach(&from, path)) {
             (false, Some(Reach::Named)) => {
                 return touches(format!("makes it a link to {to}:{rest}"), vec!["existence", "content"]);

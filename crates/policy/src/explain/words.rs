@@ -9,6 +9,7 @@ use crate::program::uses::{self, references};
 use crate::syntax::ast::{Assignment, Value};
 use crate::{ClassExpr, Pos, Program, Rule, Section};
 
+/// The section and the predicate of a statement.
 struct Placed<'a> {
     section: Section,
     class: &'a ClassExpr,
@@ -77,6 +78,7 @@ pub(super) fn class(program: &Program, word: &BStr) -> Explained {
         None => vec![word.into()],
     };
 
+    // The value of the whole expression, unless it is just one name.
     if let Some(expr) = expr.as_ref()
         && (names.len() > 1 || names.first().is_none_or(|name| name != word))
     {
@@ -109,7 +111,7 @@ fn one_class(
     facts: &mut Vec<String>,
     mentions: &mut Vec<Mention>,
 ) -> bool {
-    let before = mentions.len();
+    let first_mention = mentions.len();
     let none = Vec::new();
     let class_definers = definers.by_name.get(name).unwrap_or(&none);
     let negated = program.context.negated().contains(name);
@@ -119,13 +121,11 @@ fn one_class(
         false => "is not set now",
     };
 
-    let reading = class_definers.iter().any(|definer| definer.when() == When::Reading);
-    let why = match (
-        program.context.has(name),
-        class_definers.is_empty(),
-        hard_classes::shape(name.as_bstr()),
-    ) {
-        (true, _, _) if !reading => ": it is a machine or time class, or is given with -D",
+    let is_defined_by_reading = class_definers.iter().any(|definer| definer.when() == When::Reading);
+    let is_set = program.context.has(name);
+    let has_no_definer = class_definers.is_empty();
+    let why = match (is_set, has_no_definer, hard_classes::shape(name.as_bstr())) {
+        (true, _, _) if !is_defined_by_reading => ": it is a machine or time class, or is given with -D",
         (false, false, _) if class_definers.iter().all(|definer| definer.when() == When::Running) => {
             ": it can be set while the rules run"
         }
@@ -144,8 +144,8 @@ fn one_class(
         mentions.push(mention(program, "announces", pos, "AddInstallable".into()));
     }
 
-    add_uses(program, name.as_bstr(), mentions, before);
-    program.context.has(name) || mentions.len() > before || negated
+    add_uses(program, name.as_bstr(), mentions, first_mention);
+    program.context.has(name) || mentions.len() > first_mention || negated
 }
 
 /// Adds the statements that ask for a class: assignments, imports, rules and edit commands. The mentions of this class begin at `first`.
@@ -182,6 +182,8 @@ fn add_uses(program: &Program, name: &BStr, mentions: &mut Vec<Mention>, first: 
         mentions.push(asks(&rule.pos, format!("guards {}", uses::shown(&rule.promiser))));
     }
 
+    // What remains are the commands `BeginGroupIfDefined` and `BeginGroupIfNotDefined`: the class expressions of `editfiles:` that
+    // are no predicates.
     let is_predicate = |pos: &Pos| {
         program
             .text
@@ -204,6 +206,7 @@ fn add_uses(program: &Program, name: &BStr, mentions: &mut Vec<Mention>, first: 
 pub(super) fn variable(program: &Program, name: &BStr) -> Explained {
     let mut facts = Vec::new();
     let mut mentions = Vec::new();
+    // The name without index and scope: `x` for `main.x[k]`.
     let bare = name.split(|byte| *byte == b'[').next().unwrap_or_default().as_bstr();
     let bare = match bare.split_once_str(".") {
         Some((b"main" | b"update" | b"global", rest)) => rest.as_bstr(),
@@ -227,6 +230,7 @@ pub(super) fn variable(program: &Program, name: &BStr) -> Explained {
     }
 
     for assignment in program.assignments() {
+        // The names of built-in variables ignore case.
         let same = assignment.name.as_bstr() == bare
             || (crate::keywords::builtin_variables::own(bare).is_some() && assignment.name.eq_ignore_ascii_case(bare));
         if !assignment.groups && same {

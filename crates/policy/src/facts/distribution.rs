@@ -46,8 +46,9 @@ fn from_os_release(get: impl Fn(&str) -> Option<String>) -> Vec<String> {
     let mut relatives: Vec<&str> = like.split_whitespace().flat_map(names).collect();
     let is_redhat = names(&id).contains(&"redhat") || relatives.contains(&"redhat");
     let platform_major = platform.strip_prefix("platform:el");
-    // Remixes of Fedora may list rhel too.
-    if platform_major.is_some() || (is_redhat && !platform.starts_with("platform:f")) {
+    // A relative of RHEL gets the classes of its release. A remix of Fedora does not, although it may list rhel in `ID_LIKE`.
+    let is_fedora = platform.starts_with("platform:f");
+    if platform_major.is_some() || (is_redhat && !is_fedora) {
         // `ID_LIKE` lists these too, but their classes mean the distribution itself, not its family.
         relatives.retain(|name| !["centos", "fedora"].contains(name));
         for name in names("rhel") {
@@ -74,8 +75,8 @@ fn major(version: &str) -> &str {
     version.split_once('.').map_or(version, |(major, _)| major)
 }
 
-/// The release of RHEL that a relative follows. Some relatives have version numbers of their own:
-/// Amazon Linux 2 and 2018.03, Alibaba Cloud Linux 3.
+/// The release of RHEL that a relative follows. Its own version counts only if it agrees with the platform, or looks like a release of
+/// RHEL, because some relatives have numbers of their own: Amazon Linux 2 and 2018.03, Alibaba Cloud Linux 3.
 fn redhat_version<'a>(version: Option<&'a str>, platform_major: Option<&'a str>) -> Option<&'a str> {
     let follows = |version: &&str| match platform_major {
         Some(platform) => major(version) == platform,

@@ -120,9 +120,8 @@ impl HostFacts {
 
     /// The domain, or `undefined.domain`, as in cfengine 2.
     pub fn domain(&self) -> &str {
-        HostName::new(self.policy_names()[1])
-            .domain()
-            .unwrap_or("undefined.domain")
+        let [_, full] = self.policy_names();
+        HostName::new(full).domain().unwrap_or("undefined.domain")
     }
 
     /// The name of the system in lower case: `linux`.
@@ -146,6 +145,7 @@ impl HostFacts {
             .map(String::from),
         );
 
+        // One class for each prefix of the version: `cfengine_2`, `cfengine_2_2`, and so on.
         let mut language = String::from("cfengine");
         for part in LANGUAGE_VERSION.split('.') {
             language = format!("{language}_{part}");
@@ -194,12 +194,13 @@ impl HostFacts {
 
     /// The special variables without those of time: cfagent.conf(5), "Special variables".
     pub fn variables(&self) -> Vec<(String, String)> {
+        let [short, full] = self.policy_names();
         let mut out: Vec<(String, String)> = vec![
             ("arch".into(), self.arch()),
             ("ostype".into(), format!("{}_{}", self.hard_class(), self.machine)),
             ("class".into(), self.hard_class()),
-            ("host".into(), self.policy_names()[0].into()),
-            ("fqhost".into(), self.policy_names()[1].into()),
+            ("host".into(), short.into()),
+            ("fqhost".into(), full.into()),
             ("domain".into(), self.domain().to_ascii_lowercase()),
             ("version".into(), LANGUAGE_VERSION.into()),
         ];
@@ -210,6 +211,7 @@ impl HostFacts {
                 continue;
             };
 
+            // The very first IPv4 address is that of the host.
             if seen.is_empty() {
                 out.push(("ipaddress".into(), v4.to_string()));
                 if let Some(mask) = interface.netmask {

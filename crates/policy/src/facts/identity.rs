@@ -60,25 +60,26 @@ impl Identity {
         [&self.name].into_iter().chain(&self.aliases).map(String::as_str)
     }
 
-    /// The name for `$(fqhost)`. `own` is the name that the machine has for itself. It stands in if the master knows no name,
-    /// and otherwise chooses among the aliases of a host that is listed by its address.
-    pub(super) fn full_name<'a>(&'a self, own: &'a str) -> &'a str {
+    /// The name for `$(fqhost)`. It is the name in `cfrun.hosts`. If that is an address or `localhost`, it is the alias that resembles
+    /// `machine_name`, which the machine has for itself, or else the first alias, or else `machine_name`.
+    pub(super) fn full_name<'a>(&'a self, machine_name: &'a str) -> &'a str {
         let names = || {
             self.names()
                 .filter(|name| name.parse::<IpAddr>().is_err() && HostName::new(name).short() != "localhost")
         };
         let listed = names().next().filter(|name| *name == self.name);
-        let like_own = || {
+        let like_machine_name = || {
             names().find(|name| {
                 HostName::new(name)
                     .short()
-                    .eq_ignore_ascii_case(HostName::new(own).short())
+                    .eq_ignore_ascii_case(HostName::new(machine_name).short())
             })
         };
-        let Some(chosen) = listed.or_else(like_own).or_else(|| names().next()) else {
-            return own;
+        let Some(chosen) = listed.or_else(like_machine_name).or_else(|| names().next()) else {
+            return machine_name;
         };
 
+        // Prefer an alias that adds a domain to the chosen name.
         let in_domain =
             || names().find(|name| name.contains('.') && HostName::new(name).short() == HostName::new(chosen).short());
         let full = if chosen.contains('.') {
@@ -86,8 +87,12 @@ impl Identity {
         } else {
             in_domain().unwrap_or(chosen)
         };
-        // The master has names in lower case.
-        if full.eq_ignore_ascii_case(own) { own } else { full }
+        // The master has names in lower case, so keep the spelling of the machine.
+        if full.eq_ignore_ascii_case(machine_name) {
+            machine_name
+        } else {
+            full
+        }
     }
 }
 

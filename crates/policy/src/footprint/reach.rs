@@ -73,7 +73,7 @@ pub(crate) fn reach(object: &BString, path: &BStr) -> Option<Reach> {
         return Some(Reach::Matched);
     }
 
-    // The wildcard may match a directory above the path.
+    // The wildcard may match a directory above the path. Compare it with as many leading names of the path as the object has.
     let top_end = path.find_iter("/").nth(levels(object) - 1)?;
     matches_by_name(object, &path[..top_end]).then(|| Reach::Below(levels(path) - levels(object)))
 }

@@ -25,6 +25,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
 
     let mut by_uid = BTreeMap::new();
     for (name, rules) in &accounts {
+        // Two accounts that all hosts have must not share an ID.
         let present = rules
             .iter()
             .find(|one| one.rule.class.is_any() && !one.is("state", "absent"));
@@ -62,7 +63,7 @@ fn compare(lint: &mut Lint<'_>, name: &BString, first: &AccountRule<'_>, second:
         return;
     }
 
-    // Otherwise the two predicates may never be true together.
+    // If neither predicate implies the other, perhaps no host has both, so it is only a note.
     let severity = if satisfy::implies(a, b) || satisfy::implies(b, a) {
         Severity::Warning
     } else {
@@ -73,6 +74,7 @@ fn compare(lint: &mut Lint<'_>, name: &BString, first: &AccountRule<'_>, second:
     lint.say("contradiction", severity, &second.rule.pos, message, Some(hint.into()));
 }
 
+/// Whether `one` has `purgekeys=`, and lacks a key that `other` installs.
 fn purges_keys_of(one: &AccountRule<'_>, other: &AccountRule<'_>) -> bool {
     let lacks = |name: &&str| other.values(name).iter().any(|key| !one.values(name).contains(key));
     one.is_on("purgekeys") && ["sshkey", "sshkeyfile"].iter().any(lacks)

@@ -55,7 +55,7 @@ pub(super) fn near(lint: &Lint<'_>, name: &BStr) -> Option<String> {
 
 /// Stricter than the hints for language keywords, because class names are often similar.
 fn close(known: &str, name: &BStr) -> bool {
+    let max_distance = if name.len() < 9 { 1 } else { 2 };
     known.eq_ignore_ascii_case(&name.to_str_lossy())
-        || (known.len().abs_diff(name.len()) <= 1
-            && distance(known.as_bytes(), name) <= if name.len() < 9 { 1 } else { 2 })
+        || (known.len().abs_diff(name.len()) <= 1 && distance(known.as_bytes(), name) <= max_distance)
 }

@@ -16,11 +16,13 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             .iter()
             .any(|entry| entry.text.split(|byte| *byte == b'.').next() == Some(word.as_bytes()))
     };
+    // For each section without an action: its first rule, and the number of its rules.
     let mut idle = BTreeMap::new();
     for rule in &lint.program.rules {
         let words = actions_of(rule.section);
         if !words.is_empty() && !words.iter().any(|word| has(word)) {
-            idle.entry(rule.section).or_insert((&rule.pos, 0)).1 += 1;
+            let (_, count) = idle.entry(rule.section).or_insert((&rule.pos, 0));
+            *count += 1;
         }
     }
 

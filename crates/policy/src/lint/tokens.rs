@@ -1,4 +1,4 @@
-//! Tokens of a template that stand in a policy as they were: `<%POLICYHOST_NAME%>`.
+//! Tokens of a template that were never replaced in a policy, such as `<%POLICYHOST_NAME%>`.
 
 use bstr::{BStr, ByteSlice};
 
@@ -30,11 +30,11 @@ pub(super) fn check(lint: &mut Lint<'_>) {
 /// The first token in a text. Templates for web pages write `<% code %>`; ours have one word in capitals.
 pub(super) fn token(text: &BStr) -> Option<&BStr> {
     text.find_iter("<%").find_map(|at| {
-        let name = &text[at + 2..at + 2 + text[at + 2..].find("%>")?];
+        let (name, _) = text[at + "<%".len()..].split_once_str("%>")?;
         let is_token = name.first()?.is_ascii_uppercase()
             && name
                 .iter()
                 .all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit() || *byte == b'_');
-        is_token.then(|| text[at..at + name.len() + 4].as_bstr())
+        is_token.then(|| text[at..at + name.len() + "<%%>".len()].as_bstr())
     })
 }

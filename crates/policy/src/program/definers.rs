@@ -109,6 +109,7 @@ impl Definers {
         }
     }
 
+    /// Adds a definer for each class in a list such as `a:b`. A name with an unknown variable may be any class.
     fn list(&mut self, program: &Program, list: &BString, how: &str, kind: DefinerKind, pos: &Pos) {
         for list in program.context.iterate(list.as_ref()).iter().take(1000) {
             if list.contains(&b'$') {
@@ -204,6 +205,7 @@ impl Definers {
             Body::Call(_) if rule.section == Section::Methods => {
                 for attr in rule.attrs.all("returnclasses") {
                     for name in class_list(&attr.value) {
+                        // The class is returned as `METHOD_CLASS`.
                         let mut full = rule.promiser.clone();
                         full.push(b'_');
                         full.extend_from_slice(&name);

@@ -116,7 +116,8 @@ pub(crate) fn rule_texts<'a>(rule: &'a Rule, look: &mut dyn FnMut(Used<'a>)) {
 
 /// The reader of an edit command's argument: text that goes into the file is for the readers of the file.
 fn reader_of_argument(command: &EditCommand) -> Reader {
-    let ours = [
+    // Commands with these words in their name take a path, a class or a setting. Those that end in `Matching` take a pattern for lines.
+    let agent_words = [
         "File",
         "Class",
         "Defined",
@@ -128,7 +129,7 @@ fn reader_of_argument(command: &EditCommand) -> Reader {
         "After",
         "Umask",
     ];
-    if ours.iter().any(|part| command.name.contains(part)) && !command.name.ends_with("Matching") {
+    if agent_words.iter().any(|part| command.name.contains(part)) && !command.name.ends_with("Matching") {
         Reader::Agent
     } else {
         Reader::Other
@@ -151,7 +152,7 @@ pub(crate) fn references(text: &[u8]) -> Vec<Reference<'_>> {
     while let Some(next) = text[at..].find_byte(b'$').map(|next| at + next) {
         at = next + 1;
         let len = Cursor::reference_len(&text[next..]);
-        if len < 4 {
+        if len < "$(x)".len() {
             continue;
         }
 

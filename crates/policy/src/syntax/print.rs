@@ -22,7 +22,7 @@ pub fn print<'a>(rules: impl IntoIterator<Item = &'a Rule>) -> Option<Vec<u8>> {
             put(&mut out, &[rule.section.name().as_bytes(), b":\n"]);
         }
 
-        // The predicate separates the rules: otherwise the next mount would be read as the mount point of this one.
+        // A mount always gets a predicate: otherwise it would be read as the mount point of the rule before it.
         if class != rule.class || rule.section == Section::MiscMounts {
             class = rule.class.clone();
             if class.text().is_empty() {
@@ -91,13 +91,14 @@ fn entry(rule: &Rule, out: &mut Vec<u8>) -> Option<()> {
 fn braces(rule: &Rule, out: &mut Vec<u8>) -> Option<()> {
     let name = promiser(rule)?;
     put(out, &[b"  { ", &name]);
-    let body = out.len();
+    let name_end = out.len();
     out.push(b'\n');
     match &rule.body {
         Body::Edit(commands) if rule.section == Section::EditFiles => {
             for command in commands {
                 put(out, &[b"    ", command.name.as_bytes()]);
-                if edit::find(command.name.as_bytes())?.1 {
+                let (_, takes_argument) = edit::find(command.name.as_bytes())?;
+                if takes_argument {
                     put(out, &[b" ", &quoted(&command.arg)]);
                 }
                 out.push(b'\n');
@@ -118,10 +119,11 @@ fn braces(rule: &Rule, out: &mut Vec<u8>) -> Option<()> {
 
     // A bare name that ends in `}` is read correctly only if the closing brace of an empty group follows.
     if !rule.quoted && closes_group(&name) {
-        if out.len() > body + 1 {
+        let has_body = out.len() > name_end + "\n".len();
+        if has_body {
             return None;
         }
-        out.truncate(body);
+        out.truncate(name_end);
         put(out, &[b"}\n"]);
         return Some(());
     }

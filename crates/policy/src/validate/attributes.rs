@@ -189,6 +189,7 @@ pub(super) fn number(text: &[u8]) -> Option<u64> {
     text.to_str().ok()?.parse().ok()
 }
 
+/// Whether a text is a size, such as `>4m` or `empty`.
 fn size(text: &[u8]) -> bool {
     let text = text.strip_prefix(b"<").or(text.strip_prefix(b">")).unwrap_or(text);
     let unit = text.find_not_byteset(b"0123456789").unwrap_or(text.len());
@@ -278,6 +279,7 @@ fn mode(value: &BStr) -> Result<(), String> {
 
 /// Whether a value has the form `$ID$...` of crypt(5). This keeps a plain password out of shadow(5).
 pub fn is_password_hash(value: &[u8]) -> bool {
+    // The hash is the last field. Its length is fixed for each method: MD5, bcrypt, SHA-256 and its peers, SHA-512.
     let hash_len = value.rsplit_str("$").next().unwrap_or_default().len();
     // A hash that was cut off matches no password.
     let is_whole = match value.split_str("$").nth(1).unwrap_or_default() {

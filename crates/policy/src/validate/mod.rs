@@ -20,7 +20,7 @@ pub(crate) fn rule(rule: &Rule, context: &Context) -> Vec<PolicyError> {
     let mut errors = Vec::new();
     unclosed(rule, &mut |pos, message, hint| errors.push(error(pos, message, hint)));
     for attr in &rule.attrs.0 {
-        let Some(value) = known(context, attr.value.as_ref()) else {
+        let Some(value) = fully_expanded(context, attr.value.as_ref()) else {
             continue;
         };
         if let Err(wrong) = attributes::attribute(rule.section, attr, &value) {
@@ -38,6 +38,7 @@ pub(crate) fn rule(rule: &Rule, context: &Context) -> Vec<PolicyError> {
     errors
 }
 
+/// Reports the errors that do not lie in the value of a single attribute.
 fn whole_rule(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String, Option<&str>)) {
     if iterates(rule.section) && context.too_many(list_text(rule, context).as_ref()) {
         let text = format!(
@@ -85,7 +86,7 @@ fn whole_rule(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String
                 );
             }
 
-            let relative = known(context, rule.promiser.as_ref()).is_some_and(|text| !text.starts_with(b"/"));
+            let relative = fully_expanded(context, rule.promiser.as_ref()).is_some_and(|text| !text.starts_with(b"/"));
             let allowed = rule.attrs.get("noabspath").is_some_and(|attr| is_true(&attr.value));
             // As cfengine 2: a relative command is an error only if its class can become true here.
             if relative && !allowed && context.could_hold(&rule.class) {
@@ -113,7 +114,7 @@ fn whole_rule(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String
                 Some(hint),
             );
         }
-        Section::Alerts if rule.class.is_any() && !returns(rule) => {
+        Section::Alerts if rule.class.is_any() && !is_return_of_method(rule) => {
             let text = "Alerts cannot be in class any - probably a mistake".into();
             report(rule.pos.clone(), text, Some("put a class predicate before the alert"));
         }
@@ -167,6 +168,7 @@ fn unintended_list(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, S
         return;
     }
 
+    // `home` stands for all home directories, and an unknown variable may be a path.
     let is_path = |part: &BString| part.starts_with(b"/") || part.starts_with(b"home") || part.starts_with(b"$");
     if let Some(part) = context
         .iterate(rule.promiser.as_ref())
@@ -209,7 +211,7 @@ pub(crate) fn warn_about_rule(rule: &Rule, context: &Context, report: &mut dyn F
 
     if rule.section == Section::Disable
         && let Some(attr) = rule.attrs.get("rotate")
-        && let Some(value) = known(context, attr.value.as_ref())
+        && let Some(value) = fully_expanded(context, attr.value.as_ref())
         && attributes::number(&value).is_some_and(|count| count == 0 || count >= MAX_SENSIBLE_ROTATE)
     {
         let hint = "rotate=N keeps N old copies, rotate=empty keeps none";
@@ -223,7 +225,7 @@ fn odd_mode(rule: &Rule, context: &Context) -> Option<Pos> {
         return None;
     }
     let attr = rule.attrs.get("mode")?;
-    let value = known(context, attr.value.as_ref())?;
+    let value = fully_expanded(context, attr.value.as_ref())?;
     let names_users = |part: &[u8]| part.first().is_none_or(|byte| b"ugoa".contains(byte));
     let has_permissions = |part: &[u8]| part.last().is_some_and(|byte| b"rwxst".contains(byte));
     // There is one sticky bit for all.
@@ -235,7 +237,7 @@ fn odd_mode(rule: &Rule, context: &Context) -> Option<Pos> {
 }
 
 /// `ReturnVariables` and `ReturnClasses` need no class, unlike other alerts.
-fn returns(rule: &Rule) -> bool {
+fn is_return_of_method(rule: &Rule) -> bool {
     matches!(rule.body, Body::Call(_))
         && (rule.promiser.eq_ignore_ascii_case(b"ReturnVariables")
             || rule.promiser.eq_ignore_ascii_case(b"ReturnClasses"))
@@ -282,7 +284,7 @@ pub(crate) fn weight_of(text: &BString) -> Option<u64> {
 }
 
 /// The expanded text; `None` while it holds unknown references.
-fn known<'a>(context: &Context, text: &'a BStr) -> Option<std::borrow::Cow<'a, BStr>> {
+fn fully_expanded<'a>(context: &Context, text: &'a BStr) -> Option<std::borrow::Cow<'a, BStr>> {
     if !text.contains(&b'$') {
         return Some(std::borrow::Cow::Borrowed(text));
     }
@@ -335,8 +337,9 @@ fn lists_in_groups(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, S
             "ReplaceAll" | "ReplaceFirst" | "With" => "ReplaceAll/With",
             _ => continue,
         };
+        // The argument has a list if its expansion adds separators.
         let count = |text: &[u8]| text.iter().filter(|byte| **byte == separator).count();
-        if known(context, command.arg.as_ref()).is_some_and(|text| count(&text) > count(&command.arg))
+        if fully_expanded(context, command.arg.as_ref()).is_some_and(|text| count(&text) > count(&command.arg))
             && context.could_hold(&rule.class)
         {
             let text = format!("List variables are not currently supported in {what}");

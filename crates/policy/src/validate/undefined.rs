@@ -18,11 +18,9 @@ pub(crate) fn undefined(context: &Context, text: &[u8]) -> Option<String> {
         .filter(|name| !context.is_set(name))
         .find(|name| {
             text.find_iter(name.as_bytes()).any(|at| {
-                let end = text.get(at + name.len());
-                at >= 2
-                    && text[at - 2] == b'$'
-                    && b"({".contains(&text[at - 1])
-                    && end.is_some_and(|b| b")}".contains(b))
+                let is_opened = matches!(text[..at], [.., b'$', b'(' | b'{']);
+                let is_closed = matches!(text.get(at + name.len()), Some(b')' | b'}'));
+                is_opened && is_closed
             })
         })
         .map(|name| match *name {

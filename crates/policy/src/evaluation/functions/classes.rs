@@ -24,6 +24,7 @@ pub(super) fn changed_before(call: &Call, env: &mut Env) -> Result<bool, String>
     is_older(call, env, |facts| facts.ctime)
 }
 
+/// `IsNewerThan(a,b)` asks whether `b` is newer than `a`.
 pub(super) fn is_newer_than(call: &Call, env: &mut Env) -> Result<bool, String> {
     is_older(call, env, |facts| facts.mtime)
 }

@@ -4,7 +4,7 @@
 use bstr::{BString, ByteSlice};
 
 use super::{Env, absolute};
-use crate::context::arguments::inert;
+use crate::context::arguments::escape_dollars;
 use crate::syntax::ast::Call;
 use dsau_base::text::DiagnosticKind;
 
@@ -36,9 +36,10 @@ pub(super) fn random_int(call: &Call, _: &BString, env: &mut Env) -> ValueResult
 pub(super) fn read_file(call: &Call, _: &BString, env: &mut Env) -> ValueResult {
     let args = env.args(call, 2)?;
     let text = read(env, &args[0], &args[1], "ReadFile")?.unwrap_or_default();
-    Ok(Some(inert(text.trim_end_with(|c| c == '\n'), false)))
+    Ok(Some(escape_dollars(text.trim_end_with(|c| c == '\n'))))
 }
 
+/// `ReadList(FILE, lines, COMMENT, MAX_BYTES)`
 pub(super) fn read_list(call: &Call, _: &BString, env: &mut Env) -> ValueResult {
     let args = env.args(call, 4)?;
     if !args[1].eq_ignore_ascii_case(b"lines") {
@@ -46,7 +47,7 @@ pub(super) fn read_list(call: &Call, _: &BString, env: &mut Env) -> ValueResult 
     }
     let text = read(env, &args[0], &args[3], "ReadList")?.unwrap_or_default();
     let list = bstr::join([env.context.split()], lines(&text, &args[2]));
-    Ok(Some(inert(&list, false)))
+    Ok(Some(escape_dollars(&list)))
 }
 
 pub(super) fn read_array(call: &Call, variable: &BString, env: &mut Env) -> ValueResult {
@@ -92,7 +93,7 @@ fn exec(call: &Call, env: &mut Env, shell: bool) -> Result<BString, String> {
                 env.warn(why);
             }
             let text = output.text.trim_end_with(|c| c == '\n' || c == '\r');
-            Ok(inert(&text.replace("\n", " "), false))
+            Ok(escape_dollars(&text.replace("\n", " ")))
         }
         Err(error) => {
             env.warn(format!("cannot run {command}: {error}"));
@@ -155,6 +156,7 @@ fn lines(text: &BString, comment: &BString) -> Vec<BString> {
 }
 
 /// Fills the array `variable` from a file: with one index for `ReadArray`, and with two for `ReadTable` (`table`).
+/// The arguments of both are `FILE, autokey|textkey, SEPARATOR, COMMENT, MAX_BYTES`.
 fn array(call: &Call, variable: &BString, env: &mut Env, table: bool) -> Result<(), String> {
     let args = env.args(call, 5)?;
     let text_keys = match args[1].to_ascii_lowercase().as_slice() {
@@ -180,32 +182,36 @@ fn array(call: &Call, variable: &BString, env: &mut Env, table: bool) -> Result<
     for (row, line) in lines(&text, &args[3]).into_iter().enumerate() {
         let fields: Vec<BString> = line.split_str(&args[2]).map(|field| field.trim().into()).collect();
         match (table, text_keys) {
+            // `variable[N]` is the Nth field of the file.
             (false, false) => {
                 for field in fields {
                     index += 1;
                     env.context
-                        .set(element(variable, &[&index.to_string().into()]), inert(&field, false));
+                        .set(element(variable, &[&index.to_string().into()]), escape_dollars(&field));
                 }
             }
+            // `variable[KEY]` is the rest of the line that begins with KEY.
             (false, true) => {
                 if let [key, rest @ ..] = fields.as_slice() {
                     let value = bstr::join(&args[2], rest);
-                    env.context.set(element(variable, &[key]), inert(&value, false));
+                    env.context.set(element(variable, &[key]), escape_dollars(&value));
                 }
             }
+            // `variable[ROW][COLUMN]`, both from 1.
             (true, false) => {
                 let row = BString::from((row + 1).to_string());
                 for (column, field) in fields.into_iter().enumerate() {
                     let column = BString::from((column + 1).to_string());
                     env.context
-                        .set(element(variable, &[&row, &column]), inert(&field, false));
+                        .set(element(variable, &[&row, &column]), escape_dollars(&field));
                 }
             }
+            // A line `KEY,NAME,VALUE,NAME,VALUE` sets `variable[KEY][NAME]`.
             (true, true) => {
                 if let [key, rest @ ..] = fields.as_slice() {
                     for pair in rest.chunks_exact(2) {
                         env.context
-                            .set(element(variable, &[key, &pair[0]]), inert(&pair[1], false));
+                            .set(element(variable, &[key, &pair[0]]), escape_dollars(&pair[1]));
                     }
                 }
             }
@@ -214,6 +220,7 @@ fn array(call: &Call, variable: &BString, env: &mut Env, table: bool) -> Result<
     Ok(())
 }
 
+/// `ReadTCP(HOST, PORT, REQUEST, MAX_BYTES)`
 fn tcp(call: &Call, env: &mut Env) -> Result<BString, String> {
     let args = env.args(call, 4)?;
     let port = u16::try_from(number(&args[1], "ReadTCP")?).map_err(|_| "ReadTCP needs a port below 65536")?;
@@ -221,7 +228,7 @@ fn tcp(call: &Call, env: &mut Env) -> Result<BString, String> {
     match env.world.read_tcp(args[0].as_ref(), port, args[2].as_ref(), limit) {
         Ok(mut text) => {
             text.truncate(limit);
-            Ok(inert(&text, false))
+            Ok(escape_dollars(&text))
         }
         Err(error) => {
             env.warn(format!("ReadTCP({}:{port}): {error}", args[0]));
@@ -236,7 +243,8 @@ struct Group {
     others: Vec<BString>,
 }
 
-/// The group of this host. Every host that reads the same file computes the same groups.
+/// The group of this host, for the arguments `FILE, COMMENT, random, GROUP_SIZE`. Every host that reads the same file computes the same
+/// groups.
 fn partition(call: &Call, env: &mut Env) -> Result<Group, String> {
     let args = env.args(call, 4)?;
     if !args[2].eq_ignore_ascii_case(b"random") {

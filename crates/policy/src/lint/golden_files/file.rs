@@ -38,13 +38,18 @@ pub struct GoldenFile {
 impl GoldenFile {
     /// The classes that a copy defines when it has changed the file.
     pub fn changed_classes(&self) -> Vec<BString> {
-        changed_classes(&self.parts().1).collect()
+        let (_, host_path) = self.parts();
+        changed_classes(&host_path).collect()
     }
 
     /// Whether it is a download, one of whose members may have this class.
     pub fn may_have_member(&self, class: &[u8]) -> bool {
-        self.path.ends_with(DOWNLOAD_SUFFIX.as_bytes())
-            && class.starts_with(&canonify([&self.parts().1[1..], b"/"].concat()))
+        if !self.path.ends_with(DOWNLOAD_SUFFIX.as_bytes()) {
+            return false;
+        }
+        // The classes of the members of `/opt/app` begin with `opt_app_`.
+        let (_, host_path) = self.parts();
+        class.starts_with(&canonify([&host_path[1..], b"/"].concat()))
     }
 
     /// The class directory, and the path on the machines.

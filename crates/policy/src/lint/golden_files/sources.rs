@@ -8,13 +8,13 @@ use crate::{Finding, Pos, Program, Section};
 /// The finding that no rule copies the directory `all` of the tree `dir`, which has the files for every machine.
 pub fn uncopied_golden_files(program: &Program, dir: &str) -> Option<Finding> {
     let all = format!("{dir}/{ALL}");
-    let holds = |top: &[u8], path: &[u8]| {
+    let covers = |top: &[u8], path: &[u8]| {
         let rest = path.strip_prefix(top.trim_end_with(|c| c == '/'));
         rest.is_some_and(|rest| matches!(rest, [] | [b'/', ..]))
     };
     let is_copied = program.section(Section::Copy).any(|rule| {
         let from = program.context.expand(rule.promiser.as_bstr());
-        holds(&from, all.as_bytes()) || holds(all.as_bytes(), &from)
+        covers(&from, all.as_bytes()) || covers(all.as_bytes(), &from)
     });
     if is_copied {
         return None;
