@@ -1,4 +1,7 @@
 //! Relocatable addresses: they move with a package from node to node.
+//!
+//! Each address that is added here gets a marker, a file that names its package. An address without a marker may be stationary: it
+//! belongs to the node itself, and must not be removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -10,6 +13,7 @@ use std::time::Duration;
 use ipnetwork::IpNetwork;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
+use nix::sys::socket::SockaddrStorage;
 
 use super::state::StateDir;
 use super::tool::{self, ToolError};
@@ -26,6 +30,9 @@ const TENTATIVE: u32 = 0x40;
 
 /// ARPHRD_ETHER
 const ETHERNET: u16 = 1;
+
+/// The directory of the markers, each of which has the name of its address.
+const MARKERS: &str = "/run/dsau/addresses";
 
 /// Why an address was not added or removed. Control scripts look for the words "heartbeat IP" and "is not configured on the
 /// subnet".
@@ -113,17 +120,23 @@ struct Configured {
     up: bool,
 }
 
+/// Whether a prefix covers the whole address. Such an address is a network of its own, but not a subnet.
+fn is_host_prefix(ip: IpAddr, prefix: u8) -> bool {
+    prefix == if ip.is_ipv4() { 32 } else { 128 }
+}
+
+fn ip_of(storage: SockaddrStorage) -> Option<IpAddr> {
+    match (storage.as_sockaddr_in(), storage.as_sockaddr_in6()) {
+        (Some(v4), _) => Some(IpAddr::V4(v4.ip())),
+        (_, Some(v6)) => Some(IpAddr::V6(v6.ip())),
+        _ => None,
+    }
+}
+
 fn configured() -> io::Result<Vec<Configured>> {
     let mut found = Vec::new();
     for entry in getifaddrs()? {
-        let ip =
-            |storage: &nix::sys::socket::SockaddrStorage| match (storage.as_sockaddr_in(), storage.as_sockaddr_in6()) {
-                (Some(four), _) => Some(IpAddr::V4(four.ip())),
-                (_, Some(six)) => Some(IpAddr::V6(six.ip())),
-                _ => None,
-            };
-        let (Some(address), Some(mask)) = (entry.address.as_ref().and_then(ip), entry.netmask.as_ref().and_then(ip))
-        else {
+        let (Some(address), Some(mask)) = (entry.address.and_then(ip_of), entry.netmask.and_then(ip_of)) else {
             continue;
         };
         let Ok(prefix) = ipnetwork::ip_mask_to_prefix(mask) else {
@@ -163,15 +176,14 @@ pub fn interface_of(subnet: &str) -> Result<Interface, AddressError> {
     })
 }
 
-/// The network of an interface of this node that has an address.
+/// The subnet that contains `ip`, among those of the interfaces that are up on this node.
 pub fn network_with(ip: IpAddr) -> io::Result<Option<IpNetwork>> {
     let networks = configured()?.into_iter().filter(|have| have.up).filter_map(|have| {
         let network = IpNetwork::new(have.ip, have.prefix).ok()?;
         IpNetwork::new(network.network(), have.prefix).ok()
     });
-    let single = |network: &IpNetwork| network.prefix() == if network.is_ipv4() { 32 } else { 128 };
     Ok(networks
-        .filter(|network| !single(network))
+        .filter(|network| !is_host_prefix(network.ip(), network.prefix()))
         .find(|network| network.contains(ip)))
 }
 
@@ -185,7 +197,7 @@ pub(super) fn all() -> BTreeSet<IpAddr> {
     configured().into_iter().flatten().map(|have| have.ip).collect()
 }
 
-/// Who has an IPv4 address, this node or another host of its network, in words. Of an IPv6 address only this node is known.
+/// Describes who has an address: this node, or another host of its network. Other hosts are found only for IPv4.
 pub fn owner_of(ip: IpAddr) -> Result<Option<String>, AddressError> {
     if is_here(ip)? {
         return Ok(Some("this system".to_string()));
@@ -201,6 +213,7 @@ pub fn owner_of(ip: IpAddr) -> Result<Option<String>, AddressError> {
     Ok(owner.map(|mac| format!("another host{}", with_mac(mac))))
 }
 
+/// The first of `addresses` that is in the subnet, and whose interface is up.
 fn choose(subnet: &str, addresses: &[Configured]) -> Result<Configured, AddressError> {
     let wrong = || AddressError::Subnet(subnet.to_string());
     let (address, prefix) = match subnet.split_once('/') {
@@ -213,11 +226,9 @@ fn choose(subnet: &str, addresses: &[Configured]) -> Result<Configured, AddressE
         have.up && network == Ok(address) && prefix.is_none_or(|prefix| prefix == have.prefix)
     };
 
-    // An address with a full prefix is a network of its own, but no subnet.
-    let host = |have: &&Configured| have.prefix == if have.ip.is_ipv4() { 32 } else { 128 };
     addresses
         .iter()
-        .filter(|have| !host(have))
+        .filter(|have| !is_host_prefix(have.ip, have.prefix))
         .find(matches)
         .cloned()
         .ok_or_else(|| AddressError::NoInterface(subnet.to_string()))
@@ -225,7 +236,7 @@ fn choose(subnet: &str, addresses: &[Configured]) -> Result<Configured, AddressE
 
 /// The file that says that an address was added here and may be removed again.
 fn marker(paths: &Paths, ip: IpAddr) -> PathBuf {
-    paths.at("/run/dsau/addresses").join(ip.to_string())
+    paths.at(MARKERS).join(ip.to_string())
 }
 
 /// Whether a node of the cluster uses the address for its heartbeat. If that node is down, no host answers for the address.
@@ -239,21 +250,18 @@ fn in_corosync_conf(paths: &Paths, ip: IpAddr) -> bool {
 /// Whether an address of this node is its own: one of the cluster file, or the first of its subnet. Any other one in the subnet was
 /// added by hand, and a package that has it in its configuration takes it over.
 fn is_stationary(paths: &Paths, ip: IpAddr, interface: &Interface) -> io::Result<bool> {
-    let first = interface.network.ip() == ip && ip.is_ipv4();
-    let other = |have: &Configured| have.ip != ip && interface.network.contains(have.ip);
     let Some(configuration) = Configuration::load(paths) else {
         return Ok(true);
     };
-    let listed = configuration.cluster.nodes.iter().any(|node| node.ips().contains(&ip));
-    Ok(first || listed || !configured()?.iter().any(other))
+    let is_first = interface.network.ip() == ip && ip.is_ipv4();
+    let is_listed = configuration.cluster.nodes.iter().any(|node| node.ips().contains(&ip));
+    let is_other_in_subnet = |have: &Configured| have.ip != ip && interface.network.contains(have.ip);
+    Ok(is_first || is_listed || !configured()?.iter().any(is_other_in_subnet))
 }
 
-/// The addresses that were added here, each with its package; empty if that is unknown.
+/// The addresses that were added here, each with the name of its package. The name is empty if the package is unknown.
 pub(super) fn relocatable(paths: &Paths) -> BTreeMap<IpAddr, String> {
-    let entries = fs::read_dir(paths.at("/run/dsau/addresses"))
-        .into_iter()
-        .flatten()
-        .flatten();
+    let entries = fs::read_dir(paths.at(MARKERS)).into_iter().flatten().flatten();
     let read = |entry: fs::DirEntry| {
         let text = fs::read_to_string(entry.path()).ok()?;
         let package = Marked::read(&text).map_or("", |marked| marked.package);
@@ -268,7 +276,7 @@ fn is_of_other(paths: &Paths, owner: &str, package: &str) -> bool {
     !package.is_empty() && !owner.is_empty() && owner != package && is_up()
 }
 
-/// What a marker says. Older ones have the first line only.
+/// The content of a marker. Its lines are the interface, the package and the subnet; earlier versions wrote only the first.
 struct Marked<'a> {
     package: &'a str,
     subnet: &'a str,
@@ -276,7 +284,8 @@ struct Marked<'a> {
 
 impl Marked<'_> {
     fn read(text: &str) -> Option<Marked<'_>> {
-        let mut lines = text.lines().skip(1);
+        let mut lines = text.lines();
+        let _interface = lines.next()?;
         let package = lines.next()?;
         let subnet = lines.next()?;
         Some(Marked { package, subnet })
@@ -286,10 +295,10 @@ impl Marked<'_> {
 /// How long a network that is being restarted may take until its own address is back.
 const NETWORK_RESTART: Duration = Duration::from_secs(8);
 
-/// Adds those addresses of a package again that are gone, and says which.
+/// Adds the missing addresses of a package again, and returns them.
 ///
 /// # Errors
-/// One that cannot be added.
+/// The first address that cannot be added, with the reason.
 pub fn restore(paths: &Paths, package: &str) -> Result<Vec<IpAddr>, (IpAddr, AddressError)> {
     let mut restored = Vec::new();
     for ip in relocatable(paths).into_keys() {
@@ -309,8 +318,8 @@ pub fn restore(paths: &Paths, package: &str) -> Result<Vec<IpAddr>, (IpAddr, Add
     Ok(restored)
 }
 
-/// Adds a relocatable address to the interface that is in the subnet, and tells the network. One that is there already
-/// from an earlier call is only announced again. `package`: whose it is; empty when nobody knows.
+/// Adds a relocatable address to the interface that is in the subnet, and announces it. An address that an earlier call has added is
+/// only announced again. `package` is the owner of the address, or empty if that is unknown.
 pub fn add(paths: &Paths, ip: IpAddr, subnet: &str, package: &str) -> Result<Interface, AddressError> {
     let interface = interface_of(subnet)?;
     if !interface.network.contains(ip) {
@@ -323,17 +332,19 @@ pub fn add(paths: &Paths, ip: IpAddr, subnet: &str, package: &str) -> Result<Int
     }
 
     let marker = marker(paths, ip);
-    let here = is_here(ip)?;
-    let unmarked = here && !marker.exists();
-    if in_corosync_conf(paths, ip) || (unmarked && (package.is_empty() || is_stationary(paths, ip, &interface)?)) {
+    let is_present = is_here(ip)?;
+    let is_unmarked = is_present && !marker.exists();
+    if in_corosync_conf(paths, ip) || (is_unmarked && (package.is_empty() || is_stationary(paths, ip, &interface)?)) {
         return Err(AddressError::Heartbeat(ip));
     }
 
     let owner = relocatable(paths).remove(&ip).unwrap_or_default();
-    if here && is_of_other(paths, &owner, package) {
+    if is_present && is_of_other(paths, &owner, package) {
         return Err(AddressError::OtherPackage { ip, package: owner });
     }
-    if let (false, IpAddr::V4(ip), Some(ethernet)) = (here, ip, interface.ethernet)
+    if !is_present
+        && let IpAddr::V4(ip) = ip
+        && let Some(ethernet) = interface.ethernet
         && let Some(owner) = neighbour::owner_of(ethernet, ip)?
     {
         return Err(AddressError::InUse {
@@ -342,12 +353,12 @@ pub fn add(paths: &Paths, ip: IpAddr, subnet: &str, package: &str) -> Result<Int
         });
     }
 
-    if !here || !package.is_empty() {
-        fs::create_dir_all(paths.at("/run/dsau/addresses"))?;
+    if !is_present || !package.is_empty() {
+        fs::create_dir_all(paths.at(MARKERS))?;
         let marked = format!("{}\n{package}\n{subnet}\n", interface.name);
         replace(&marker, marked.as_bytes(), 0o644)?;
     }
-    if !here {
+    if !is_present {
         let added = ip_addr("add", ip, &interface).and_then(|()| match ip {
             IpAddr::V6(six) => wait_for_dad(six).inspect_err(|_| drop(ip_addr("del", ip, &interface))),
             IpAddr::V4(_) => Ok(()),
@@ -381,7 +392,7 @@ pub fn remove(paths: &Paths, ip: IpAddr, subnet: &str, package: &str) -> Result<
 
 /// Removes an address that a package has added in any way. Returns the interface that had it.
 pub(super) fn release(paths: &Paths, ip: IpAddr) -> Result<Option<Interface>, AddressError> {
-    let mut had = None;
+    let mut removed_from = None;
     if let Some(have) = configured()?.into_iter().find(|have| have.ip == ip) {
         if in_corosync_conf(paths, ip) {
             return Err(AddressError::Heartbeat(ip));
@@ -392,12 +403,12 @@ pub(super) fn release(paths: &Paths, ip: IpAddr) -> Result<Option<Interface>, Ad
             network: IpNetwork::new(ip, have.prefix).map_err(io::Error::other)?,
         };
         ip_addr("del", ip, &interface)?;
-        had = Some(interface);
+        removed_from = Some(interface);
     }
 
     match fs::remove_file(marker(paths, ip)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
-        _ => Ok(had),
+        _ => Ok(removed_from),
     }
 }
 
@@ -412,7 +423,7 @@ fn ip_addr(verb: &'static str, ip: IpAddr, interface: &Interface) -> Result<(), 
     Ok(())
 }
 
-/// Waits until the kernel has made sure that no other host has the address.
+/// Waits for duplicate address detection (RFC 4862), by which the kernel makes sure that no other host has the address.
 fn wait_for_dad(ip: Ipv6Addr) -> Result<(), AddressError> {
     let look = || fs::read_to_string("/proc/net/if_inet6").map(|table| dad_flags(&table, ip).unwrap_or(DAD_FAILED));
     let is_final =
@@ -429,6 +440,7 @@ fn wait_for_dad(ip: Ipv6Addr) -> Result<(), AddressError> {
     Ok(())
 }
 
+/// The flags of an address in `table`, which is the text of /proc/net/if_inet6.
 fn dad_flags(table: &str, ip: Ipv6Addr) -> Option<u32> {
     let wanted = format!("{:032x}", u128::from(ip));
     let row = table

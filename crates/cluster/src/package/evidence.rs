@@ -10,7 +10,10 @@ use std::path::Path;
 
 /// The most that is read of a script or a log.
 const MAX_BYTES: u64 = 4 << 20;
+/// The most characters that are quoted from an error in a log.
+const MAX_ERROR: usize = 200;
 
+/// The text of a regular file from `offset` on; empty if it cannot be read.
 pub(super) fn read_from(path: &Path, offset: u64) -> String {
     let mut bytes = Vec::new();
     if fs::metadata(path).is_ok_and(|file| file.is_file()) {
@@ -44,11 +47,20 @@ pub(super) fn named_by(script: &Path) -> BTreeSet<String> {
         .collect();
     texts.push(text.clone());
 
-    let name = |word: &str| match word.split_once('/').map_or(word, |(first, _)| first) {
-        "" => Some(word.trim_end_matches('/').to_string()),
-        first => first.parse::<std::net::IpAddr>().ok().map(|ip| ip.to_string()),
-    };
-    texts.iter().flat_map(|text| words(text)).filter_map(name).collect()
+    texts
+        .iter()
+        .flat_map(|text| words(text))
+        .filter_map(path_or_address)
+        .collect()
+}
+
+/// The normal form of an absolute path, or of an IP address without its prefix length. `None` for any other word.
+fn path_or_address(word: &str) -> Option<String> {
+    let before_slash = word.split_once('/').map_or(word, |(first, _)| first);
+    if before_slash.is_empty() {
+        return Some(word.trim_end_matches('/').to_string());
+    }
+    before_slash.parse::<std::net::IpAddr>().ok().map(|ip| ip.to_string())
 }
 
 /// The end of a log.
@@ -57,7 +69,7 @@ fn tail(log: &Path) -> String {
     read_from(log, length.saturating_sub(MAX_BYTES))
 }
 
-/// The first error that the template has logged since the last start or halt began.
+/// The first error that a control script made from our template has logged since the last start or halt began.
 pub(super) fn first_error(log: &Path) -> Option<String> {
     let text = tail(log);
     let begun = text
@@ -68,7 +80,7 @@ pub(super) fn first_error(log: &Path) -> Option<String> {
         error
             .trim_end_matches("; undoing the start")
             .chars()
-            .take(200)
+            .take(MAX_ERROR)
             .collect(),
     )
 }
@@ -119,7 +131,9 @@ impl Logged {
                 .or(between(" is mounted at ", " already"))
             {
                 let point = as_mounted(point);
-                logged.adopted.extend(mounting.is_none().then(|| point.clone()));
+                if mounting.is_none() {
+                    logged.adopted.insert(point.clone());
+                }
                 logged.mount_points.insert(point);
             } else if let Some(point) = message.strip_prefix("Killing the processes that use ") {
                 logged.busy.insert(as_mounted(point));

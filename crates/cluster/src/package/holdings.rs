@@ -65,7 +65,7 @@ pub fn mount_points(paths: &Paths) -> BTreeSet<PathBuf> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Claim {
-    /// It is a writable disk. No process is killed to unmount it.
+    /// Nothing names it, but it is a writable disk. No process is killed to unmount it.
     Presumed,
     /// The script contains its mount point.
     Named,
@@ -78,6 +78,7 @@ pub(super) enum Claim {
 struct Baseline {
     mounts: Vec<Mount>,
     addresses: BTreeSet<IpAddr>,
+    /// The paths and addresses that the script contains.
     named: BTreeSet<String>,
     log: PathBuf,
     log_length: u64,
@@ -94,7 +95,7 @@ pub(super) struct StartRecord {
     pub addresses: BTreeSet<IpAddr>,
     /// In the order of activation; DRBD resources as `drbd:NAME`.
     pub volume_groups: Vec<String>,
-    /// In a file of its own, which earlier versions wrote, too.
+    /// This is saved in a file of its own, which earlier versions also wrote.
     #[serde(skip)]
     pub disks: Disks,
 }
@@ -121,7 +122,7 @@ impl Disk {
 pub(super) struct Disks {
     /// Mounted before the package started, and so not its own. None if this was not recorded.
     others: Option<BTreeSet<Disk>>,
-    /// Unmounted by the halt, at one mount point at least.
+    /// The disks that the halt has unmounted from at least one mount point.
     pub unmounted: BTreeSet<Disk>,
 }
 
@@ -152,12 +153,12 @@ impl StartRecord {
         let automatic = automatic(paths);
         let table = mounts::table();
         let claim = |mount: Mount| {
-            let new = mount.is_disk() && disks.was_mounted(&mount.device) == Some(false);
+            let is_new = mount.is_disk() && disks.was_mounted(&mount.device) == Some(false);
             if logged.mount_points.contains(&mount.point) && mounts::is_topmost(&table, &mount) {
                 Some((mount, Claim::Logged))
             } else {
-                let own = new && named.contains(&mount.point) && !automatic.contains(&mount.point);
-                own.then_some((mount, Claim::Presumed))
+                let is_ours = is_new && named.contains(&mount.point) && !automatic.contains(&mount.point);
+                is_ours.then_some((mount, Claim::Presumed))
             }
         };
 
@@ -254,7 +255,7 @@ impl StartRecord {
         self
     }
 
-    /// Drops what another package, which has started at the same time, has a stronger claim on.
+    /// Drops the mounts on which another package, which has started at the same time, has a stronger claim.
     pub fn yield_to(&mut self, others: &[(String, StartRecord)]) {
         let is_strongest =
             |(mount, claim): &(Mount, Claim)| others.iter().all(|(_, other)| other.claim_on(mount) <= Some(*claim));
@@ -270,6 +271,7 @@ impl StartRecord {
     }
 }
 
-fn automatic(paths: &Paths) -> BTreeSet<String> {
+/// The mount points at which fstab(5) has the system mount something by itself.
+pub(super) fn automatic(paths: &Paths) -> BTreeSet<String> {
     mounts::automatic(&fs::read_to_string(paths.at("/etc/fstab")).unwrap_or_default())
 }

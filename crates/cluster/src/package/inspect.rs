@@ -11,16 +11,19 @@ use serde::{Deserialize, Serialize};
 
 use super::disks::{self, Name, Source, StorageNames};
 use super::validate::is_on_own_storage;
-use super::{address, holdings, mounts, script, settings, tool};
+use super::{address, holdings, script, settings, tool};
 use crate::files;
 use crate::model::{FileSystem, PackageConfig, PackageType, Part, ServiceCommand};
 use crate::unit::{Needs, SystemctlError, Unit};
 use dsau_base::sys::{PROVISIONAL, Paths};
 
 const VALIDATE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a push of cfrun(8) may leave provisional files on a standby node before they count as a problem.
 const PUSH_TIME: Duration = Duration::from_secs(20);
-/// A file system of home directories has many more owners.
+/// The most owners that are compared between nodes. A file system of home directories has many more.
 const MAX_OWNERS: usize = 8;
+/// The most entries of a mount point whose owners are read.
+const MAX_ENTRIES: usize = 1000;
 /// clogd(8) gives its files to these accounts at each start, whatever their IDs.
 const LOG_ACCOUNTS: [&str; 2] = ["user clogd", "group clogd"];
 /// The depth to which symbolic links are followed.
@@ -40,7 +43,7 @@ pub struct Inspection {
     pub owners: BTreeSet<String>,
 }
 
-/// `accounts`: those that own its data, as the node that runs it has found.
+/// Inspects this node for a package. `accounts` own the data of the package, as the node that runs it has found.
 pub fn inspect(paths: &Paths, config: &PackageConfig, node: &str, accounts: &BTreeSet<String>) -> Inspection {
     let mut inspector = Inspector {
         paths,
@@ -80,16 +83,17 @@ impl Inspector<'_> {
         }
     }
 
-    /// Returns whether the package has any storage.
+    /// Checks the storage of the package, and returns whether it has any.
     fn storage(&mut self) -> bool {
         let config = self.config;
         let names = match Source::of(config) {
             Source::Names(names) => names,
             Source::Script { package, path } => StorageNames::of_script(&package, &path),
         };
-        let is_activated = names.names.iter().any(|name| matches!(name, Name::Group(_)))
+        // A device may appear only when the start activates a volume group or runs a script.
+        let may_appear_later = names.names.iter().any(|name| matches!(name, Name::Group(_)))
             || self.parts.iter().any(|part| part.module() == "sg/external_pre");
-        let automatic = mounts::automatic(&fs::read_to_string(self.paths.at("/etc/fstab")).unwrap_or_default());
+        let automatic = holdings::automatic(self.paths);
         let file_systems: Vec<_> = config
             .modules
             .iter()
@@ -107,23 +111,23 @@ impl Inspector<'_> {
         }
 
         for name in &names.names {
-            if matches!(name, Name::Device(device) if !is_activated && is_missing_disk(device)) {
+            if matches!(name, Name::Device(device) if !may_appear_later && is_missing_disk(device)) {
                 self.problem(format!("{name} does not exist"));
             }
         }
 
         let has_storage = !names.names.is_empty() || !file_systems.is_empty();
         for storage in disks::resolve(self.paths, &[Source::Names(names)]) {
-            storage.missing.into_iter().for_each(|what| self.problem(what));
-            for (name, volume) in storage
-                .volumes
-                .into_iter()
-                .filter(|_| config.kind == PackageType::Failover)
-            {
-                let uuid = volume.identity.content.filter(|uuid| !uuid.is_empty());
-                self.found
-                    .values
-                    .extend(uuid.map(|uuid| (format!("the UUID on {name}"), uuid)));
+            for what in storage.missing {
+                self.problem(what);
+            }
+            for (name, volume) in storage.volumes {
+                if config.kind == PackageType::Failover
+                    && let Some(uuid) = volume.identity.content
+                    && !uuid.is_empty()
+                {
+                    self.found.values.insert(format!("the UUID on {name}"), uuid);
+                }
             }
         }
         has_storage
@@ -153,12 +157,8 @@ impl Inspector<'_> {
         }
     }
 
-    /// Whether a path may exist only where the package runs.
+    /// Whether a path may exist only where the package runs. `links` counts the symbolic links that have been followed so far.
     fn comes_with_start(&self, path: &Path, links: usize) -> bool {
-        let leads_there = |link: &Path| {
-            let target = link.parent().unwrap_or(link).join(link.read_link().ok()?);
-            Some(self.comes_with_start(&target.join(path.strip_prefix(link).ok()?), links + 1))
-        };
         let needed: Vec<_> = self
             .config
             .dependencies
@@ -167,7 +167,15 @@ impl Inspector<'_> {
             .filter_map(|dependency| settings::package(self.paths, &dependency.package))
             .collect();
 
-        // What a script mounts is not known.
+        if needed
+            .iter()
+            .chain([self.config])
+            .any(|config| is_on_own_storage(config, path))
+        {
+            return true;
+        }
+
+        // What a script mounts is not known, so any missing or empty directory may be one of its mount points.
         let has_scripts = |config: &PackageConfig| {
             !config.is_modular()
                 || config
@@ -175,22 +183,29 @@ impl Inspector<'_> {
                     .iter()
                     .any(|part| matches!(part, Part::Script { .. }))
         };
-        let has_helpers = self.config.is_modular() && has_scripts(self.config) || needed.iter().any(has_scripts);
+        let may_mount = (self.config.is_modular() && has_scripts(self.config)) || needed.iter().any(has_scripts);
         let is_script = self
             .parts
             .iter()
             .any(|part| matches!(part, Part::Script { path: own, .. } if own == path));
-        needed
-            .iter()
-            .chain([self.config])
-            .any(|config| is_on_own_storage(config, path))
-            || has_helpers && !is_script && path.parent().is_some_and(is_bare)
-            || links < MAX_LINKS && path.ancestors().find_map(leads_there).unwrap_or(false)
+        if may_mount && !is_script && path.parent().is_some_and(is_bare) {
+            return true;
+        }
+
+        let follow_link = |link: &Path| {
+            let target = link.parent().unwrap_or(link).join(link.read_link().ok()?);
+            Some(target.join(path.strip_prefix(link).ok()?))
+        };
+        links < MAX_LINKS
+            && path
+                .ancestors()
+                .find_map(follow_link)
+                .is_some_and(|resolved| self.comes_with_start(&resolved, links + 1))
     }
 
     fn program(&mut self, program: &Path) {
         if program.is_absolute() {
-            if let Some(why) = script::check(program).err()
+            if let Err(why) = script::check(program)
                 && !self.comes_with_start(program, 0)
             {
                 self.problem(why);
@@ -212,6 +227,7 @@ impl Inspector<'_> {
         }
     }
 
+    /// Checks that a unit and its members have the programs, units, files and accounts that they need.
     fn unit(&mut self, name: &str) -> Result<(), SystemctlError> {
         let unit = Unit::show(name)?;
         if !unit.is_loaded() {
@@ -223,8 +239,10 @@ impl Inspector<'_> {
         for unit in unit.members()?.iter().chain([&unit]) {
             let needs = Needs::of(unit.id())?;
             let id = unit.id();
-            needs.programs.iter().for_each(|program| self.program(program.as_ref()));
-            // A wrapper need not start all of its members.
+            for program in &needs.programs {
+                self.program(program.as_ref());
+            }
+            // A wrapper need not start all of its members, so only the conditions of the main unit must hold.
             let checked = if id == main {
                 needs.checked_paths(id)
             } else {
@@ -244,10 +262,12 @@ impl Inspector<'_> {
                 }
             }
 
-            let named = [("user", needs.user), ("group", needs.group)]
-                .into_iter()
-                .filter_map(|(kind, name)| Some((kind, name.filter(|name| name.parse::<u32>().is_err())?)));
-            for account in named.map(|(kind, name)| format!("{kind} {name}")) {
+            for (kind, name) in [("user", needs.user), ("group", needs.group)] {
+                // A numeric ID needs no account.
+                let Some(name) = name.filter(|name| name.parse::<u32>().is_err()) else {
+                    continue;
+                };
+                let account = format!("{kind} {name}");
                 if numbers(&account).is_empty() {
                     self.problem(format!("the {account} of the unit {id} does not exist"));
                 } else {
@@ -266,7 +286,8 @@ impl Inspector<'_> {
         }
     }
 
-    /// See cfagent.conf(5). During a push, every standby has such files for a moment.
+    /// Reports changed files that the node that runs the package has not tried (see cfagent.conf(5)). During a push, every standby
+    /// node has such files for a moment.
     fn provisional_files(&mut self) {
         let services = fs::read_dir(self.paths.state().join("services"))
             .into_iter()
@@ -287,6 +308,7 @@ impl Inspector<'_> {
         }
     }
 
+    /// Records the IDs of the accounts that own or use the data of the package, so that they can be compared between nodes.
     fn identities(&mut self) {
         let points = holdings(self.paths, &self.config.name).mount_points;
         self.found.owners = points
@@ -349,15 +371,18 @@ fn numbers(account: &str) -> Vec<(String, String)> {
 /// The accounts other than root that own a mount point, or else the directories in it.
 fn owners_of(point: &Path) -> BTreeSet<String> {
     let accounts = |meta: fs::Metadata| {
-        let user = (meta.uid() != 0)
-            .then(|| User::from_uid(meta.uid().into()).ok()?)
-            .flatten();
-        let group = (meta.gid() != 0)
-            .then(|| Group::from_gid(meta.gid().into()).ok()?)
-            .flatten();
-        user.map(|user| format!("user {}", user.name))
-            .into_iter()
-            .chain(group.map(|group| format!("group {}", group.name)))
+        let mut accounts = Vec::new();
+        if meta.uid() != 0
+            && let Ok(Some(user)) = User::from_uid(meta.uid().into())
+        {
+            accounts.push(format!("user {}", user.name));
+        }
+        if meta.gid() != 0
+            && let Ok(Some(group)) = Group::from_gid(meta.gid().into())
+        {
+            accounts.push(format!("group {}", group.name));
+        }
+        accounts
     };
     let own: BTreeSet<_> = point.metadata().into_iter().flat_map(accounts).collect();
     if !own.is_empty() {
@@ -369,7 +394,7 @@ fn owners_of(point: &Path) -> BTreeSet<String> {
         .into_iter()
         .flatten()
         .flatten()
-        .take(1000)
+        .take(MAX_ENTRIES)
         .filter_map(|entry| entry.metadata().ok().filter(fs::Metadata::is_dir))
         .flat_map(accounts)
         .collect()

@@ -1,5 +1,7 @@
-//! The parent of one service. It adopts the processes that leave the service's process group, as those of `su -c` do, and does not
-//! end before them. Daemons are spared: a monitor may restart one that the halt script stops properly, or that is no part of the package.
+//! The keeper is the parent process of one service, and a child of the package's supervisor.
+//!
+//! It adopts the processes that leave the service's process group, as those of `su -c` do, and does not end before them. Daemons are
+//! spared: a service may restart a daemon that the halt script stops properly, or one that is not part of the package.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -19,15 +21,18 @@ use nix::unistd::{Pid, getpgid, getpgrp, getppid, setpgid};
 use dsau_base::sys::procfs::Stat;
 use dsau_base::sys::session;
 
-/// From the supervisor: kill the service.
+/// The signal with which the supervisor tells the keeper to kill the service.
 pub(super) const KILL: Signal = Signal::SIGUSR1;
-/// Milliseconds between two looks while the service runs, and while it ends.
-const PAUSES: [u16; 2] = [500, 20];
+/// Milliseconds between two checks of the processes while the service runs.
+const RUNNING_PAUSE: u16 = 500;
+/// Milliseconds between two checks of the processes while the service ends.
+const ENDING_PAUSE: u16 = 20;
 /// A process that loses its parent so shortly before the service ends by itself is no daemon. su(1) takes two seconds to end.
 const ENDING: Duration = Duration::from_secs(5);
 /// The argument with which the agent's program becomes a keeper.
 pub const KEEPER: &str = "keep";
-/// Has the command. Among the arguments, it would make pkill(1) take the keeper for the service.
+/// The environment variable that holds the command of the service.
+/// As an argument, the command would make pkill(1) take the keeper for the service.
 const COMMAND: &str = "DSAU_SERVICE_COMMAND";
 
 /// The agent's program in another role.
@@ -51,22 +56,26 @@ struct Keeper {
     signals: SignalFd,
     /// The last signal of the supervisor.
     order: Option<Signal>,
+    /// How the first process of the service has ended.
     end: Option<WaitStatus>,
     /// The orphans outside of the process group, and since when they are known.
     adopted: BTreeMap<Pid, Instant>,
 }
 
 impl Keeper {
+    /// Waits up to `pause` milliseconds for a signal, then reaps children and reads the orders of the supervisor.
     fn wait(&mut self, pause: u16) -> io::Result<()> {
         poll(&mut [PollFd::new(self.signals.as_fd(), PollFlags::POLLIN)], pause).ok();
         while let Ok(status) = waitpid(None, Some(WaitPidFlag::WNOHANG))
             && let Some(pid) = status.pid()
         {
             self.adopted.remove(&pid);
-            self.end = self.end.or((pid == self.service).then_some(status));
+            if pid == self.service {
+                self.end.get_or_insert(status);
+            }
         }
 
-        // Only now: a signal that has ended the service must not be missed.
+        // Signals are read after reaping, because a signal that has ended the service must not be missed.
         while let Some(info) = self.signals.read_signal()? {
             let signal = Signal::try_from(info.ssi_signo as i32).ok();
             if info.ssi_pid as i32 == getppid().as_raw() && self.order != Some(KILL) {
@@ -76,7 +85,7 @@ impl Keeper {
         Ok(())
     }
 
-    /// Returns the daemons when the service ends or is told to.
+    /// Waits until the service ends or the supervisor gives an order. Returns the daemons among the adopted processes.
     fn watch(&mut self) -> io::Result<BTreeSet<Pid>> {
         loop {
             let children = session::children();
@@ -93,14 +102,16 @@ impl Keeper {
 
             let has_left =
                 |pid: &Pid| *pid != self.service && getpgid(Some(*pid)).is_ok_and(|group| group != self.group);
-            for pid in Vec::from_iter(children.into_iter().filter(has_left)) {
+            let orphans: Vec<Pid> = children.into_iter().filter(has_left).collect();
+            for pid in orphans {
                 self.adopted.entry(pid).or_insert_with(Instant::now);
             }
-            self.wait(PAUSES[0])?;
+            self.wait(RUNNING_PAUSE)?;
         }
     }
 
-    /// Sends SIGTERM to those of the `pending` process groups that no parent is left to stop.
+    /// Sends SIGTERM to those of the `pending` process groups that no parent is left to stop, and removes them from `pending`.
+    /// `left` has the remaining processes of the service.
     fn terminate(&self, left: &[Stat], pending: &mut BTreeSet<i32>) {
         let is_due = |process: &&Stat| {
             let is_first = process.parent == Pid::this().as_raw() || process.group == self.group.as_raw();
@@ -108,7 +119,10 @@ impl Keeper {
             is_first || is_relayed()
         };
         let groups: BTreeSet<i32> = left.iter().filter(is_due).map(|process| process.group).collect();
-        for group in groups.into_iter().filter(|group| pending.remove(group)) {
+        for group in groups {
+            if !pending.remove(&group) {
+                continue;
+            }
             let members = || left.iter().filter(|process| process.group == group);
             // Only a signal to the group reaches a process that is being forked. Any other group may have a daemon.
             if group == self.group.as_raw() && !members().any(is_su) {
@@ -121,6 +135,7 @@ impl Keeper {
         }
     }
 
+    /// Ends all processes of the service except the `daemons`, and returns how the service has ended.
     fn finish(&mut self, daemons: &BTreeSet<Pid>) -> io::Result<WaitStatus> {
         // What the service starts later, in order to shut down, is spared.
         let mut pending: BTreeSet<_> = session::descendants(daemons)
@@ -128,13 +143,14 @@ impl Keeper {
             .map(|process| process.group)
             .collect();
         loop {
-            let end = self.end;
             let left = session::descendants(daemons);
-            if let (Some(end), true) = (end, left.is_empty()) {
+            if left.is_empty()
+                && let Some(end) = self.end
+            {
                 return Ok(end);
             }
 
-            // Any of them may have exited meanwhile.
+            // A process may have exited meanwhile, so failures to send a signal are ignored.
             if self.order == Some(Signal::SIGTERM) {
                 self.terminate(&left, &mut pending);
             } else {
@@ -142,7 +158,7 @@ impl Keeper {
                     let _ = kill(Pid::from_raw(process.pid), Signal::SIGKILL);
                 }
             }
-            self.wait(PAUSES[1])?;
+            self.wait(ENDING_PAUSE)?;
         }
     }
 }

@@ -46,7 +46,7 @@ pub fn is_shared_mount(paths: &Paths, package: &str, directory: &str) -> bool {
     let table = mounts::table();
     let configuration = Configuration::load(paths);
     let point = resolve(directory, &table);
-    let has_it = |name: &String| {
+    let shares_mount = |name: &String| {
         let state = StateDir::new(paths, name);
         let record = state.read().ok().flatten()?;
         let theirs = match Running::load(&state) {
@@ -59,49 +59,61 @@ pub fn is_shared_mount(paths: &Paths, package: &str, directory: &str) -> bool {
     StateDir::packages(paths)
         .into_iter()
         .filter(|name| name != package)
-        .any(|name| has_it(&name) == Some(true))
+        .any(|name| shares_mount(&name) == Some(true))
 }
 
 /// Why these file systems of a package must not be mounted now: one would hide a mount of another package, or bind the local
 /// directory below the mount point of another package's disk.
 pub(super) fn conflict(paths: &Paths, package: &str, own: &[FileSystem]) -> Option<String> {
     let table = mounts::table();
-    let hides = |fs: &FileSystem| {
-        let point = Some(resolve(&fs.directory, &table)).filter(|point| !is_mounted(point, &table))?;
-        StartRecord::of_others(paths, package)
-            .iter()
-            .find_map(|(other, record)| {
-                let (hidden, _) = record.mounts.iter().find(|(mount, claim)| {
-                    *claim > Claim::Presumed && table.contains(mount) && Path::new(&mount.point).starts_with(&point)
-                })?;
-                Some(format!(
-                    "a mount at {} would hide {} of package {other}",
-                    fs.directory, hidden.point
-                ))
-            })
-    };
+    own.iter().find_map(|fs| {
+        hidden_mount(paths, package, fs, &table).or_else(|| unmounted_bind_source(paths, package, fs, own, &table))
+    })
+}
 
-    let binds_too_early = |fs: &FileSystem| {
-        let source = resolve(fs.bind_source()?, &table);
-        let configuration = Configuration::load(paths)?;
-        configuration
-            .packages
-            .iter()
-            .filter(|other| *other.name != package)
-            .find_map(|other| {
-                let mut points = configured(other)
-                    .into_iter()
-                    .filter(FileSystem::is_disk)
-                    .map(|disk| resolve(&disk.directory, &table));
-                let is_own = |point: &PathBuf| own.iter().any(|fs| resolve(&fs.directory, &table) == *point);
-                points.find(|point| source.starts_with(point) && !is_mounted(point, &table) && !is_own(point))?;
-                Some(format!(
+/// Describes a mount of another package that `fs` would hide.
+fn hidden_mount(paths: &Paths, package: &str, fs: &FileSystem, table: &[Mount]) -> Option<String> {
+    let point = resolve(&fs.directory, table);
+    if is_mounted(&point, table) {
+        return None;
+    }
+    for (other, record) in StartRecord::of_others(paths, package) {
+        for (mount, claim) in record.mounts {
+            if claim > Claim::Presumed && table.contains(&mount) && Path::new(&mount.point).starts_with(&point) {
+                return Some(format!(
+                    "a mount at {} would hide {} of package {other}",
+                    fs.directory, mount.point
+                ));
+            }
+        }
+    }
+    None
+}
+
+/// If `fs` is a bind mount whose source is on a disk of another package that is not mounted, says so. Mount points among the
+/// package's `own` file systems do not count.
+fn unmounted_bind_source(
+    paths: &Paths,
+    package: &str,
+    fs: &FileSystem,
+    own: &[FileSystem],
+    table: &[Mount],
+) -> Option<String> {
+    let source = resolve(fs.bind_source()?, table);
+    let configuration = Configuration::load(paths)?;
+    let is_own = |point: &Path| own.iter().any(|fs| resolve(&fs.directory, table) == point);
+    for other in configuration.packages.iter().filter(|other| *other.name != package) {
+        for disk in configured(other).into_iter().filter(FileSystem::is_disk) {
+            let point = resolve(&disk.directory, table);
+            if source.starts_with(&point) && !is_mounted(&point, table) && !is_own(&point) {
+                return Some(format!(
                     "{} is on a disk of package {}, which is not mounted on this node",
                     fs.name, other.name
-                ))
-            })
-    };
-    own.iter().find_map(|fs| hides(fs).or_else(|| binds_too_early(fs)))
+                ));
+            }
+        }
+    }
+    None
 }
 
 /// The mount on a directory above `mount` that makes it unreachable.
@@ -111,6 +123,7 @@ pub(super) fn cover<'a>(table: &'a [Mount], mount: &'a Mount) -> Option<&'a Moun
             .iter()
             .find(|other| other.id == child.parent && other.id != child.id)
     };
+    // `mount` is hidden if it, or a mount that it lies in, has a sibling on a directory further up. The limit ends a cycle.
     std::iter::successors(Some(mount), parent)
         .take(table.len())
         .find_map(|link| {

@@ -20,8 +20,8 @@ pub struct PackageLog {
     node: String,
 }
 
-/// A writable log file: this one, or if its disk is full or read-only, the one in the state directory. A missing log must not keep a
-/// package down.
+/// Chooses a writable log file, because a missing log must not keep a package down. It is `path`, or else the log in the state
+/// directory, or else /dev/null. The error says why `path` cannot be written, for example because its disk is full.
 pub(super) fn usable(path: PathBuf, node: &str, state: &StateDir) -> (PathBuf, Option<io::Error>) {
     let open = |path: &Path| PackageLog::open(path, node)?.reserve(ROOM);
     let Err(error) = open(&path) else {
@@ -35,7 +35,7 @@ pub(super) fn usable(path: PathBuf, node: &str, state: &StateDir) -> (PathBuf, O
 }
 
 impl PackageLog {
-    /// Opens it, and makes its directory when that is missing.
+    /// Opens the file, and makes its directory when that is missing.
     pub fn open(path: &Path, node: &str) -> io::Result<PackageLog> {
         if let Some(dir) = path.parent() {
             DirBuilder::new().recursive(true).mode(0o755).create(dir)?;

@@ -17,5 +17,9 @@ pub(crate) fn is_in_maintenance(package: &str) -> bool {
     };
     // An instance whose halt has failed is unmanaged, too.
     let state = Engine::new(&LocalRunner).state();
-    state.is_ok_and(|state| state.instances(package).any(|one| !one.managed && !one.blocked)) && !is_detached()
+    state.is_ok_and(|state| {
+        state
+            .instances(package)
+            .any(|instance| !instance.managed && !instance.blocked)
+    }) && !is_detached()
 }

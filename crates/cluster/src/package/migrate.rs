@@ -13,7 +13,7 @@ use dsau_base::sys::child;
 const RUN: &str = "customer_defined_run_cmds";
 const HALT: &str = "customer_defined_halt_cmds";
 
-/// Settings of the templates, or their beginnings, that are converted or have no effect.
+/// Settings of the templates that are converted or have no effect. A name that ends in `_` is a prefix.
 const STANDARD: &[&str] = &[
     "VGCHANGE",
     "VG",
@@ -43,10 +43,10 @@ const UNSUPPORTED: &[&str] = &["MD", "CVM_DG", "VXVM_DG", "XFS", "DTC_NAME", "DE
 /// Why a package cannot be converted.
 #[derive(Debug, thiserror::Error)]
 pub enum MigrateError {
-    /// It was written by hand.
+    /// The control script was written by hand.
     #[error("the control script is not based on a template: it has no function {RUN} or {HALT}")]
     NoTemplate,
-    /// Two scripts.
+    /// The package is started and halted by different scripts.
     #[error("RUN_SCRIPT and HALT_SCRIPT are different files")]
     TwoScripts,
     /// The name of a setting.
@@ -144,6 +144,7 @@ impl Head<'_> {
         Ok(head)
     }
 
+    /// Whether the customer's run and halt functions contain more than comments and the template's `test_return`.
     fn has_commands(&self) -> bool {
         [RUN, HALT]
             .into_iter()
@@ -188,8 +189,9 @@ impl Head<'_> {
             .env("PATH", "/nonexistent");
         let output = child::output(&mut bash, child::QUERY_TIMEOUT)?;
         if !output.status.success() {
-            let said = String::from_utf8_lossy(&output.stderr);
-            let first = said.lines().next().unwrap_or_default();
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            // The message follows `/bin/bash: line N: `.
+            let first = stderr.lines().next().unwrap_or_default();
             return Err(MigrateError::Evaluation(
                 first.splitn(3, ": ").last().unwrap_or_default().to_string(),
             ));
@@ -198,14 +200,18 @@ impl Head<'_> {
         let text = String::from_utf8_lossy(&output.stdout);
         let words: Vec<&str> = text.split('\0').collect();
         let mut variables = Variables::default();
-        for row in words.chunks_exact(3).filter(|row| !row[2].is_empty()) {
-            let array = variables.0.entry(row[0].to_string()).or_default();
-            array.insert(row[1].parse().unwrap_or_default(), row[2].to_string());
+        for row in words.chunks_exact(3) {
+            if let [name, index, value] = row
+                && !value.is_empty()
+            {
+                let array = variables.0.entry(name.to_string()).or_default();
+                array.insert(index.parse().unwrap_or_default(), value.to_string());
+            }
         }
         Ok(variables)
     }
 
-    /// `passed`: the variables that are parameters of the package now.
+    /// The text of the external script. The variables in `passed` get their values from `PEV_` parameters of the package.
     fn external_script(&self, passed: &[&String], failure_status: u8) -> String {
         let mut own = String::new();
         for (name, line) in &self.assignments {
@@ -321,8 +327,8 @@ impl Variables {
     }
 }
 
-/// Converts a package with this control script. `external`: where its external script will be. `pev`: the customer's own variables
-/// become parameters.
+/// Converts a package whose control script has the text `script`. `external` is the path that its external script will have. With
+/// `pev`, the customer's own variables become `PEV_` parameters of the package.
 pub fn migrate(
     legacy: &PackageConfig,
     script: &str,
@@ -365,20 +371,16 @@ pub fn migrate(
         .iter()
         .map(|line| format!("{path}:{line}: this line was not converted"))
         .collect();
-    warnings.extend(
-        legacy
-            .services
-            .iter()
-            .filter(|old| !config.services.iter().any(|new| new.name == old.name))
-            .map(|service| {
-                format!(
-                    "the service {} has no SERVICE_CMD in the script and was omitted",
-                    service.name
-                )
-            }),
-    );
+    for old in &legacy.services {
+        if !config.services.iter().any(|new| new.name == old.name) {
+            warnings.push(format!(
+                "the service {} has no SERVICE_CMD in the script and was omitted",
+                old.name
+            ));
+        }
+    }
 
-    // Our template has another node tried after a failure, Serviceguard's does not.
+    // After a failure, our template exits with 2, so that another node is tried. That of Serviceguard exits with 1.
     let failure_status = if script.contains("\nstart_package() {") { 2 } else { 1 };
     Ok(Migrated {
         config,

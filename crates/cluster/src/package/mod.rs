@@ -71,7 +71,7 @@ pub const PROGRAM: &str = "cmserviced";
 
 /// How long a service may take to start.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long the services of one package are asked for.
+/// How long the supervisor of a package may take to list its services.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a service was not started or halted.
@@ -88,7 +88,7 @@ pub enum ServiceError {
     Refused(String),
 }
 
-/// Starts a service of a package (cmrunserv). `restarts`: none is without limit.
+/// Starts a service of a package (cmrunserv). `restarts` limits how often it is restarted; `None` means no limit.
 pub fn run_service(
     paths: &Paths,
     package: &str,
@@ -121,28 +121,24 @@ pub fn present(paths: &Paths) -> Vec<String> {
 
 /// The services of all packages that are up on this node, by package.
 pub fn running_services(paths: &Paths) -> BTreeMap<String, Vec<ServiceState>> {
-    let services = StateDir::packages(paths).into_iter().filter_map(|name| {
-        match ask(
-            &StateDir::new(paths, &name).socket(),
-            &Request::Status,
-            Some(STATUS_TIMEOUT),
-        ) {
-            Ok(Reply::Services { mut services }) => {
-                // A watcher outlives its unit in maintenance mode.
-                for service in services
-                    .iter_mut()
-                    .filter(|service| service.status == ServiceStatus::Up)
-                {
-                    if WatchedService::find(paths, Some(&name), &service.name).is_ok_and(|it| it.is_down()) {
-                        service.status = ServiceStatus::Failed;
-                    }
-                }
-                Some((name, services))
+    let mut by_package = BTreeMap::new();
+    for package in StateDir::packages(paths) {
+        let socket = StateDir::new(paths, &package).socket();
+        let Ok(Reply::Services { mut services }) = ask(&socket, &Request::Status, Some(STATUS_TIMEOUT)) else {
+            continue;
+        };
+
+        // In maintenance mode, the watcher of a unit keeps running when the unit is down, so the supervisor reports it as up.
+        for service in &mut services {
+            if service.status == ServiceStatus::Up
+                && WatchedService::find(paths, Some(&package), &service.name).is_ok_and(|watched| watched.is_down())
+            {
+                service.status = ServiceStatus::Failed;
             }
-            _ => None,
         }
-    });
-    services.collect()
+        by_package.insert(package, services);
+    }
+    by_package
 }
 
 fn send(paths: &Paths, package: &str, request: &Request, timeout: Option<Duration>) -> Result<(), ServiceError> {

@@ -58,7 +58,7 @@ pub(super) fn table() -> Vec<Mount> {
     convert(Mounts::read().unwrap_or_default())
 }
 
-/// The mounts directly below or on top of one, the last one first.
+/// The mounts directly below or on top of `mount`, the newest first.
 pub(super) fn children<'a>(table: &'a [Mount], mount: &Mount) -> Vec<&'a Mount> {
     let below = |other: &&Mount| other.parent == mount.id && other.id != mount.id;
     table.iter().rev().filter(below).collect()
@@ -74,7 +74,7 @@ pub(super) fn automatic(fstab: &str) -> BTreeSet<String> {
     automatic_entries(fstab).into_iter().map(|(_, point)| point).collect()
 }
 
-/// The same, each after its source.
+/// The source and mount point of each entry of fstab(5) that the system mounts by itself.
 pub(super) fn automatic_entries(fstab: &str) -> Vec<(String, String)> {
     let entry = |line: &str| {
         let mut fields = line.split_whitespace();
@@ -109,29 +109,34 @@ pub(super) fn describe(pid: i32) -> String {
 
 /// One process of each other mount namespace, with all mounts of that namespace.
 pub(super) fn namespaces() -> impl Iterator<Item = (i32, Vec<Mount>)> {
-    let mut seen = BTreeSet::from_iter(namespace("self"));
+    let mut seen: BTreeSet<PathBuf> = namespace("self").into_iter().collect();
     let is_first = move |pid: &i32| namespace(&pid.to_string()).is_some_and(|namespace| seen.insert(namespace));
     processes()
         .filter(is_first)
         .map(|pid| (pid, convert(Mounts::of_process(pid).unwrap_or_default())))
 }
 
-/// Those of them that have the device mounted.
+/// The other mount [`namespaces`] that have the device mounted.
 pub(super) fn other_namespaces(device: &str) -> Vec<(i32, Vec<Mount>)> {
     namespaces()
         .filter(|(_, table)| table.iter().any(|mount| mount.device == device))
         .collect()
 }
 
-/// The processes that have a block device open for writing, each with its path. multipathd(8) holds all paths open, and writes to none.
+/// `link` describes a link in /proc/PID/fd. Its mode is the access mode of the descriptor.
+pub(super) fn is_open_for_writing(link: &fs::Metadata) -> bool {
+    link.mode() & nix::libc::S_IWUSR != 0
+}
+
+/// The processes that have a block device open for writing, each with the path of the device. multipathd(8) is left out: it holds
+/// all paths open, and writes to none.
 pub(super) fn device_writers() -> impl Iterator<Item = (i32, String)> {
     let device = |link: fs::DirEntry| {
         let path = fs::read_link(link.path())
             .ok()
             .filter(|path| path.starts_with("/dev"))?;
-        // The mode of the link is that of the open file.
-        let writes = link.metadata().ok()?.mode() & 0o200 != 0;
-        (writes && fs::metadata(&path).ok()?.file_type().is_block_device()).then(|| path.to_string_lossy().into_owned())
+        (is_open_for_writing(&link.metadata().ok()?) && fs::metadata(&path).ok()?.file_type().is_block_device())
+            .then(|| path.to_string_lossy().into_owned())
     };
     processes()
         .filter(|pid| !describe(*pid).ends_with("(multipathd)"))
@@ -151,9 +156,9 @@ fn open_files(pid: i32) -> impl Iterator<Item = PathBuf> {
     let listed = ["fd", "map_files"]
         .map(|name| fs::read_dir(dir.join(name)))
         .into_iter()
+        .filter_map(Result::ok)
         .flatten()
-        .flatten()
-        .flatten();
+        .filter_map(Result::ok);
     ["cwd", "root", "exe"]
         .map(|name| dir.join(name))
         .into_iter()
@@ -178,9 +183,13 @@ pub(super) fn users(point: &str) -> Vec<i32> {
 /// A process that still uses a disk that is in no mount table, as after `umount --lazy`.
 pub(super) fn detached_user(disk: &Path) -> Option<i32> {
     let number = fs::metadata(disk).ok()?.rdev();
-    let mut exclusive = fs::OpenOptions::new();
-    let exclusive = exclusive.read(true).custom_flags(OFlag::O_EXCL.bits());
-    if exclusive.open(disk).err()?.raw_os_error() != Some(Errno::EBUSY as i32) {
+    // An exclusive open fails as long as the kernel has the file system of the disk mounted.
+    let error = fs::File::options()
+        .read(true)
+        .custom_flags(OFlag::O_EXCL.bits())
+        .open(disk)
+        .err()?;
+    if error.raw_os_error() != Some(Errno::EBUSY as i32) {
         return None;
     }
     let on_disk = |link: PathBuf| fs::metadata(link).is_ok_and(|file| file.dev() == number);

@@ -31,7 +31,7 @@ pub struct Parameters {
     pub subnets: Vec<String>,
     /// SERVICE_HALT_TIMEOUT by SERVICE_NAME. A service that is not named has 0 seconds.
     pub services: BTreeMap<String, Duration>,
-    /// It has no scripts of its own: they are generated from its applied file.
+    /// The package has no scripts of its own: they are generated from its applied file.
     pub modular: bool,
     /// The name of this node in the cluster.
     pub node: String,
@@ -57,6 +57,7 @@ pub enum ParameterError {
     },
 }
 
+/// A parameter as the metadata describes it.
 struct Described {
     name: &'static str,
     required: bool,
@@ -153,9 +154,8 @@ const DESCRIBED: [Described; 9] = [
 ];
 
 impl Parameters {
-    /// Those that the cluster gives the agent of this package on a node.
+    /// The parameters that the cluster gives the agent of this package on a node.
     pub(super) fn of(config: &PackageConfig, node: &str) -> Parameters {
-        let services = config.services.iter();
         Parameters {
             package: config.name.to_string(),
             run_script: config.run_script.value.clone(),
@@ -164,7 +164,9 @@ impl Parameters {
             halt_timeout: config.halt_timeout,
             log: config.log_file(),
             subnets: config.subnets.iter().map(|subnet| subnet.address.to_string()).collect(),
-            services: services
+            services: config
+                .services
+                .iter()
                 .map(|service| (service.name.to_string(), service.halt_timeout))
                 .collect(),
             modular: config.is_modular(),
@@ -194,34 +196,37 @@ impl Parameters {
     }
 
     fn from_lookup(variable: &dyn Fn(&str) -> Option<String>, paths: &Paths) -> Result<Parameters, ParameterError> {
-        let given = |name: &str| variable(&format!("OCF_RESKEY_{name}")).filter(|value| !value.is_empty());
-        let package = given("package").ok_or(ParameterError::Missing("package"))?;
+        let parameter = |name: &str| variable(&format!("OCF_RESKEY_{name}")).filter(|value| !value.is_empty());
+        let package = parameter("package").ok_or(ParameterError::Missing("package"))?;
         if let Err(why) = check_name(&package) {
             return Err(invalid("package", package, why));
         }
 
-        let script = |name: &'static str| match given(name) {
+        let absolute_path = |name: &'static str| match parameter(name) {
             Some(path) if !path.starts_with('/') => Err(invalid(name, path, "expected an absolute path")),
             path => Ok(path.map(PathBuf::from)),
         };
-        let seconds = |name: &'static str| match given(name).map(|text| (text.parse::<u32>(), text)) {
-            None | Some((Ok(0), _)) => Ok(None),
-            Some((Ok(seconds), _)) => Ok(Some(Duration::from_secs(seconds.into()))),
-            Some((Err(_), text)) => Err(invalid(name, text, "expected a number of seconds")),
+        let seconds = |name: &'static str| {
+            let Some(text) = parameter(name) else { return Ok(None) };
+            match text.parse::<u32>() {
+                Ok(0) => Ok(None),
+                Ok(seconds) => Ok(Some(Duration::from_secs(seconds.into()))),
+                Err(_) => Err(invalid(name, text, "expected a number of seconds")),
+            }
         };
 
-        let run_script = script("run_script")?.ok_or(ParameterError::Missing("run_script"))?;
+        let run_script = absolute_path("run_script")?.ok_or(ParameterError::Missing("run_script"))?;
         let default_log = || paths.at("/var/adm/cmcluster/log").join(format!("{package}.log"));
-        let node = given("CRM_meta_on_node").unwrap_or_else(this_node);
+        let node = parameter("CRM_meta_on_node").unwrap_or_else(this_node);
         Ok(Parameters {
-            halt_script: script("halt_script")?.unwrap_or_else(|| run_script.clone()),
+            halt_script: absolute_path("halt_script")?.unwrap_or_else(|| run_script.clone()),
             run_script,
             run_timeout: seconds("run_timeout")?,
             halt_timeout: seconds("halt_timeout")?,
-            log: script("log")?.unwrap_or_else(default_log),
-            subnets: words(given("subnets")),
-            services: services(given("services"))?,
-            modular: given("modules").is_some(),
+            log: absolute_path("log")?.unwrap_or_else(default_log),
+            subnets: words(parameter("subnets")),
+            services: services(parameter("services"))?,
+            modular: parameter("modules").is_some(),
             node,
             resource: variable("OCF_RESOURCE_INSTANCE").unwrap_or_else(|| package.clone()),
             package,

@@ -26,7 +26,7 @@ pub enum Request {
         command: String,
         /// How often it is started again; none: always.
         restarts: Option<u32>,
-        /// Those of the caller.
+        /// The limits of the caller, which the service inherits.
         #[serde(default)]
         limits: Limits,
     },
@@ -100,10 +100,9 @@ pub enum Reply {
 
 impl Reply {
     pub fn refused(why: String) -> Reply {
-        let is_unknown_request = false;
         Reply::Refused {
             why,
-            is_unknown_request,
+            is_unknown_request: false,
         }
     }
 }
@@ -117,7 +116,7 @@ pub struct ServiceState {
     pub status: ServiceStatus,
     /// How often it was started again.
     pub restarts: u32,
-    /// How often it may be; none: always.
+    /// How often it may be started again; `None` means no limit.
     pub max_restarts: Option<u32>,
 }
 
@@ -133,7 +132,7 @@ pub enum ServiceStatus {
     Failed,
 }
 
-/// Asks, and waits for the answer. Without `timeout` as long as it takes: a service may have minutes to end.
+/// Sends a request, and waits for the answer. Without `timeout` there is no limit, because a service may have minutes to end.
 pub fn ask(socket: &Path, request: &Request, timeout: Option<Duration>) -> io::Result<Reply> {
     let mut stream = UnixStream::connect(socket)?;
     stream.set_read_timeout(timeout)?;
@@ -157,7 +156,7 @@ pub(super) fn write_line(stream: &mut UnixStream, message: &impl Serialize) -> i
     stream.write_all(&line)
 }
 
-/// Receives one.
+/// Receives a request or an answer.
 pub(super) fn read_line<T: for<'a> Deserialize<'a>>(stream: &UnixStream) -> io::Result<T> {
     let mut line = Vec::new();
     BufReader::new(stream.take(MAX_LINE)).read_until(b'\n', &mut line)?;

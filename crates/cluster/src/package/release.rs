@@ -1,4 +1,7 @@
 //! Releases what a package still holds after its script has ended. Another node may use all of it next.
+//!
+//! The holdings of a package are the mounts, addresses and volume groups that its start has taken. Its [`Claim`] on a mount says how
+//! certain it is that the mount belongs to the package.
 
 use std::cell::Cell;
 use std::net::IpAddr;
@@ -15,7 +18,7 @@ use super::tool::{self, ToolError};
 use super::users::Users;
 use dsau_base::sys::Paths;
 
-/// Unmounting writes all cached data first.
+/// The time limit for releasing storage. It is long, because unmounting writes all cached data first.
 const STORAGE_TIMEOUT: Duration = Duration::from_secs(300);
 /// How often the processes that keep a file system busy are killed.
 const KILL_ROUNDS: usize = 20;
@@ -49,12 +52,20 @@ pub(super) struct Release<'a> {
     package: &'a str,
     log: &'a PackageLog,
     pub holdings: StartRecord,
+    /// The holdings of the other packages on this node.
     others: Vec<(String, StartRecord)>,
     /// The mount table before the script ran.
     before: Vec<Mount>,
     /// The length of the log before the script ran.
     log_length: u64,
     unmounted_any: Cell<bool>,
+}
+
+/// Whether the device of `mount` has another mount.
+fn has_twin(table: &[Mount], mount: &Mount) -> bool {
+    table
+        .iter()
+        .any(|other| other.device == mount.device && other.id != mount.id)
 }
 
 impl<'a> Release<'a> {
@@ -75,20 +86,22 @@ impl<'a> Release<'a> {
         }
     }
 
-    /// Unmounts what makes a script fail although it knows nothing about it: mounts below those of the package, and further mounts
-    /// of its disks. Also a file system whose users the script has killed in vain. True if there was something,
-    /// so that the script is worth running again.
+    /// Unmounts what may have made the halt script fail: mounts below those of the package, further mounts of its disks, and file
+    /// systems whose users the script has killed in vain. Returns whether anything was unmounted, so that another run may succeed.
     pub fn clear_obstacles(&mut self) -> bool {
         self.others = StartRecord::of_others(self.paths, self.package);
         let table = mounts::table();
-        let own = |mount: &Mount| self.own_claim(mount) > Some(Claim::Presumed);
+        let is_own = |mount: &Mount| self.own_claim(mount) > Some(Claim::Presumed);
         let busy = self.logged().busy;
-        for mount in table.iter().rev().filter(|mount| own(mount)) {
-            let bound = |other: &Mount| other.device == mount.device && other.id != mount.id;
+        for mount in table.iter().rev().filter(|mount| is_own(mount)) {
+            let mut obstacles = mounts::children(&table, mount);
+            obstacles.retain(|below| !is_own(below));
             // A script cannot tell who uses a bind mount.
-            let is_bind = mount.root != "/" && table.iter().any(bound);
-            let below = mounts::children(&table, mount).into_iter().filter(|below| !own(below));
-            for obstacle in below.chain((is_bind || busy.contains(&mount.point)).then_some(mount)) {
+            let is_bind = mount.root != "/" && has_twin(&table, mount);
+            if is_bind || busy.contains(&mount.point) {
+                obstacles.push(mount);
+            }
+            for obstacle in obstacles {
                 if let Err(error) = self.unmount(&table, obstacle, true) {
                     self.log.line(&error.to_string());
                 }
@@ -121,16 +134,13 @@ impl<'a> Release<'a> {
         }
 
         self.note_unmounted();
-        self.holdings
-            .disks
-            .unmounted
-            .iter()
-            .try_for_each(|disk| self.release_disk(disk))?;
-        self.holdings
-            .volume_groups
-            .iter()
-            .rev()
-            .try_for_each(|group| self.deactivate(group))
+        for disk in &self.holdings.disks.unmounted {
+            self.release_disk(disk)?;
+        }
+        for group in self.holdings.volume_groups.iter().rev() {
+            self.deactivate(group)?;
+        }
+        Ok(())
     }
 
     /// What the halt script has logged.
@@ -143,11 +153,15 @@ impl<'a> Release<'a> {
 
     /// The claim of this package, unless another one has one that is as strong.
     fn own_claim(&self, mount: &Mount) -> Option<Claim> {
-        let own = self.holdings.claim_on(mount).filter(|_| mount.point != "/")?;
+        if mount.point == "/" {
+            return None;
+        }
+        let own = self.holdings.claim_on(mount)?;
         let weaker = |(_, other): &(String, StartRecord)| other.claim_on(mount) < Some(own);
         self.others.iter().all(weaker).then_some(own)
     }
 
+    /// Records the disks of the mounts that have disappeared, so that their other mounts are released, too.
     fn note_unmounted(&mut self) {
         let table = mounts::table();
         let gone = self
@@ -175,10 +189,8 @@ impl<'a> Release<'a> {
             .map(|(ip, _)| ip);
         let unmarked = |ip: &&IpAddr| marked.get(ip).is_none_or(String::is_empty);
         for ip in own.chain(self.holdings.addresses.iter().filter(unmarked)) {
-            if address::release(self.paths, *ip)
-                .map_err(|error| ReleaseError::Address(*ip, error))?
-                .is_some()
-            {
+            let interface = address::release(self.paths, *ip).map_err(|error| ReleaseError::Address(*ip, error))?;
+            if interface.is_some() {
                 self.log
                     .line(&format!("Removed IP address {ip}, which the script had left behind"));
             }
@@ -198,14 +210,13 @@ impl<'a> Release<'a> {
 
         let point = mount.point.as_str();
         let below = mounts::children(table, mount);
-        let has_twin = |other: &Mount| other.device == mount.device && other.id != mount.id;
-        if !below.is_empty() && table.iter().any(has_twin) {
+        if !below.is_empty() && has_twin(table, mount) {
             // Otherwise, unmounting what is below a recursive bind mount, such as /dev in a chroot, unmounts the originals, too.
             let _ = tool::run(&["mount", "--make-rslave", "--", point]);
         }
-        below
-            .into_iter()
-            .try_for_each(|below| self.unmount(table, below, force))?;
+        for child in below {
+            self.unmount(table, child, force)?;
+        }
 
         let mut users = Users::new(point, self.log);
         for round in 0.. {
@@ -235,13 +246,14 @@ impl<'a> Release<'a> {
         let table = mounts::table();
         let of_disk = |mount: &&Mount| mount.device == disk.number;
         let left: Vec<&Mount> = table.iter().rev().filter(of_disk).collect();
+        // A disk that was mounted before the start is not the package's. Without a record, any remaining mount is taken as such.
         let was_mounted = self.holdings.disks.was_mounted(&disk.number);
         if was_mounted.unwrap_or(!left.is_empty()) {
             return Ok(());
         }
 
-        // The package had only a bind mount of a disk that somebody else mounted after its start.
-        let whole = |mount: &&&Mount| mount.root == "/" && self.holdings.claim_on(mount).is_none();
+        // The disk also stays if the package had only a bind mount of it, and somebody else has mounted it whole since the start.
+        let is_foreign_whole = |mount: &&Mount| mount.root == "/" && self.holdings.claim_on(mount).is_none();
         let claimed = |(mount, _): &(Mount, Claim)| mount.device == disk.number && mount.root == "/";
         let had_whole = self.holdings.mounts.iter().any(claimed)
             || self
@@ -249,11 +261,13 @@ impl<'a> Release<'a> {
                 .iter()
                 .filter(of_disk)
                 .any(|mount| mount.root == "/" && !table.contains(mount));
-        if !had_whole && left.iter().any(|mount| whole(&mount)) {
+        if !had_whole && left.iter().any(is_foreign_whole) {
             return Ok(());
         }
-        left.into_iter()
-            .try_for_each(|mount| self.unmount(&table, mount, true))?;
+
+        for mount in left {
+            self.unmount(&table, mount, true)?;
+        }
 
         for (pid, table) in mounts::other_namespaces(&disk.number) {
             let pid = pid.to_string();
@@ -277,6 +291,7 @@ impl<'a> Release<'a> {
         }
     }
 
+    /// Deactivates a volume group, or demotes a DRBD resource, unless another package on this node also has it.
     fn deactivate(&self, group: &str) -> Result<(), ReleaseError> {
         let shared = |(_, other): &(String, StartRecord)| other.volume_groups.iter().any(|theirs| theirs == group);
         if self.others.iter().any(shared) {

@@ -10,11 +10,11 @@ use super::tool;
 use crate::plan::{self, attributes};
 use dsau_base::sys::Paths;
 
-/// The cluster's tools answer within milliseconds, or their daemon is gone.
+/// The time limit for a report. The cluster's tools answer within milliseconds, or their daemon is gone.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// Marks that `sg-why-PACKAGE` is set; it outlives the halt.
+/// The state file that marks that the attribute `sg-why-PACKAGE` is set. It outlives the halt.
 pub(super) const REPORTED: &str = "reported";
-/// A fence device has two minutes.
+/// The time limit for a reset of this node. It exceeds the two minutes that the fence device gets.
 const RESET: Duration = Duration::from_secs(150);
 
 /// Sets or deletes the node attribute `sg-own-PACKAGE`. The constraints of a package whose switching is disabled spare the
@@ -51,15 +51,18 @@ fn disable_here(parameters: &Parameters) {
 /// Keeps the package from starting anywhere until it is enabled again.
 pub(super) fn disable(parameters: &Parameters) {
     let xml = plan::no_auto(&parameters.package);
-    let section = [
-        "--modify",
-        "--allow-create",
-        "--scope",
-        "constraints",
-        "--xml-text",
-        &xml,
-    ];
-    run(parameters, &[&["cibadmin"][..], &section].concat());
+    run(
+        parameters,
+        &[
+            "cibadmin",
+            "--modify",
+            "--allow-create",
+            "--scope",
+            "constraints",
+            "--xml-text",
+            &xml,
+        ],
+    );
 }
 
 /// Has the cluster reset this node (NODE_FAIL_FAST_ENABLED). Returns when that fails.
@@ -75,7 +78,7 @@ pub(super) fn reset_node(parameters: &Parameters, why: &str) {
     );
 }
 
-/// Whether the node has lost one of these networks.
+/// Whether the node has lost a network. `attributes` are the node attributes of the networks, which are 0 for a lost one.
 pub(super) fn lost_any(node: &str, attributes: &[String]) -> bool {
     // Pacemaker 2.0.5 and 2.1.5 answer for all nodes even without `--all`.
     let query = |name: &String| tool::run(&["attrd_updater", "--query", "--all", "--name", name]).ok();

@@ -16,10 +16,12 @@ use crate::local_node::this_node;
 use crate::model::PackageConfig;
 use dsau_base::sys::{Paths, wait};
 
-/// Less than the time limit of the request.
+/// How long [`NodeRequest::AwaitChange`] waits. It is less than the time limit of the request.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(240);
 
-/// A request to the node agent. One of a version without modular packages understands none of them.
+/// A request to the node agent. The agent of a version without modular packages understands none of them.
+///
+/// The requests that do nothing show whether the agent is recent enough for a feature.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "action", rename_all = "snake_case")]
 pub enum NodeRequest {
@@ -55,7 +57,7 @@ pub enum NodeRequest {
         /// The name of this node in the cluster.
         node: String,
     },
-    /// Check that its devices and programs exist. Only versions up to 0.4.0 send it.
+    /// Check that a package's devices and programs exist. Only versions up to 0.4.0 send it.
     Inspect {
         /// The text of its file.
         file: String,
@@ -67,7 +69,7 @@ pub enum NodeRequest {
         /// PACKAGE_NAME
         package: String,
     },
-    /// Fail if that change has failed.
+    /// Fail if the last change of the running package has failed.
     ChangeResult {
         /// PACKAGE_NAME
         package: String,
@@ -104,7 +106,7 @@ pub enum RequestError {
     /// A file system cannot be used.
     #[error("{0}")]
     Storage(String),
-    /// Pacemaker has not had it changed in time.
+    /// Pacemaker has not reloaded the package in time.
     #[error("the change to package {0} is still pending")]
     Pending(String),
     /// The file has errors here.
@@ -125,7 +127,9 @@ pub fn answer(paths: &Paths, request: &NodeRequest) -> Result<(), RequestError> 
         NodeRequest::Watchable { file, unit } => validate::check_watchable(paths, &read(file)?.config, unit)?,
         NodeRequest::Storage { package } => {
             let state = StateDir::new(paths, &applied(package)?.name);
-            storage::failure(&state).map_or(Ok(()), |why| Err(RequestError::Storage(why)))?;
+            if let Some(why) = storage::failure(&state) {
+                return Err(RequestError::Storage(why));
+            }
         }
         NodeRequest::ResetRestarts { package, service } => {
             let request = Request::ResetRestarts { name: service.clone() };

@@ -1,4 +1,7 @@
 //! The values of generic resources on this node: a file for each, and a node attribute for the scheduler.
+//!
+//! A generic resource is a condition that a package depends on, and whose value a monitoring script sets. A simple resource is up or
+//! down. One with up criteria has a number, and is up while the number meets them.
 
 use std::fs;
 use std::io;
@@ -85,7 +88,7 @@ pub fn set(paths: &Paths, name: &str, value: Value) -> Result<(), ResourceError>
     Ok(())
 }
 
-/// While the cluster is down on this node, this fails; [`publish_all`] catches up.
+/// Sets or deletes the node attribute of a resource. This fails while the cluster is down on this node; [`publish_all`] catches up.
 fn publish(name: &str, value: Option<&str>) {
     let attribute = GenericResource::attribute(name);
     let change = value.map_or("--delete".to_string(), |value| format!("--update={value}"));

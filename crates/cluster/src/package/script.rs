@@ -20,11 +20,11 @@ use super::state::ENVIRONMENT;
 use dsau_base::sys::session::{self, ProcessId};
 use dsau_base::sys::{Paths, child, environment};
 
-/// From SIGTERM to SIGKILL.
+/// The time that a script gets between SIGTERM and SIGKILL.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// The first that exists starts a script, and so interprets one without a first line `#!`. Serviceguard's scripts are for bash.
-const SHELLS: [&str; 2] = ["/bin/bash", "/bin/sh"];
+/// The shell that starts a script, and so interprets one without a first line `#!`. Serviceguard's scripts are for bash.
+const BASH: &str = "/bin/bash";
 
 /// Runs its arguments once a line arrives. If the agent is killed before that, the input ends and nothing runs.
 const WAIT_AND_EXEC: &str = r#"read -r _ && exec "$@" </dev/null"#;
@@ -88,15 +88,14 @@ pub(super) fn run(
 ) -> io::Result<ScriptEnd> {
     let cancelled = Arc::new(AtomicBool::new(false));
     signal_hook::flag::register(SIGTERM, Arc::clone(&cancelled))?;
-    let shell = SHELLS
-        .into_iter()
-        .find(|shell| Path::new(shell).exists())
-        .unwrap_or(SHELLS[1]);
+    let shell = if Path::new(BASH).exists() { BASH } else { "/bin/sh" };
     let mut command = Command::new(shell);
-    command
-        .args(["-c", WAIT_AND_EXEC, shell])
+    command.args(["-c", WAIT_AND_EXEC, shell]);
+    if parameters.modular {
         // A generated script lies in /run, which may be mounted noexec.
-        .args(parameters.modular.then_some(SHELLS[0]))
+        command.arg(BASH);
+    }
+    command
         .arg(script)
         .arg(if verb == Verb::Start { "start" } else { "stop" })
         .env_clear()
@@ -131,6 +130,7 @@ pub(super) fn run(
         None if is_cancelled() => ScriptEnd::Cancelled,
         None => ScriptEnd::TimedOut,
     };
+
     if let Some(id) = session::identify(child.id()) {
         let _ = killpg(Pid::from_raw(id.pid), Signal::SIGTERM);
         child::wait(&mut child, GRACE)?;

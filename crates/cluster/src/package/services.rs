@@ -30,6 +30,10 @@ const POLL: Duration = Duration::from_millis(20);
 /// Exit statuses of a shell for a command that cannot be executed or is not there.
 const CANNOT_RUN: [i32; 2] = [126, 127];
 
+/// The exit status of a shell whose command was ended by a signal is this plus the number of the signal.
+const SIGNAL_BASE: i32 = 128;
+const MAX_SIGNAL: i32 = 64;
+
 /// What a service runs.
 pub(super) struct ServiceCommand {
     /// A line for the shell.
@@ -62,11 +66,12 @@ pub(super) struct Verdict {
     pub restart: Restart,
 }
 
+/// Whether a service that has ended is started again.
 #[derive(PartialEq, Eq)]
 pub(super) enum Restart {
-    /// As often as its limit says.
+    /// It is restarted as often as its limit allows.
     Allowed,
-    /// Only its watcher has ended.
+    /// Only the process that watches its unit or health check has ended, so the restart does not count.
     Uncounted,
     /// The package is in maintenance mode: nothing is restarted, counted or reported.
     Suspended,
@@ -109,6 +114,17 @@ fn kill_all(keepers: &[ProcessId]) {
     wait::until(KILL_TIMEOUT, POLL, || !keepers.iter().copied().any(session::is_alive));
     for keeper in keepers {
         session::kill_group(*keeper);
+    }
+}
+
+/// How a service has ended, as the end of a sentence.
+fn describe_end(status: ExitStatus) -> String {
+    match status.code() {
+        Some(code) if code > SIGNAL_BASE && code <= SIGNAL_BASE + MAX_SIGNAL => {
+            format!("was killed by signal {}", code - SIGNAL_BASE)
+        }
+        Some(code) => format!("exited with status {code}"),
+        None => format!("was killed by signal {}", status.signal().unwrap_or_default()),
     }
 }
 
@@ -202,7 +218,8 @@ impl Services {
         }
     }
 
-    /// Waits for the end of a service, and kills what is left of its process group: two of a kind must never run.
+    /// Waits for the end of a service, and kills what is left of its process group: two instances must never run.
+    /// Returns its exit status, and whether it was halted on purpose.
     fn wait(&self, name: &str, child: &mut Child) -> Option<(ExitStatus, bool)> {
         let pid = Pid::from_raw(i32::try_from(child.id()).ok()?);
         let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
@@ -216,7 +233,10 @@ impl Services {
         }
 
         // The keeper may have been killed.
-        session::identify(child.id()).map(session::kill_group);
+        if let Some(group) = session::identify(child.id()) {
+            session::kill_group(group);
+        }
+
         let mut table = self.lock();
         let status = child::kill(child).ok()?;
         let service = table.services.get_mut(name)?;
@@ -238,28 +258,23 @@ impl Services {
 
     /// Starts a service that has ended, if it has a restart left.
     fn start_again(&self, name: &str, command: &ServiceCommand, status: ExitStatus, started: Instant) -> Option<Child> {
-        // A shell gives the signal that has ended its command as 128 and its number.
-        let how = match (status.code(), status.signal()) {
-            (Some(code), _) if !(129..=192).contains(&code) => format!("exited with status {code}"),
-            (Some(code), _) => format!("was killed by signal {}", code - 128),
-            (None, signal) => format!("was killed by signal {}", signal.unwrap_or_default()),
-        };
         let verdict = self.package.judge(name, status.code().is_none());
-        let how = verdict.how.unwrap_or(how);
+        let how = verdict.how.unwrap_or_else(|| describe_end(status));
         let cannot_run = status.code().is_some_and(|code| CANNOT_RUN.contains(&code));
         let pause = MIN_UPTIME.saturating_sub(started.elapsed());
+
         let mut table = self.lock();
         let service = table.services.get_mut(name)?;
-        let left = service.max_restarts.is_none_or(|max| service.restarts < max);
+        let has_restart_left = service.max_restarts.is_none_or(|max| service.restarts < max);
         let refusal = match &verdict.restart {
             Restart::Uncounted => None,
             Restart::Suspended => Some("it is not restarted in maintenance mode"),
             Restart::Pointless => Some("it is not restarted during a shutdown"),
             Restart::Refused(why) => Some(why.as_str()),
             Restart::Allowed if cannot_run => Some("its command cannot be run"),
-            Restart::Allowed => (!left).then_some("restart limit reached"),
+            Restart::Allowed if has_restart_left => None,
+            Restart::Allowed => Some("restart limit reached"),
         };
-
         if let Some(why) = refusal {
             service.status = ServiceStatus::Failed;
             self.log.line(&format!("Service {name} {how}; {why}"));
@@ -284,10 +299,11 @@ impl Services {
             }
         }
 
-        let halted = |table: &mut Table| table.services.get(name).is_some_and(|service| !service.halting);
+        // A halt ends the pause early.
+        let is_wanted = |table: &mut Table| table.services.get(name).is_some_and(|service| !service.halting);
         let (mut table, _) = self
             .changed
-            .wait_timeout_while(table, pause, halted)
+            .wait_timeout_while(table, pause, is_wanted)
             .unwrap_or_else(PoisonError::into_inner);
         let service = table.services.get_mut(name)?;
         if service.halting {
@@ -343,7 +359,7 @@ impl Services {
             self.log
                 .line(&format!("Service {name} did not stop within {seconds} s; killing it"));
         }
-        kill_all(&Vec::from_iter(group));
+        kill_all(group.as_slice());
 
         match self.wait_until_halted(self.lock(), name, KILL_TIMEOUT) {
             (_, true) => Ok(()),
@@ -353,6 +369,7 @@ impl Services {
         }
     }
 
+    /// Returns the lock again, and whether the service has ended within `timeout`.
     fn wait_until_halted<'a>(
         &self,
         table: MutexGuard<'a, Table>,
@@ -367,14 +384,13 @@ impl Services {
         (table, !waited.timed_out())
     }
 
-    /// From now on a failed service is reported. Those that have failed already are returned.
+    /// From now on a failed service is reported. The error names the services that have failed already.
     pub(super) fn package_is_up(&self) -> Result<(), String> {
         let mut table = self.lock();
-        let failed = |service: &Service| service.status == ServiceStatus::Failed;
         let failed: Vec<&str> = table
             .services
             .iter()
-            .filter(|(_, service)| failed(service))
+            .filter(|(_, service)| service.status == ServiceStatus::Failed)
             .map(|(name, _)| name.as_str())
             .collect();
         if !failed.is_empty() {
@@ -386,10 +402,11 @@ impl Services {
 
     pub(super) fn reset_restarts(&self, name: &str) -> Result<(), String> {
         let mut table = self.lock();
-        let service = table.services.get_mut(name);
-        service
-            .ok_or_else(|| format!("the service {name} is not running"))?
-            .restarts = 0;
+        let service = table
+            .services
+            .get_mut(name)
+            .ok_or_else(|| format!("the service {name} is not running"))?;
+        service.restarts = 0;
         Ok(())
     }
 
@@ -418,7 +435,8 @@ impl Services {
     /// Reports a failure that is not one of a service, once.
     pub(super) fn fail(&self, why: &str) {
         let mut table = self.lock();
-        if table.stage == Stage::Up && !std::mem::replace(&mut table.failed, true) {
+        if table.stage == Stage::Up && !table.failed {
+            table.failed = true;
             drop(table);
             self.package.fail(why);
         }

@@ -27,20 +27,20 @@ pub(crate) fn package(paths: &Paths, name: &str) -> Option<PackageConfig> {
 
 impl Settings {
     pub fn of(paths: &Paths, package: &str) -> Settings {
-        let configuration = Configuration::load(paths);
-        let found = configuration.as_ref().and_then(|configuration| {
-            let package = configuration.packages.iter().find(|found| *found.name == *package)?;
-            Some((configuration, package))
-        });
-        found.map_or_else(Settings::default, |(configuration, package)| {
-            let subnets = package.subnets.iter();
-            Settings {
-                stays_disabled: package.failure_timeout.is_none(),
-                node_fail_fast: package.node_fail_fast,
-                subnets: subnets
-                    .flat_map(|subnet| subnet_attributes(&configuration.cluster, subnet))
-                    .collect(),
-            }
-        })
+        let Some(configuration) = Configuration::load(paths) else {
+            return Settings::default();
+        };
+        let Some(config) = configuration.packages.iter().find(|config| *config.name == *package) else {
+            return Settings::default();
+        };
+        Settings {
+            stays_disabled: config.failure_timeout.is_none(),
+            node_fail_fast: config.node_fail_fast,
+            subnets: config
+                .subnets
+                .iter()
+                .flat_map(|subnet| subnet_attributes(&configuration.cluster, subnet))
+                .collect(),
+        }
     }
 }

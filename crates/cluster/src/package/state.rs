@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use dsau_base::sys::session::ProcessId;
 use dsau_base::sys::{Paths, lock, replace};
 
+/// The file that lists the parts of a modular package that are up.
 pub(super) const RUNNING: &str = "modules";
 /// The parameters as shell variables, for external scripts.
 pub(super) const ENVIRONMENT: &str = "environment";
@@ -166,7 +167,7 @@ impl StateDir {
         self.save("state", record)
     }
 
-    /// The package is down. The lock file stays: somebody may be waiting for it.
+    /// Records that the package is down, by removing its files. The lock file stays: somebody may be waiting for it.
     pub fn clear(&self) -> io::Result<()> {
         for directory in [PERMITS, RECORDS] {
             match fs::remove_dir_all(self.file(directory)) {

@@ -28,8 +28,10 @@ pub(super) fn read_only(file_systems: &[FileSystem]) -> Option<String> {
         .filter(|fs| fs.is_disk() && !fs.is_read_only())
         .find_map(|fs| {
             let point = layout::resolve(&fs.directory, &table);
-            let mount = table.iter().rfind(|mount| Path::new(&mount.point) == point)?;
-            let is_wrong = !mount.writable && !READ_ONLY_TYPES.contains(&mount.kind.as_str());
+            let is_wrong = table
+                .iter()
+                .rfind(|mount| Path::new(&mount.point) == point)
+                .is_some_and(|mount| !mount.writable && !READ_ONLY_TYPES.contains(&mount.kind.as_str()));
             is_wrong.then(|| format!("the file system {} is mounted read-only", fs.directory))
         })
 }
@@ -53,7 +55,10 @@ pub(super) fn hidden(record: &StartRecord) -> Option<String> {
 pub(super) fn user(fs: &FileSystem) -> Option<String> {
     let table = mounts::table();
     let point = layout::resolve(&fs.directory, &table);
-    let users = mounts::users(point.to_str().filter(|_| !layout::is_mounted(&point, &table))?);
+    if layout::is_mounted(&point, &table) {
+        return None;
+    }
+    let users = mounts::users(point.to_str()?);
     Some(format!(
         "process {} is using {}",
         mounts::describe(*users.first()?),
@@ -65,8 +70,9 @@ pub(super) fn user(fs: &FileSystem) -> Option<String> {
 pub(super) fn failure(state: &StateDir) -> Option<String> {
     let _lock = state.try_lock().ok()??;
     let table = mounts::table();
-    let recorded = StartRecord::recorded(state)?.mounts.into_iter();
-    let recorded: Vec<Mount> = recorded
+    let recorded: Vec<Mount> = StartRecord::recorded(state)?
+        .mounts
+        .into_iter()
         .filter(|(_, claim)| *claim == Claim::Logged)
         .map(|(mount, _)| mount)
         .collect();
@@ -74,25 +80,25 @@ pub(super) fn failure(state: &StateDir) -> Option<String> {
     let mut points = mount_points(&parts, &table);
     points.extend(recorded.iter().map(|mount| PathBuf::from(&mount.point)));
 
-    // An empty table could not be read.
-    let judge = |point: &PathBuf| {
-        Some(format!(
-            "the file system {} {}",
-            point.display(),
-            defect(point, &recorded, &table)?
-        ))
-    };
-    points.iter().filter(|_| !table.is_empty()).find_map(judge)
+    // The mount table is empty only if it could not be read.
+    if table.is_empty() {
+        return None;
+    }
+    points.iter().find_map(|point| {
+        let defect = defect(point, &recorded, &table)?;
+        Some(format!("the file system {} {defect}", point.display()))
+    })
 }
 
+/// What is wrong with the file system at `point`, as the end of a sentence. `recorded` has the mounts as they were after the start.
 fn defect(point: &Path, recorded: &[Mount], table: &[Mount]) -> Option<String> {
-    let at = |mount: &&Mount| Path::new(&mount.point) == point;
-    let Some(now) = table.iter().rfind(at) else {
+    let is_at_point = |mount: &&Mount| Path::new(&mount.point) == point;
+    let Some(now) = table.iter().rfind(is_at_point) else {
         return Some("is not mounted".to_string());
     };
 
-    let before = recorded.iter().rfind(at).unwrap_or(now);
-    // After a mount by hand in maintenance mode, either may differ.
+    let before = recorded.iter().rfind(is_at_point).unwrap_or(now);
+    // After a mount by hand in maintenance mode, either the device number or the source may differ.
     if now.device != before.device && now.source != before.source {
         return Some(format!("is hidden or replaced by {}", now.source));
     }
@@ -104,7 +110,10 @@ fn defect(point: &Path, recorded: &[Mount], table: &[Mount]) -> Option<String> {
     }
 
     // XFS stays mounted after an error, and fails each access. A network file system would block during an outage of its server.
-    let error = now.is_disk().then(|| fs::metadata(point).err()).flatten()?;
+    if !now.is_disk() {
+        return None;
+    }
+    let error = fs::metadata(point).err()?;
     Some(format!(
         "cannot be accessed: {}",
         dsau_base::diag::plain(&error.to_string())
@@ -112,7 +121,7 @@ fn defect(point: &Path, recorded: &[Mount], table: &[Mount]) -> Option<String> {
 }
 
 /// A process that writes to a file below one of the mount points. After the mount it would write some files to the shared disk and
-/// others to the local one. `log`: the package's own log.
+/// others to the local one. Writing to `log`, the package's own log, is allowed.
 pub(super) fn foreign_writer(parts: &[Part], log: &Path) -> Option<String> {
     let table = mounts::table();
     // Several packages may share a bind mount or a network file system.
@@ -122,25 +131,31 @@ pub(super) fn foreign_writer(parts: &[Part], log: &Path) -> Option<String> {
     };
     let points: Vec<PathBuf> = layout::file_systems(parts).filter_map(point).collect();
     let log = fs::canonicalize(log).unwrap_or_else(|_| log.to_path_buf());
-    let written = |link: PathBuf| {
+
+    let written_file = |link: PathBuf| {
         let path = fs::read_link(&link).ok()?;
         let is_below = points.iter().any(|point| path.starts_with(point)) && path != log;
-        // The mode of the link is the access mode of the descriptor. The path may be that of another mount namespace.
-        (is_below && fs::symlink_metadata(&link).ok()?.mode() & 0o200 != 0).then_some(())?;
+        if !is_below || !mounts::is_open_for_writing(&fs::symlink_metadata(&link).ok()?) {
+            return None;
+        }
+        // The path may be that of another mount namespace, so it must lead to the open file here, too.
         let open = fs::metadata(&link).ok()?;
         let named = fs::metadata(&path).ok()?;
         (open.is_file() && (open.dev(), open.ino()) == (named.dev(), named.ino())).then_some(path)
     };
-    fs::read_dir("/proc")
-        .ok()
-        .filter(|_| !points.is_empty())?
+
+    let processes = fs::read_dir("/proc").ok()?;
+    if points.is_empty() {
+        return None;
+    }
+    processes
         .flatten()
         .filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok())
         .find_map(|pid| {
             let path = fs::read_dir(format!("/proc/{pid}/fd"))
                 .ok()?
                 .flatten()
-                .find_map(|link| written(link.path()))?;
+                .find_map(|link| written_file(link.path()))?;
             let process = mounts::describe(pid);
             Some(format!(
                 "process {process} is writing to {}, below a mount point of the package",

@@ -29,15 +29,15 @@ use dsau_base::sys::Paths;
 use dsau_base::sys::session::{self, ProcessId};
 use dsau_base::text::error_text;
 
-/// The arguments with which the agent's program becomes one of the two.
+/// The argument with which the agent's program becomes the guard.
 pub const GUARD: &str = "guard";
-/// See [`GUARD`].
+/// The argument with which the agent's program becomes the supervisor.
 pub const SUPERVISOR: &str = "supervise";
 
 /// How long a client may take to send its request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Starts both. The socket is there when this returns: requests wait in its queue until the supervisor takes them.
+/// Starts the guard, which starts the supervisor. The socket exists when this returns; requests wait in its queue for the supervisor.
 pub(super) fn start(state: &StateDir, log: &PackageLog) -> io::Result<ProcessId> {
     let path = state.socket();
     match fs::remove_file(&path) {
@@ -74,7 +74,7 @@ pub fn guard(parameters: &Parameters, paths: &Paths) -> io::Result<()> {
     Ok(())
 }
 
-/// Is told why a service has been started again. It runs in a thread of its own.
+/// A callback that gets the reason why a service has been started again. It runs in a thread of its own.
 pub type OnRestart = fn(&Parameters, &Paths, &str);
 
 /// The supervisor: serves until it is asked to end, or until the guard dies.
@@ -88,6 +88,7 @@ pub fn supervise(parameters: &Parameters, paths: &Paths, on_restart: OnRestart) 
         on_restart,
     });
     let services = Arc::new(Services::new(log, parameters.services.clone(), package));
+
     let (sender, ended) = mpsc::channel();
     let mut signals = Signals::new([SIGTERM])?;
     let terminated = sender.clone();
@@ -122,6 +123,7 @@ impl Package for Supervised {
         let state = StateDir::new(&self.paths, &self.parameters.package);
         let observed = Observed::load(&state, service);
         let is_watcher = || WatchedService::find(&self.paths, Some(&self.parameters.package), service).is_ok();
+        // A watcher exits by itself when its service has failed. If it was killed instead, that says nothing about the service.
         let restart = if was_killed && (observed.failure.is_none() || observed.in_maintenance) && is_watcher() {
             Restart::Uncounted
         } else if super::maintenance::is_in_maintenance(&self.parameters.package) {
@@ -244,7 +246,7 @@ fn seconds(times: BTreeMap<String, u64>) -> BTreeMap<String, Duration> {
     times.into_iter().map(time).collect()
 }
 
-/// Tells the cluster when the package is up; while it starts or halts the agent sees it by itself.
+/// Reports the loss of the supervisor or guard if the package is up. During a start or halt, the agent notices the loss by itself.
 fn report_loss(parameters: &Parameters, paths: &Paths, why: &str) {
     let record = StateDir::new(paths, &parameters.package).read().ok().flatten();
     if record.is_some_and(|record| record.phase == Phase::Up) {

@@ -95,7 +95,11 @@ pub fn hold(paths: &Paths, package: &str) -> io::Result<File> {
 /// Has clog_tail close its files on the file systems of a package. A halt must not depend on it, so this cannot fail.
 pub fn release(paths: &Paths, package: &str) {
     let state = StateDir::new(paths, package);
-    if matches!(state.read(), Ok(Some(_))) && File::create_new(state.file(UNMOUNTING)).is_ok() {
+    if !matches!(state.read(), Ok(Some(_))) {
+        return;
+    }
+    let is_first_request = File::create_new(state.file(UNMOUNTING)).is_ok();
+    if is_first_request {
         let _ = File::open(state.file(".")).and_then(|dir| lock::exclusive_within(&dir, TIMEOUT));
     }
 }
@@ -105,7 +109,7 @@ pub fn read_positions(point: &Path) -> io::Result<String> {
     io::read_to_string(open_positions(point)?.take(MAX_SIZE))
 }
 
-/// Fails unless the file exists and can be trusted.
+/// Opens the positions of a file system. Fails unless the file exists and can be trusted.
 pub fn open_positions(point: &Path) -> io::Result<File> {
     let file = File::options()
         .read(true)
@@ -116,8 +120,9 @@ pub fn open_positions(point: &Path) -> io::Result<File> {
 
 fn check_owner(file: &File) -> io::Result<()> {
     let metadata = file.metadata()?;
-    let is_own = metadata.uid() == nix::unistd::geteuid().as_raw() && metadata.mode() & 0o022 == 0;
-    if metadata.is_file() && is_own {
+    let is_own = metadata.uid() == nix::unistd::geteuid().as_raw();
+    let others_can_write = metadata.mode() & 0o022 != 0;
+    if metadata.is_file() && is_own && !others_can_write {
         Ok(())
     } else {
         Err(io::Error::other("not a regular file that only root can write"))
@@ -148,6 +153,8 @@ pub(super) fn write_positions(state: &StateDir, point: &Path, text: &str) -> io:
     // A request that has timed out may still be in progress.
     static WRITING: Mutex<()> = Mutex::new(());
     let _writing = WRITING.try_lock().map_err(|_| ErrorKind::ResourceBusy)?;
+
+    // The directory is reached through its descriptor, so that it cannot be exchanged after the check.
     let dir = File::options().read(true).custom_flags(O_DIRECTORY).open(point)?;
     let pinned = PathBuf::from(format!("/proc/self/fd/{}", dir.as_raw_fd()));
     let real = fs::read_link(&pinned)?;

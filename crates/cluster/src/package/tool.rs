@@ -28,16 +28,19 @@ pub(super) fn run(args: &[&str]) -> Result<String, ToolError> {
 
 /// As [`run`], with another time limit.
 pub(super) fn run_within(timeout: Duration, args: &[&str]) -> Result<String, ToolError> {
-    let mut command = Command::new(Argv::Direct(args.iter().map(|arg| BString::from(*arg)).collect()));
+    let argv = Argv::Direct(args.iter().map(|arg| BString::from(*arg)).collect());
+    let mut command = Command::new(argv);
     command.search_path = true;
     command.timeout = Some(timeout);
     let mut lines = Vec::new();
     let outcome = process::run(&command, &mut |line| lines.push(line.to_str_lossy().into_owned()));
-    Err(ToolError(match outcome {
+
+    let why = match outcome {
         Ok(outcome) if outcome.success() => return Ok(lines.join("\n")),
         Ok(outcome) if outcome.timed_out => vec!["timed out".to_string()],
         Ok(outcome) if lines.is_empty() => vec![format!("exit status {}", outcome.status)],
         Ok(_) => lines.iter().map(|line| line.trim().to_string()).collect(),
         Err(error) => vec![dsau_base::diag::plain(&error.to_string())],
-    }))
+    };
+    Err(ToolError(why))
 }

@@ -1,5 +1,7 @@
 //! The systemd units of packages on this node. A unit runs only while its package permits it: from the time that its storage is
 //! there until its halt.
+//!
+//! A permit is a file in the state directory of the package. A guard is a drop-in that makes the permit a condition of the unit.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -58,11 +60,14 @@ pub(super) fn is_permitted(state: &StateDir, name: &str) -> bool {
 
 /// Whether cfagent(8) is trying a change on one of the units. It locks the permit meanwhile, and restores the unit if that fails.
 pub(super) fn is_claimed(state: &StateDir) -> bool {
-    let mut permits = fs::read_dir(state.file(PERMITS)).into_iter().flatten().flatten();
-    permits.any(|permit| fs::File::open(permit.path()).and_then(lock::is_held).unwrap_or(false))
+    permits(state).any(|permit| fs::File::open(permit.path()).and_then(lock::is_held).unwrap_or(false))
 }
 
-/// The packages of this node that have units or disks, each with those parts.
+fn permits(state: &StateDir) -> impl Iterator<Item = fs::DirEntry> {
+    fs::read_dir(state.file(PERMITS)).into_iter().flatten().flatten()
+}
+
+/// The packages of this node that have units or disks, each with all its parts.
 fn of_node<'a>(configuration: &'a Configuration, node: &str) -> Vec<(&'a PackageConfig, Vec<Part>)> {
     let mut found: Vec<(_, Vec<Part>)> = configuration
         .packages
@@ -74,6 +79,7 @@ fn of_node<'a>(configuration: &'a Configuration, node: &str) -> Vec<(&'a Package
     found
 }
 
+/// The text of [`STAMP`]: the parts of each package, and the units that have a guard.
 fn stamp(paths: &Paths, packages: &[(&PackageConfig, Vec<Part>)]) -> String {
     let line = |(package, parts): &(&PackageConfig, Vec<Part>)| {
         let parts: Vec<String> = parts.iter().map(ToString::to_string).collect();
@@ -133,38 +139,43 @@ pub fn guard_units(
     let packages = configuration.map_or_else(Vec::new, |configuration| of_node(configuration, node));
     let current = stamp(paths, &packages);
     let is_in_force = !force && fs::read_to_string(paths.at(STAMP)).is_ok_and(|text| text == current);
-    if current.is_empty() || is_in_force || !(unit::has_systemd() || packages.is_empty()) {
+    if current.is_empty() || is_in_force || (!unit::has_systemd() && !packages.is_empty()) {
         return Ok(());
     }
-    guard::permit(&paths.at(STAMP).with_extension("lock"))?;
 
-    let lock = fs::File::open(paths.at(STAMP).with_extension("lock"))?;
+    // The lock file is created, and the stamp removed, in the same way as a permit.
+    let lock_path = paths.at(STAMP).with_extension("lock");
+    guard::permit(&lock_path)?;
+    let lock = fs::File::open(lock_path)?;
     lock::exclusive(&lock)?;
     guard::revoke(&paths.at(STAMP))?;
+
     let mut drop_ins = BTreeMap::new();
-    let mut strays = Vec::new();
+    // The packages that are down here, with their units. Each stays locked until its units have been told to stop.
+    let mut down_packages = Vec::new();
     let mut is_complete = true;
     for (package, parts) in &packages {
         let state = StateDir::new(paths, &package.name);
         let package_lock = state.try_lock()?;
         let units = add_drop_ins(&mut drop_ins, &state, &package.name, parts)?;
-        match (package_lock, state.read()?.and(Running::load(&state))) {
+        let is_present = state.read()?.is_some();
+        match (package_lock, Running::load(&state)) {
             // A package that is starting or halting sees to its units itself.
             (None, _) => is_complete = false,
-            (Some(lock), None) => strays.push((lock, &package.name, units)),
-            // An earlier version may have started it.
-            (Some(_), Some(started)) => {
-                names(&started.parts)
-                    .into_iter()
-                    .try_for_each(|name| guard::permit(&permit_of(&state, name)))?;
+            // An earlier version may have started the package without permits.
+            (Some(_), Some(running)) if is_present => {
+                for name in names(&running.parts) {
+                    guard::permit(&permit_of(&state, name))?;
+                }
             }
+            (Some(lock), _) => down_packages.push((lock, &package.name, units)),
         }
     }
 
     let installed = Owner::Package.install(paths, &drop_ins);
-    for (_lock, package, units) in strays {
+    for (_lock, package, units) in down_packages {
         for name in units {
-            // Only now: until its guard was in force, it could still be started.
+            // This follows the installation, because a unit could still be started until its guard was in force.
             if Unit::show(&name)?.is_stopped() {
                 continue;
             }
@@ -200,18 +211,22 @@ pub(super) fn stop(state: &StateDir, name: &str) -> Result<Vec<String>, UnitErro
 /// Starts a unit, after the sockets and timers that would be active on a single machine. All units among `parts` are permitted,
 /// because it may require another one. What runs of a unit that had no permit was not started by the package, and is stopped.
 pub(super) fn start(state: &StateDir, name: &str, parts: &[Part]) -> Result<(), UnitError> {
-    let (own, new): (Vec<&str>, Vec<&str>) = names(parts).into_iter().partition(|name| is_permitted(state, name));
-    let own = own.into_iter().map(Unit::show).collect::<Result<Vec<Unit>, _>>()?;
+    let (permitted, new): (Vec<&str>, Vec<&str>) = names(parts).into_iter().partition(|name| is_permitted(state, name));
+    let permitted = permitted
+        .into_iter()
+        .map(Unit::show)
+        .collect::<Result<Vec<Unit>, _>>()?;
     for other in &new {
         for member in Unit::show(other)?.family()? {
-            if own.iter().all(|unit| unit.id() != member.id()) {
+            if permitted.iter().all(|unit| unit.id() != member.id()) {
                 unit::stop(member.id())?;
             }
         }
     }
+    for other in new {
+        guard::permit(&permit_of(state, other))?;
+    }
 
-    new.iter()
-        .try_for_each(|other| guard::permit(&permit_of(state, other)))?;
     let unit = Unit::show(name)?;
     for trigger in unit.triggers()?.iter().filter(|trigger| trigger.is_enabled()) {
         systemctl(&["start", "--", trigger.id()])?;
@@ -238,7 +253,7 @@ pub(super) fn permit_omitted(state: &StateDir, running: &[Part], all: &[Part]) -
 
 /// Stops the units that are permitted, except those among `kept`.
 pub(super) fn stop_permitted(state: &StateDir, kept: &[Part]) -> Result<(), UnitError> {
-    for permit in fs::read_dir(state.file(PERMITS)).into_iter().flatten().flatten() {
+    for permit in permits(state) {
         let name = permit.file_name().to_string_lossy().into_owned();
         if !names(kept).contains(&name.as_str()) {
             stop(state, &name)?;

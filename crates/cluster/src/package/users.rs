@@ -36,8 +36,8 @@ impl<'a> Users<'a> {
         }
     }
 
-    /// Kills them, and returns as soon as they have ended. The parent of one that has come since the last call is suspended, not
-    /// killed: it does not use the file system itself.
+    /// Kills the users, and returns as soon as they have ended. If a user has appeared since the last call, its parent is suspended
+    /// so that it starts no more. The parent is not killed, because it does not use the file system itself.
     pub fn kill(&mut self) {
         let users = mounts::users(self.point);
         if users.is_empty() {
@@ -45,16 +45,18 @@ impl<'a> Users<'a> {
         }
         if !self.killed.is_empty() {
             let ancestors: Vec<i32> = std::iter::successors(Some(Pid::this().as_raw()), parent).collect();
-            let new = users.iter().filter(|pid| !self.killed.contains(pid));
-            for pid in new.filter_map(parent) {
-                if !users.contains(&pid) && !ancestors.contains(&pid) && self.suspended.insert(pid) {
-                    let _ = kill(Pid::from_raw(pid), Signal::SIGSTOP);
-                    let process = mounts::describe(pid);
-                    let point = self.point;
-                    self.log.line(&format!(
-                        "Suspending process {process} during the unmount: it starts processes that use {point}"
-                    ));
+            let new_users = users.iter().filter(|pid| !self.killed.contains(pid));
+            for pid in new_users.filter_map(parent) {
+                if users.contains(&pid) || ancestors.contains(&pid) || self.suspended.contains(&pid) {
+                    continue;
                 }
+                self.suspended.insert(pid);
+                let _ = kill(Pid::from_raw(pid), Signal::SIGSTOP);
+                let process = mounts::describe(pid);
+                let point = self.point;
+                self.log.line(&format!(
+                    "Suspending process {process} during the unmount: it starts processes that use {point}"
+                ));
             }
         }
 

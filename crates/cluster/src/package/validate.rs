@@ -20,6 +20,8 @@ use crate::unit::{SystemctlError, Unit};
 use dsau_base::sys::{Paths, replace};
 
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(60);
+/// The most characters that are quoted from the output of a script.
+const MAX_REASON: usize = 300;
 
 /// What keeps a package from running on this node.
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +34,7 @@ pub enum ValidationError {
     Script {
         /// The script.
         script: PathBuf,
-        /// Its words.
+        /// The last line of its output, or how it ended.
         why: String,
     },
     /// The node is not in the subnet.
@@ -53,10 +55,10 @@ pub enum ValidationError {
     /// Stopping the target leaves these services running.
     #[error("the unit {0} starts {1}, which it does not stop; name these units in the package")]
     LooseServices(String, String),
-    /// The unit, and its package.
+    /// The unit belongs to another package.
     #[error("the unit {0} belongs to the package {1}")]
     UnitShared(String, String),
-    /// The unit that is removed, and one that stays.
+    /// A unit that is removed is needed by one that stays.
     #[error("the unit {0} cannot be removed from the running package: {1} needs it")]
     UnitNeeded(String, String),
     /// systemd cannot be asked.
@@ -76,7 +78,7 @@ pub(super) fn is_on_own_storage(config: &PackageConfig, path: &Path) -> bool {
         .any(|fs| path.starts_with(&fs.directory))
 }
 
-/// What must be right: subnets, units, and the verdict of the external scripts.
+/// Checks the subnets and units of a package, and calls its external scripts with `validate`.
 pub(super) fn validate(paths: &Paths, config: &PackageConfig, node: &str) -> Result<(), ValidationError> {
     let state = StateDir::new(paths, &config.name);
     let running = Running::load(&state).map(|running| running.parts).unwrap_or_default();
@@ -95,10 +97,9 @@ pub(super) fn validate(paths: &Paths, config: &PackageConfig, node: &str) -> Res
                 command: ServiceCommand::Unit,
                 ..
             } => {
-                check_unit(
-                    name,
-                    running.iter().any(|other| other.continues_as(&part)) || units::is_permitted(&state, name),
-                )?;
+                let is_ours =
+                    running.iter().any(|other| other.continues_as(&part)) || units::is_permitted(&state, name);
+                check_unit(name, is_ours)?;
             }
             _ => {}
         }
@@ -106,13 +107,16 @@ pub(super) fn validate(paths: &Paths, config: &PackageConfig, node: &str) -> Res
     Ok(())
 }
 
-/// `is_ours`: the package runs the unit on this node.
+/// Fails if a unit is missing, or runs outside of the package. `is_ours` says that the package runs the unit on this node.
 fn check_unit(name: &str, is_ours: bool) -> Result<(), ValidationError> {
     let unit = Unit::show(name)?;
     if !unit.is_loaded() {
         return Err(ValidationError::UnitMissing(name.to_string()));
     }
-    let family = if is_ours { Vec::new() } else { unit.family()? };
+    if is_ours {
+        return Ok(());
+    }
+    let family = unit.family()?;
     let running: Vec<&str> = family.iter().filter(|unit| !unit.is_stopped()).map(Unit::id).collect();
     if running.is_empty() {
         Ok(())
@@ -121,7 +125,8 @@ fn check_unit(name: &str, is_ours: bool) -> Result<(), ValidationError> {
     }
 }
 
-/// Fails if another applied package has the unit under an alias, or one that belongs to it. Equal names are found in the files.
+/// Fails if another applied package has the unit under an alias, or a unit that belongs to it. Equal names are found
+/// earlier, when the package files are checked.
 fn check_unshared(paths: &Paths, config: &PackageConfig, name: &str, unit: &Unit) -> Result<(), ValidationError> {
     let family = unit.family()?;
     let packages = Configuration::load(paths)
@@ -162,6 +167,7 @@ fn check_removed(running: &[Part], wanted: &[Part]) -> Result<(), ValidationErro
 pub(super) fn check_watchable(paths: &Paths, config: &PackageConfig, name: &str) -> Result<(), ValidationError> {
     let unit = Unit::show(name)?;
     check_unshared(paths, config, name, &unit)?;
+
     let parts = config.parts(None);
     let is_listed = |service: &&str| {
         units::names(&parts)
@@ -230,13 +236,14 @@ fn run_script(paths: &Paths, config: &PackageConfig, node: &str, path: &Path) ->
         )?;
         io::Result::Ok((end, fs::read(&parameters.log)?))
     };
-    let ran = run();
+    let result = run();
     let _ = fs::remove_dir_all(scratch.file(""));
-    let (end, output) = ran?;
+    let (end, output) = result?;
+
     let output = String::from_utf8_lossy(&output);
     let why = match (end, output.lines().map(str::trim).rfind(|line| !line.is_empty())) {
         (ScriptEnd::Exited(0), _) => return Ok(()),
-        (ScriptEnd::Exited(_), Some(line)) => line.chars().filter(|c| !c.is_control()).take(300).collect(),
+        (ScriptEnd::Exited(_), Some(line)) => line.chars().filter(|c| !c.is_control()).take(MAX_REASON).collect(),
         (ScriptEnd::Exited(code), None) => format!("exit status {code}"),
         (ScriptEnd::TimedOut, _) => "timed out".to_string(),
         _ => "it was killed".to_string(),

@@ -19,11 +19,16 @@ use crate::plan::attributes;
 use crate::unit::{SystemctlError, Unit, systemctl};
 use dsau_base::sys::Paths;
 
+/// The pause between two checks of a unit.
 const UNIT_INTERVAL: Duration = Duration::from_secs(2);
 /// A unit need not have a time limit for its start or stop, and a database may be recovering. So this only causes a warning.
 const SLOW_CHANGE: Duration = Duration::from_secs(30);
+/// The pause after a health check that has passed.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(5);
+/// The pause after a health check that has failed.
 const HEALTH_RETRY: Duration = Duration::from_secs(1);
+/// The most characters that are quoted from the output of a health check.
+const MAX_REASON: usize = 150;
 
 /// Why a watched service is down.
 #[derive(Debug, thiserror::Error)]
@@ -48,9 +53,9 @@ pub(super) struct Observed {
     pub in_maintenance: bool,
     /// The units that were seen with a process.
     had_process: BTreeSet<String>,
-    /// It is active, and neither it nor a service behind it has a process.
+    /// The unit is active, and neither it nor a service behind it has a process.
     is_empty: bool,
-    /// It or a service behind it is starting or stopping.
+    /// The unit or a service behind it is starting or stopping.
     is_changing: bool,
 }
 
@@ -59,7 +64,7 @@ impl Observed {
         state.load(&format!("{RECORDS}/{service}")).unwrap_or_default()
     }
 
-    /// Without the record, the service is still watched.
+    /// Errors are ignored, because the service is still watched without the record.
     fn save(&self, state: &StateDir, service: &str) {
         if *self != Observed::load(state, service) {
             let _ = std::fs::create_dir_all(state.file(RECORDS));
@@ -72,6 +77,7 @@ impl Observed {
 pub struct WatchedService {
     package: String,
     name: String,
+    /// `None` if the service is a unit.
     health: Option<HealthCheck>,
     parts: Vec<Part>,
     state: StateDir,
@@ -83,7 +89,7 @@ impl WatchedService {
     pub fn find(paths: &Paths, package: Option<&str>, service: &str) -> Result<WatchedService, WatchError> {
         let of_package = |package: String| {
             let state = StateDir::new(paths, &package);
-            state.read().ok()??;
+            let _record = state.read().ok().flatten()?;
             let parts = Running::load(&state)?.parts;
             let health = parts.iter().find_map(|part| match part {
                 Part::Service { name, command, .. } if name == service => match command {
@@ -122,9 +128,9 @@ impl WatchedService {
                 // After a reload, the old processes answer for a moment longer.
                 std::thread::sleep(HEALTH_RETRY);
                 let service = WatchedService::find(paths, Some(package), name)?;
-                service
-                    .await_health(check, || false)
-                    .map_or(Ok(()), |why| Err(service.down(why)))?;
+                if let Some(why) = service.await_health(check, || false) {
+                    return Err(service.down(why));
+                }
             }
         }
         Ok(())
@@ -149,8 +155,9 @@ impl WatchedService {
     pub fn start(&self) -> Result<(), WatchError> {
         let mut observed = Observed::default();
         if let Some(check) = &self.health {
-            self.await_health(check, || false)
-                .map_or(Ok(()), |why| Err(self.down(why)))?;
+            if let Some(why) = self.await_health(check, || false) {
+                return Err(self.down(why));
+            }
         } else {
             units::start(&self.state, &self.name, &self.parts)?;
             let _ = self.look(&mut observed, &mut BTreeMap::new());
@@ -166,11 +173,7 @@ impl WatchedService {
             units::stop(&self.state, &self.name)?;
             // When a start is undone, its first unit may have started later ones.
             let is_self = |part: &Part| units::names(std::slice::from_ref(part)) == [&self.name];
-            if self
-                .state
-                .read()
-                .is_ok_and(|record| record.is_some_and(|record| record.phase == Phase::Starting))
-            {
+            if matches!(self.state.read(), Ok(Some(record)) if record.phase == Phase::Starting) {
                 let earlier = self.parts.split(is_self).next().unwrap_or_default();
                 units::stop_permitted(&self.state, earlier)?;
             }
@@ -182,7 +185,8 @@ impl WatchedService {
     /// Restarts the unit if the previous watcher saw it fail, and returns when the service has failed.
     pub fn watch(&self) -> WatchError {
         let mut observed = Observed::load(&self.state, &self.name);
-        if observed.failure.take().is_some() && self.health.is_none() && !observed.in_maintenance {
+        let previous_failure = observed.failure.take();
+        if previous_failure.is_some() && self.health.is_none() && !observed.in_maintenance {
             let _ = systemctl(&["reset-failed", "--", &self.name]);
             // If it fails, a later look says why.
             let _ = systemctl(&["restart", "--no-block", "--", &self.name]);
@@ -192,7 +196,7 @@ impl WatchedService {
         let mut warned = None;
         let mut settled = Instant::now();
         loop {
-            // It is read before the look: a service that was repaired just before the mode ended is up.
+            // The mode is read before the service is checked, because a service that was repaired just before the mode ended is up.
             let was_suspended = observed.in_maintenance && is_in_maintenance(&self.package);
             let is_claimed = || units::is_claimed(&self.state);
             let was_claimed = is_claimed();
@@ -200,7 +204,10 @@ impl WatchedService {
                 Some(check) => self.await_health(check, || is_claimed() || is_in_maintenance(&self.package)),
                 None => self.look(&mut observed, &mut restarts).unwrap_or_default(),
             };
-            observed.failure.take_if(|_| was_claimed || is_claimed());
+            // cfagent(8) restores a unit that fails while it tries a change.
+            if observed.failure.is_some() && (was_claimed || is_claimed()) {
+                observed.failure = None;
+            }
 
             let is_excused = observed.failure.is_some() && (was_suspended || is_in_maintenance(&self.package));
             observed.in_maintenance = observed.failure.is_some() && (observed.in_maintenance || is_excused);
@@ -209,25 +216,35 @@ impl WatchedService {
                 && !is_excused
                 && !is_shutting_down()
             {
-                warned.iter().for_each(|_| self.warn(None));
+                if warned.is_some() {
+                    self.warn(None);
+                }
                 return self.down(why);
             }
 
             if !observed.is_changing {
                 settled = Instant::now();
             }
-
-            let warning = (self.is_blind(&observed).then_some("has no process to watch"))
-                .or((settled.elapsed() > SLOW_CHANGE).then_some("is not running: it is taking long to start or stop"));
+            let warning = if self.is_blind(&observed) {
+                Some("has no process to watch")
+            } else if settled.elapsed() > SLOW_CHANGE {
+                Some("is not running: it is taking long to start or stop")
+            } else {
+                None
+            };
             if warning != warned {
                 self.warn(warning.map(|text| format!("the unit {} {text}", self.name)));
                 warned = warning;
             }
-            std::thread::sleep(self.health.as_ref().map_or(UNIT_INTERVAL, |_| HEALTH_INTERVAL));
+            std::thread::sleep(if self.health.is_some() {
+                HEALTH_INTERVAL
+            } else {
+                UNIT_INTERVAL
+            });
         }
     }
 
-    /// Why the unit, or a service behind it, is down. `restarts`: their counters at the previous look.
+    /// Why the unit, or a service behind it, is down. `restarts` has systemd's restart counters from the previous call.
     fn look(
         &self,
         observed: &mut Observed,
@@ -246,12 +263,14 @@ impl WatchedService {
 
             let had_process = observed.had_process.contains(&id);
             let is_self = id == unit.id();
-            // A wrapper need not start all of its members.
-            let mut failure = member.failure(had_process).filter(|_| is_self || had_process);
-            if restarts
-                .insert(id.clone(), member.restarts())
-                .is_some_and(|before| before < member.restarts())
-            {
+            // A wrapper need not start all of its members, so a member that never had a process has not failed.
+            let mut failure = if is_self || had_process {
+                member.failure(had_process)
+            } else {
+                None
+            };
+            let previous_restarts = restarts.insert(id.clone(), member.restarts());
+            if previous_restarts.is_some_and(|before| before < member.restarts()) {
                 failure.get_or_insert_with(|| "was restarted by systemd".to_string());
             }
 
@@ -285,15 +304,14 @@ impl WatchedService {
         loop {
             let limit = check.timeout.saturating_sub(begun.elapsed()).max(check.timeout / 2);
             let why = tool::run_within(limit, &["/bin/sh", "-c", &line]).err()?;
-            let why: String = why.to_string().chars().take(150).collect();
+            let why: String = why.to_string().chars().take(MAX_REASON).collect();
             if is_suspended() {
                 begun = Instant::now();
-                let failure = Some(format!("is unhealthy: {why}"));
-                Observed {
-                    failure,
+                let observed = Observed {
+                    failure: Some(format!("is unhealthy: {why}")),
                     ..Observed::default()
-                }
-                .save(&self.state, &self.name);
+                };
+                observed.save(&self.state, &self.name);
             } else if begun.elapsed() >= check.timeout {
                 return Some(format!("has been unhealthy for {} s: {why}", check.timeout.as_secs()));
             }

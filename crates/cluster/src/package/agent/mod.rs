@@ -1,4 +1,7 @@
 //! The actions of the OCF agent `ocf:dsau:package`.
+//!
+//! A package is started by its run script and stopped by its halt script. A legacy package names these scripts; for a modular package
+//! they are generated. The services that the run script starts are children of a supervisor process, which outlives the agent.
 
 mod online;
 mod prepare;
@@ -24,8 +27,13 @@ use dsau_base::sys::session;
 
 pub use online::ChangeError;
 
-/// How long the supervisor may take to answer what needs no waiting.
+/// How long the supervisor may take to answer a request that does not wait for a service.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The exit status of a run script that has failed and undone its work, if no other node is to be tried.
+const NO_RESTART: i32 = 1;
+/// The exit status of a run script that has failed and undone its work, if another node is to be tried.
+const RESTART_ELSEWHERE: i32 = 2;
 
 /// Exit statuses of the OCF resource agent API that differ in what the cluster does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +78,12 @@ impl From<io::Error> for ActionFailure {
     }
 }
 
+/// Logs why a start has failed, and returns that failure.
+fn fail_start(log: &PackageLog, why: String) -> Result<(), ActionFailure> {
+    log.line(&format!("Package start failed: {why}"));
+    refuse(Status::Generic, why)
+}
+
 /// What the agent must ask the rest of the cluster before it takes anything. An error is the sentence for the administrator.
 pub trait ClusterChecks {
     /// Fetches newer applied files. Fails if those of this node stay outdated.
@@ -88,7 +102,7 @@ pub struct Agent {
 }
 
 impl Agent {
-    /// With these parameters.
+    /// For a modular package, the generated control script replaces the scripts in `parameters`.
     pub fn new(mut parameters: Parameters, paths: &Paths) -> Agent {
         let state = StateDir::new(paths, &parameters.package);
         if parameters.modular {
@@ -143,8 +157,7 @@ impl Agent {
 
         let log = self.log()?;
         if let Err(why) = cluster.ensure_current().and_then(|()| cluster.ensure_accounted()) {
-            log.line(&format!("Package start failed: {why}"));
-            return refuse(Status::Generic, why);
+            return fail_start(&log, why);
         }
         if self.parameters.modular {
             self.prepare_modules(&log)?;
@@ -172,56 +185,23 @@ impl Agent {
         record.supervisor = Some(supervisor::start(&self.state, &log)?);
         self.state.write(&record)?;
 
-        let limit = self.parameters.run_timeout;
         let end = self.run(&self.parameters.run_script, Verb::Start, &log, &mut record);
         let mut holdings = holdings.settled(&self.paths);
         holdings.yield_to(&StartRecord::of_others(&self.paths, &self.parameters.package));
         holdings.save(&self.state)?;
 
-        // With status 1 or 2 a script says that it has undone what it did, so the halt script does not run. With any other
-        // end something may be left: the state stays, and the cluster's next stop runs the halt script.
-        match end? {
-            ScriptEnd::Exited(0) => {}
-            ScriptEnd::Exited(code @ (1 | 2)) => {
-                self.end_services(&record);
-                let why = self.ended("run", code);
-                let mut release = Release::new(&self.paths, &self.parameters.package, &log, holdings);
-                if let Err(left) = release.finish() {
-                    log.line(&format!("Package start failed and cannot be undone: {left}"));
-                    return refuse(Status::Generic, format!("{why}; {left}"));
-                }
-                self.state.clear()?;
-
-                let settings = Settings::of(&self.paths, &self.parameters.package);
-                if code == 2 {
-                    self.fail_fast(&settings, &why);
-                    return refuse(Status::Generic, why);
-                }
-                if settings.stays_disabled {
-                    report::disable(&self.parameters);
-                }
-                return refuse(Status::Configured, why);
-            }
-            end => {
-                self.end_services(&record);
-                let (status, why) = match end {
-                    ScriptEnd::TimedOut => (Status::Generic, timed_out("run", limit)),
-                    ScriptEnd::Cancelled => (Status::Generic, "the cluster cancelled the start".to_string()),
-                    ScriptEnd::Exited(code) => (Status::Generic, self.ended("run", code)),
-                    _ => (Status::Generic, "the run script was killed".to_string()),
-                };
-                log.line(&format!("Package start failed: {why}"));
-                if end == ScriptEnd::TimedOut {
-                    self.fail_fast(&Settings::of(&self.paths, &self.parameters.package), &why);
-                }
-                return refuse(status, why);
-            }
+        let end = end?;
+        if end != ScriptEnd::Exited(0) {
+            self.end_services(&record);
+            return match end {
+                ScriptEnd::Exited(code @ (NO_RESTART | RESTART_ELSEWHERE)) => self.undo_start(code, holdings, &log),
+                _ => self.abandon_start(end, &log),
+            };
         }
-
         if let Some(why) = storage::read_only(&self.file_systems()) {
-            log.line(&format!("Package start failed: {why}"));
-            return refuse(Status::Generic, why);
+            return fail_start(&log, why);
         }
+
         record = Record {
             phase: Phase::Up,
             script: None,
@@ -233,6 +213,42 @@ impl Agent {
         self.permit_omitted_units()?;
         report::owns(&self.parameters, true);
         Ok(())
+    }
+
+    /// Fails a start whose script says that it has undone its work. The package is down afterwards, so the halt script does not run.
+    fn undo_start(&self, code: i32, holdings: StartRecord, log: &PackageLog) -> Result<(), ActionFailure> {
+        let why = self.describe_exit("run", code);
+        let mut release = Release::new(&self.paths, &self.parameters.package, log, holdings);
+        if let Err(left) = release.finish() {
+            log.line(&format!("Package start failed and cannot be undone: {left}"));
+            return refuse(Status::Generic, format!("{why}; {left}"));
+        }
+        self.state.clear()?;
+
+        let settings = Settings::of(&self.paths, &self.parameters.package);
+        if code == RESTART_ELSEWHERE {
+            self.fail_fast(&settings, &why);
+            return refuse(Status::Generic, why);
+        }
+        if settings.stays_disabled {
+            report::disable(&self.parameters);
+        }
+        refuse(Status::Configured, why)
+    }
+
+    /// Fails a start whose script may have left something behind. The state stays, so the cluster's next stop runs the halt script.
+    fn abandon_start(&self, end: ScriptEnd, log: &PackageLog) -> Result<(), ActionFailure> {
+        let why = match end {
+            ScriptEnd::TimedOut => timed_out("run", self.parameters.run_timeout),
+            ScriptEnd::Cancelled => "the cluster cancelled the start".to_string(),
+            ScriptEnd::Exited(code) => self.describe_exit("run", code),
+            ScriptEnd::Killed => "the run script was killed".to_string(),
+        };
+        log.line(&format!("Package start failed: {why}"));
+        if end == ScriptEnd::TimedOut {
+            self.fail_fast(&Settings::of(&self.paths, &self.parameters.package), &why);
+        }
+        refuse(Status::Generic, why)
     }
 
     /// Runs a script, and records its process so that the next call can end it if this one is killed.
@@ -259,11 +275,11 @@ impl Agent {
         let lock = self.state.lock()?;
         if let Some(record) = self.state.read()? {
             let settings = Settings::of(&self.paths, &self.parameters.package);
-            let lost = report::lost_any(&self.parameters.node, &settings.subnets);
-            if lost {
+            let has_lost_subnet = report::lost_any(&self.parameters.node, &settings.subnets);
+            if has_lost_subnet {
                 self.fail_fast(&settings, "a subnet of the package is down");
             }
-            let reason = if lost || record.phase == Phase::Starting || self.state.file(FAILURE).exists() {
+            let reason = if has_lost_subnet || record.phase == Phase::Starting || self.state.file(FAILURE).exists() {
                 HaltReason::Failure
             } else if self.is_halted_by_command() {
                 HaltReason::User
@@ -291,9 +307,9 @@ impl Agent {
             return true;
         }
         let Parameters { node, package, .. } = &self.parameters;
-        let own = format!("//node_state[@uname='{node}']//nvpair");
+        let node_attributes = format!("//node_state[@uname='{node}']//nvpair");
         let xpath = format!(
-            "{own}[(@name='standby' and @value!='off') or (@name='shutdown' and @value!='0') or @name='sg-off-{package}'] \
+            "{node_attributes}[(@name='standby' and @value!='off') or (@name='shutdown' and @value!='0') or @name='sg-off-{package}'] \
              | //crm_config//nvpair[@name='stop-all-resources' and @value='true']"
         );
         tool::run(&["cibadmin", "--query", "--xpath", &xpath]).is_ok_and(|found| found.contains("nvpair"))
@@ -305,7 +321,9 @@ impl Agent {
             return Ok(());
         };
         // If an agent was killed, its script may still be running.
-        if record.script.is_some_and(|script| !session::kill_group(script)) {
+        if let Some(script) = record.script
+            && !session::kill_group(script)
+        {
             return refuse(Status::Generic, "cannot kill a previously started package script");
         }
         record = Record {
@@ -320,7 +338,7 @@ impl Agent {
             if running.failure.is_some() {
                 report::change_failure(&self.parameters, None);
             }
-            // The control script of an earlier version would wait for systemd forever at shutdown.
+            // Generate the control script again: that of an earlier version would wait for systemd forever at shutdown.
             let _ = running.save(&self.state, &self.parameters.package);
             units::stop_permitted(&self.state, &running.parts)
                 .or_else(|error| refuse(Status::Generic, error.to_string()))?;
@@ -330,7 +348,8 @@ impl Agent {
         let log = self.log()?;
         let limit = self.parameters.halt_timeout;
         let holdings = self.start_record();
-        // A script that cannot unmount it would kill the users of whatever is at its path, which may be the root file system.
+        // A script that cannot unmount a hidden file system would kill the users of whatever is at its path,
+        // which may be the root file system.
         if let Some(why) = storage::hidden(&holdings)
             && !self.parameters.modular
         {
@@ -351,9 +370,12 @@ impl Agent {
         let begun = Instant::now();
         let mut end = self.run(script, verb, &log, &mut record)?;
         let has_time = || limit.is_none_or(|limit| begun.elapsed() < limit / 2);
-        if matches!(end, ScriptEnd::Exited(1..)) && release.clear_obstacles() && has_time() {
-            log.line("Running the halt script again");
-            end = self.run(script, verb, &log, &mut record)?;
+        if matches!(end, ScriptEnd::Exited(1..)) {
+            let has_cleared_any = release.clear_obstacles();
+            if has_cleared_any && has_time() {
+                log.line("Running the halt script again");
+                end = self.run(script, verb, &log, &mut record)?;
+            }
         }
         self.end_services(&record);
 
@@ -362,7 +384,7 @@ impl Agent {
                 Ok(()) => return Ok(self.state.clear()?),
                 Err(left) => left.to_string(),
             },
-            ScriptEnd::Exited(code) => self.ended("halt", code),
+            ScriptEnd::Exited(code) => self.describe_exit("halt", code),
             ScriptEnd::TimedOut => timed_out("halt", limit),
             ScriptEnd::Cancelled => "the cluster cancelled the halt".to_string(),
             ScriptEnd::Killed => "the halt script was killed".to_string(),
@@ -375,6 +397,8 @@ impl Agent {
     }
 
     /// Whether the package is up, with all its services. After an incomplete start or halt, it is not.
+    ///
+    /// `probe` is set for the single call with which Pacemaker finds out whether the package runs on this node.
     pub fn monitor(&self, probe: bool) -> Result<(), ActionFailure> {
         if probe && self.parameters.modular {
             resources::publish_all(&self.paths);
@@ -391,12 +415,14 @@ impl Agent {
             self.start_record().save(&self.state)?;
         }
 
-        let down = Running::load(&self.state).and_then(|running| resources::failure(&self.paths, &running));
-        let checked = down
-            .or_else(|| storage::failure(&self.state))
-            .map_or_else(|| self.check_services(), Err)
-            .or_else(|why| refuse(Status::Generic, why));
-        // Pacemaker suspends the monitor only when it has finished what it was doing.
+        let failure = Running::load(&self.state)
+            .and_then(|running| resources::failure(&self.paths, &running))
+            .or_else(|| storage::failure(&self.state));
+        let checked = match failure {
+            Some(why) => refuse(Status::Generic, why),
+            None => self.check_services().or_else(|why| refuse(Status::Generic, why)),
+        };
+        // The monitor may still run in maintenance mode: Pacemaker suspends it only after its pending actions.
         if let Err(refusal) = checked.and_then(|()| self.restore_addresses())
             && !super::maintenance::is_in_maintenance(&self.parameters.package)
         {
@@ -411,7 +437,7 @@ impl Agent {
         Ok(())
     }
 
-    /// Adds addresses of the package again that somebody has removed: a restart of the network does.
+    /// Adds the addresses of the package again if they have been removed, for example by a restart of the network.
     fn restore_addresses(&self) -> Result<(), ActionFailure> {
         match address::restore(&self.paths, &self.parameters.package) {
             Ok(restored) if restored.is_empty() => Ok(()),
@@ -430,7 +456,7 @@ impl Agent {
         }
     }
 
-    /// Takes changed timeouts over, and the changed parts of a modular package.
+    /// Applies changed timeouts, and the changed parts of a modular package, without restarting the package.
     pub fn reload(&self, cluster: &dyn ClusterChecks) -> Result<(), ActionFailure> {
         if self.parameters.modular {
             if let Err(why) = cluster.ensure_current() {
@@ -444,6 +470,7 @@ impl Agent {
         self.configure_services(&[]).or_else(|why| refuse(Status::Generic, why))
     }
 
+    /// Sends the supervisor the halt timeouts of all services, and the restart limits of the services among `parts`.
     fn configure_services(&self, parts: &[Part]) -> Result<(), String> {
         let seconds = |(name, time): (&String, &Duration)| (name.clone(), time.as_secs());
         let limit = |part: &Part| match part {
@@ -484,18 +511,15 @@ impl Agent {
         })
     }
 
-    fn ended(&self, script: &str, code: i32) -> String {
+    fn describe_exit(&self, script: &str, code: i32) -> String {
         let log = self.parameters.log.display();
         // The administrator of a modular package has written no control script, so its status says little.
-        match self
-            .parameters
-            .modular
-            .then(|| evidence::first_error(&self.parameters.log))
-            .flatten()
+        if self.parameters.modular
+            && let Some(error) = evidence::first_error(&self.parameters.log)
         {
-            Some(error) => format!("{error}; see {log}"),
-            None => format!("the {script} script exited with status {code}; see {log}"),
+            return format!("{error}; see {log}");
         }
+        format!("the {script} script exited with status {code}; see {log}")
     }
 
     /// Kills the services that a script has not halted, and ends their supervisor.

@@ -1,9 +1,11 @@
-//! Changes a modular package while it runs: halts the parts that went, starts those that came, and leaves the others alone.
+//! Changes a modular package while it runs: halts the removed parts, starts the added ones, and leaves the others alone.
+//!
+//! A part is one volume group, file system, address, external script or service of the package.
 
 use std::io;
 use std::time::Duration;
 
-use super::Agent;
+use super::{Agent, NO_RESTART, RESTART_ELSEWHERE};
 use crate::files;
 use crate::model::Part;
 use crate::package::log::PackageLog;
@@ -43,7 +45,9 @@ struct OnlineChange<'a> {
 }
 
 impl Agent {
-    /// Makes a modular package that is up match its file. A change that fails is undone. `selection`: other modules than so far.
+    /// Makes a modular package that is up match its file. A change that fails is undone.
+    ///
+    /// `selection` limits the package to some of its modules; with `None`, the current selection stays.
     pub(in crate::package) fn change(&self, selection: Option<Selection>) -> Result<(), ChangeError> {
         let package = &self.parameters.package;
         let _lock = self.state.lock()?;
@@ -67,14 +71,16 @@ impl Agent {
 
         let _ = self.supervisor_does(&Request::Changing);
         self.guard_units(&wanted.parts, &change.log);
-        let stopped = units::stop_permitted(&self.state, &before.parts).map_err(|error| io::Error::other(error).into());
-        let result = stopped.and_then(|()| change.reach(&wanted));
-        let mut is_whole = true;
+        let result = match units::stop_permitted(&self.state, &before.parts) {
+            Ok(()) => change.reach(&wanted),
+            Err(error) => Err(io::Error::other(error).into()),
+        };
+        let mut is_consistent = true;
         if let Err(error) = &result {
             change
                 .log
                 .line(&format!("Change failed: {error}; restoring the previous state"));
-            is_whole = change.reach(&before).is_ok();
+            is_consistent = change.reach(&before).is_ok();
         }
 
         let failure = result.as_ref().err().map(ToString::to_string);
@@ -86,12 +92,13 @@ impl Agent {
         let OnlineChange {
             mut running, record, ..
         } = change;
-        (running.attempted, running.failure) = (wanted.attempted, failure);
+        running.attempted = wanted.attempted;
+        running.failure = failure;
         running.save(&self.state, package)?;
         self.state.write(&Record { script: None, ..record })?;
         self.permit_omitted_units()?;
 
-        if !is_whole {
+        if !is_consistent {
             report::failed(&self.parameters, &self.paths, "a failed change could not be undone");
         } else if resumed.is_err()
             && let Err(why) = self.check_services()
@@ -103,6 +110,7 @@ impl Agent {
 }
 
 impl OnlineChange<'_> {
+    /// Halts and starts parts until exactly those of `wanted` are up.
     fn reach(&mut self, wanted: &Running) -> Result<(), ChangeError> {
         let is_wanted = |part: &Part| wanted.parts.iter().any(|other| part.continues_as(other));
         let gone: Vec<Part> = self
@@ -134,7 +142,7 @@ impl OnlineChange<'_> {
                 return Err(ChangeError::InUse(why));
             }
 
-            // It is recorded first: if this process is killed, the halt covers it.
+            // The part is recorded first: if this process is killed, the halt covers it.
             self.running.parts.push(part.clone());
             let place = |part: &Part| wanted.parts.iter().position(|other| other == part);
             self.running.parts.sort_by_key(place);
@@ -142,7 +150,7 @@ impl OnlineChange<'_> {
             match self.run(&part, Verb::Start)? {
                 ScriptEnd::Exited(0) if self.works(&part) => continue,
                 // The script has undone the start.
-                ScriptEnd::Exited(1 | 2) => self.forget(&part)?,
+                ScriptEnd::Exited(NO_RESTART | RESTART_ELSEWHERE) => self.forget(&part)?,
                 _ => {}
             }
             return Err(ChangeError::Start(Box::new(part)));
@@ -154,6 +162,7 @@ impl OnlineChange<'_> {
         self.running.save(&self.agent.state, &self.agent.parameters.package)
     }
 
+    /// Removes a part that is down from the records of the package.
     fn forget(&mut self, part: &Part) -> io::Result<()> {
         self.running.parts.retain(|other| other != part);
         match part {
@@ -212,6 +221,7 @@ impl OnlineChange<'_> {
             .or_else(|| storage::user(fs))
     }
 
+    /// Whether a part that has just been started is usable: a file system is writable, and a service survives [`PROBATION`].
     fn works(&self, part: &Part) -> bool {
         if let Part::FileSystem(fs) = part {
             return storage::read_only(std::slice::from_ref(fs)).is_none();
@@ -231,7 +241,9 @@ impl OnlineChange<'_> {
         let Ok(Reply::Services { services }) = self.agent.supervisor_answer(&Request::Status) else {
             return false;
         };
-        let service = services.iter().find(|service| service.name == *name);
-        service.is_some_and(|service| service.status == ServiceStatus::Up && service.restarts == 0)
+        services
+            .iter()
+            .find(|service| service.name == *name)
+            .is_some_and(|service| service.status == ServiceStatus::Up && service.restarts == 0)
     }
 }

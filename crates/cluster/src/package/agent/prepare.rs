@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use super::{ActionFailure, Agent, ClusterChecks, Status, refuse};
+use super::{ActionFailure, Agent, ClusterChecks, Status, fail_start, refuse};
 use crate::configuration::Configuration;
 use crate::model::{FileSystem, PackageConfig, Part};
 use crate::package::log::PackageLog;
@@ -26,14 +26,17 @@ impl Agent {
             );
         };
 
-        let asked = self.state.file(SELECTION).metadata().and_then(|file| file.modified());
-        let is_recent = asked.is_ok_and(|time| time.elapsed().is_ok_and(|age| age < SELECTION_LIFETIME));
-        let selection: Option<Selection> = self.state.load(SELECTION).filter(|_| is_recent);
+        let requested_at = self.state.file(SELECTION).metadata().and_then(|file| file.modified());
+        let is_recent = requested_at.is_ok_and(|time| time.elapsed().is_ok_and(|age| age < SELECTION_LIFETIME));
+        let selection = match self.state.load(SELECTION) {
+            Some(selection) if is_recent => selection,
+            _ => Selection::default(),
+        };
         self.state.remove(SELECTION)?;
-        let running = Running::of(&config, node, selection.unwrap_or_default());
+
+        let running = Running::of(&config, node, selection);
         if let Err(why) = self.clear_node(&config, &running, log) {
-            log.line(&format!("Package start failed: {why}"));
-            return refuse(Status::Generic, why);
+            return fail_start(log, why);
         }
         resources::reset(&self.paths, &running)?;
         Ok(running.save(&self.state, package)?)
@@ -55,10 +58,11 @@ impl Agent {
         storage::foreign_writer(&running.parts, &self.parameters.log).map_or(Ok(()), Err)
     }
 
-    /// Renews the guards, because units may have been installed or changed. A full disk must not prevent a failover.
+    /// Renews the drop-ins that keep units from starting outside of their package, because units may have been installed or changed.
+    /// A failure is only logged: a full disk must not prevent a failover.
     pub(super) fn guard_units(&self, parts: &[Part], log: &PackageLog) {
-        let configuration = Configuration::load(&self.paths).filter(|_| !units::names(parts).is_empty());
-        if let Some(configuration) = configuration
+        if let Some(configuration) = Configuration::load(&self.paths)
+            && !units::names(parts).is_empty()
             && let Err(error) = units::guard_units(&self.paths, Some(&configuration), &self.parameters.node, true)
         {
             log.line(&format!(
@@ -80,9 +84,9 @@ impl Agent {
 
     /// The file systems that the control script of this start names.
     pub(super) fn file_systems(&self) -> Vec<FileSystem> {
-        match Running::load(&self.state).filter(|_| self.parameters.modular) {
-            Some(running) => layout::file_systems(&running.parts).cloned().collect(),
-            None => disks::file_systems_of_script(&self.parameters.package, &self.parameters.run_script),
+        match Running::load(&self.state) {
+            Some(running) if self.parameters.modular => layout::file_systems(&running.parts).cloned().collect(),
+            _ => disks::file_systems_of_script(&self.parameters.package, &self.parameters.run_script),
         }
     }
 

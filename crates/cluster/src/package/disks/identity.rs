@@ -1,4 +1,4 @@
-//! When two names, on one node or on two, stand for the same storage.
+//! Decides whether two names, on the same node or on different ones, stand for the same storage.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 pub struct Identity {
     /// The node and its device number: `n1/8:16`.
     pub number: Option<String>,
-    /// What outlasts its content and is unique in the world: a WWID, or the UUID of a volume group. Also the name of a DRBD resource.
+    /// An identifier that does not depend on the content or on the node: a WWID, the UUID of a volume group, or a DRBD resource's name.
     pub fixed: Option<String>,
     /// The UUID of its file system, physical volume, partition or partition table; empty if it can be read and has none.
     pub content: Option<String>,
@@ -15,27 +15,33 @@ pub struct Identity {
     pub name: Option<String>,
 }
 
+/// Whether two values are equal; `None` if either is unknown.
 fn equal<T: PartialEq>(one: &Option<T>, other: &Option<T>) -> Option<bool> {
     Some(one.as_ref()? == other.as_ref()?)
 }
 
 impl Identity {
-    /// None if both are blank, or one is unknown.
+    /// Whether both have the same content. `None` if both are blank, or one is unknown.
     fn has_content_of(&self, other: &Identity) -> Option<bool> {
-        equal(&self.content, &other.content).filter(|same| !same || self.content.as_deref() != Some(""))
+        let is_same = equal(&self.content, &other.content)?;
+        let are_both_blank = is_same && self.content.as_deref() == Some("");
+        if are_both_blank { None } else { Some(is_same) }
     }
 
-    /// A snapshot has the content of its origin, and is another device.
-    fn is(&self, other: &Identity) -> bool {
-        let evidence = equal(&self.fixed, &other.fixed).or(self.has_content_of(other));
-        equal(&self.number, &other.number) == Some(true) || evidence.or(equal(&self.name, &other.name)) == Some(true)
+    /// Equal device numbers always mean the same device. Otherwise the first property that both have decides. The fixed identifier
+    /// comes before the content, because a snapshot has the content of its origin.
+    fn is_same_device(&self, other: &Identity) -> bool {
+        let by_properties = equal(&self.fixed, &other.fixed)
+            .or(self.has_content_of(other))
+            .or(equal(&self.name, &other.name));
+        equal(&self.number, &other.number) == Some(true) || by_properties == Some(true)
     }
 }
 
 /// Storage with all that it consists of.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Volume {
-    /// Itself.
+    /// The device, volume group or DRBD resource itself.
     pub identity: Identity,
     /// What it takes up entirely: the physical volumes of a group, the devices of a DRBD resource.
     pub parts: Vec<Identity>,
@@ -44,6 +50,7 @@ pub struct Volume {
 }
 
 impl Volume {
+    /// The devices that this volume takes up entirely, including itself.
     fn whole(&self) -> impl Iterator<Item = &Identity> {
         [&self.identity].into_iter().chain(&self.parts)
     }
@@ -58,18 +65,19 @@ impl Volume {
     /// Whether writing to one can damage the other. Two partitions of a disk do not overlap.
     pub fn overlaps(&self, other: &Volume) -> bool {
         let covers = |one: &Volume, other: &Volume| {
-            let mut theirs = other.whole().chain(&other.below);
-            theirs.any(|theirs| one.whole().any(|own| own.is(theirs)))
+            other
+                .whole()
+                .chain(&other.below)
+                .any(|theirs| one.whole().any(|ours| ours.is_same_device(theirs)))
         };
         covers(self, other) || covers(other, self)
     }
 
-    /// Whether it is known to have other data. The copies of a disk that a storage array replicates have the same.
+    /// Whether the two are known to hold different data. The copies of a disk that a storage array replicates count as the same.
     pub fn differs_from(&self, other: &Volume) -> bool {
-        let one = &self.identity;
-        let other = &other.identity;
-        let fixed = equal(&one.fixed, &other.fixed);
-        fixed != Some(true) && one.has_content_of(other).or(fixed) == Some(false)
+        let has_same_id = equal(&self.identity.fixed, &other.identity.fixed);
+        let has_same_content = self.identity.has_content_of(&other.identity);
+        has_same_id != Some(true) && has_same_content.or(has_same_id) == Some(false)
     }
 }
 

@@ -35,7 +35,7 @@ pub enum Source {
 }
 
 impl Source {
-    /// That of a modular or a legacy package.
+    /// The package file for a modular package, and the run script for a legacy one.
     pub fn of(package: &PackageConfig) -> Source {
         match &package.modules {
             Some(modules) => Source::Names(StorageNames::of_modules(modules)),

@@ -1,4 +1,7 @@
 //! The names of the storage of a package: from its modules, or from the text of its control script.
+//!
+//! A control script is a shell script that lists its storage in arrays: `VG[0]` is a volume group, and `LV[0]` is mounted at `FS[0]`.
+//! [`Reader`] understands just enough of the shell's syntax to find their values without running the script.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -57,6 +60,7 @@ pub struct StorageNames {
     pub computed: Vec<String>,
 }
 
+/// The devices that only one node may mount at a time: writable disks without a cluster file system.
 fn exclusive<'a>(file_systems: impl Iterator<Item = &'a FileSystem>) -> Vec<Name> {
     const CLUSTER_TYPES: [&str; 5] = ["gfs2", "ocfs2", "gpfs", "cvfs", "vxfs"];
     file_systems
@@ -133,7 +137,8 @@ impl<'a> Reader<'a> {
         let file_system = |index: &String| {
             let setting = |name: &str| {
                 let value = self.variables.get(&(name.to_string(), index.clone()));
-                value.map_or(Some(String::new()), Clone::clone)
+                // A variable that is not set is empty, whereas one with an unknown value is `None`.
+                value.cloned().unwrap_or(Some(String::new()))
             };
             Some(FileSystem {
                 name: setting("LV")?,
@@ -150,7 +155,9 @@ impl<'a> Reader<'a> {
             .collect()
     }
 
+    /// Records the assignments in a file, and in the files that it includes.
     fn read(&mut self, file: &Path) {
+        // An assignment inside a compound command or a function may never run.
         let mut depth = 0_usize;
         for command in commands(&read_from(file, 0)) {
             let mut words = command.iter().map(String::as_str).peekable();
@@ -169,19 +176,25 @@ impl<'a> Reader<'a> {
                     "then" | "else" | "do" => {}
                     "export" | "typeset" | "declare" | "readonly" => is_declaration = true,
                     "." | "source" => {
-                        words.next().into_iter().for_each(|name| self.include(name));
+                        if let Some(name) = words.next() {
+                            self.include(name);
+                        }
                         break;
                     }
-                    _ if self.assign(word, depth > 0 || is_chained) || is_declaration => {}
-                    // The name of a function, or a pattern of `case`.
-                    _ if word.ends_with(')') || words.peek() == Some(&"()") => {}
-                    _ => break,
+                    _ => {
+                        let is_assignment = self.assign(word, depth > 0 || is_chained);
+                        // A command may follow the name of a function, or a pattern of `case`.
+                        let is_label = word.ends_with(')') || words.peek() == Some(&"()");
+                        if !is_assignment && !is_declaration && !is_label {
+                            break;
+                        }
+                    }
                 }
             }
         }
     }
 
-    /// A path that is computed, as with `dirname`, is looked for beside the script.
+    /// Reads an included file. A path that is computed, as with `dirname`, is looked for beside the script.
     fn include(&mut self, word: &str) {
         let last = word.rsplit('/').next().unwrap_or_default().trim_matches('"');
         let path = self.expand(word).or_else(|| self.expand(last));
@@ -196,7 +209,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// False if the word is not an assignment.
+    /// Records an assignment. Returns false if the word is not one.
     fn assign(&mut self, word: &str, is_conditional: bool) -> bool {
         let Some((target, value)) = word.split_once('=') else {
             return false;
@@ -209,17 +222,12 @@ impl<'a> Reader<'a> {
 
         let values = match value.strip_prefix('(').and_then(|list| list.strip_suffix(')')) {
             Some(list) => {
-                let known = self.variables.keys().filter(|(known, _)| known == name).count();
-                let first = if target.ends_with('+') { known } else { 0 };
-                let item =
-                    |(at, item): (usize, &String)| match item.strip_prefix('[').and_then(|it| it.split_once("]=")) {
-                        Some((index, item)) => (index.to_string(), self.expand(item)),
-                        None => ((first + at).to_string(), self.expand(item)),
-                    };
-                commands(list).concat().iter().enumerate().map(item).collect()
+                let length = self.variables.keys().filter(|(known, _)| known == name).count();
+                let first_index = if target.ends_with('+') { length } else { 0 };
+                self.array_elements(list, first_index)
             }
             None => {
-                // An index that is computed is some other one each time.
+                // A computed index may differ each time, so each such assignment gets an index of its own.
                 let is_number = index.parse::<usize>().is_ok();
                 let index = if is_number {
                     index.to_string()
@@ -230,13 +238,25 @@ impl<'a> Reader<'a> {
             }
         };
         for (index, value) in values {
-            self.variables
-                .insert((name.to_string(), index), value.filter(|_| !is_conditional));
+            let value = if is_conditional { None } else { value };
+            self.variables.insert((name.to_string(), index), value);
         }
         true
     }
 
-    /// A word without its quotes, and with the values of its variables.
+    /// The index and value of each element in the list of `NAME=(a b [5]=c)`.
+    fn array_elements(&self, list: &str, first_index: usize) -> Vec<(String, Option<String>)> {
+        let mut elements = Vec::new();
+        for (position, word) in commands(list).concat().iter().enumerate() {
+            elements.push(match word.strip_prefix('[').and_then(|rest| rest.split_once("]=")) {
+                Some((index, value)) => (index.to_string(), self.expand(value)),
+                None => ((first_index + position).to_string(), self.expand(word)),
+            });
+        }
+        elements
+    }
+
+    /// A word without its quotes, and with the values of its variables. `None` if that is known only when the script runs.
     fn expand(&self, mut word: &str) -> Option<String> {
         let mut text = String::new();
         let mut is_quoted = false;
@@ -274,7 +294,11 @@ impl<'a> Reader<'a> {
         match self.variables.get(&(name.to_string(), index.to_string())) {
             Some(value) => value.clone(),
             None if name == "0" => Some(self.script.to_string_lossy().into_owned()),
-            None => Some(files::expand(&format!("${{{variable}}}"), self.package)).filter(|it| !it.starts_with('$')),
+            None => {
+                // Variables such as `SGCONF` are set outside of the script. An unknown one stays unexpanded.
+                let expanded = files::expand(&format!("${{{variable}}}"), self.package);
+                (!expanded.starts_with('$')).then_some(expanded)
+            }
         }
     }
 }
@@ -296,7 +320,7 @@ fn commands(text: &str) -> Vec<Vec<String>> {
     let mut commands = Vec::new();
     let mut words = Vec::new();
     let mut word = String::new();
-    // What closes the quotes and brackets that are open.
+    // The closing characters of the open quotes and brackets, the innermost last.
     let mut open: Vec<char> = Vec::new();
     let mut chars = text.chars().chain(['\n']).peekable();
     while let Some(c) = chars.next() {
@@ -306,7 +330,11 @@ fn commands(text: &str) -> Vec<Vec<String>> {
             _ if inner == Some(c) => drop(open.pop()),
             _ if inner == Some('\'') => {}
             '\\' => {
-                word.extend(chars.next().filter(|c| *c != '\n').into_iter().flat_map(|c| ['\\', c]));
+                if let Some(escaped) = chars.next()
+                    && escaped != '\n'
+                {
+                    word.extend(['\\', escaped]);
+                }
                 continue;
             }
             '#' if !is_quoted && word.chars().next_back().is_none_or(char::is_whitespace) => {
@@ -318,8 +346,11 @@ fn commands(text: &str) -> Vec<Vec<String>> {
             '(' if !is_quoted || word.ends_with('$') => open.push(')'),
             '{' if word.ends_with('$') => open.push('}'),
             _ if inner.is_none() && (c.is_whitespace() || ";&|".contains(c)) => {
-                words.extend(Some(std::mem::take(&mut word)).filter(|word| !word.is_empty()));
-                if c != ' ' && c != '\t' && !words.is_empty() && words != [CHAINED] {
+                if !word.is_empty() {
+                    words.push(std::mem::take(&mut word));
+                }
+                let ends_command = c != ' ' && c != '\t';
+                if ends_command && !words.is_empty() && words != [CHAINED] {
                     commands.push(std::mem::take(&mut words));
                 }
                 if "&|".contains(c) && chars.next_if_eq(&c).is_some() {

@@ -18,11 +18,13 @@ use dsau_base::sys::Paths;
 const TAGS: [&str; 4] = ["UUID=", "LABEL=", "PARTUUID=", "PARTLABEL="];
 /// The major number of DRBD's devices.
 const DRBD: &str = "147:";
+/// A device counts as blank if this many bytes at its start are zero.
+const BLANK_BYTES: usize = 128 << 10;
 
 /// A physical volume of LVM.
 struct Member {
     group: String,
-    /// That of the group.
+    /// The UUID of the volume group.
     uuid: String,
     device: String,
 }
@@ -35,7 +37,7 @@ struct Replica {
     backing: String,
 }
 
-/// One look at the node. Each tool is asked once.
+/// Examines the storage of this node, and caches the answers of the tools.
 pub(super) struct Probe<'a> {
     paths: &'a Paths,
     node: String,
@@ -67,7 +69,7 @@ fn split_mapped(name: &str) -> Option<(String, String)> {
 fn content(device: &Path) -> Option<String> {
     let Ok(output) = tool::run(&["blkid", "-p", "-o", "export", "--", device.to_str()?]) else {
         // blkid has one status for a blank device and for one that it cannot read.
-        let mut start = vec![0; 128 << 10];
+        let mut start = vec![0; BLANK_BYTES];
         fs::File::open(device).ok()?.read_exact(&mut start).ok()?;
         return start.iter().all(|byte| *byte == 0).then(String::new);
     };
@@ -108,18 +110,20 @@ impl<'a> Probe<'a> {
         storage.names.iter().filter_map(volume).collect()
     }
 
-    /// The first argument of mount(8); none if it is not a disk. Of one that is absent, only its name is known.
+    /// The disk that `name`, the first argument of mount(8), stands for; `None` if it is not a disk. For a disk that is absent, the
+    /// result has only what follows from the name.
     pub fn named(&self, name: &str) -> Option<Volume> {
         if let Some(tag) = TAGS.iter().find(|tag| name.starts_with(**tag)) {
-            return tool::run(&["findfs", name])
-                .ok()
-                .and_then(|path| self.present(Path::new(&path)))
-                .or_else(|| {
-                    let mut absent = Volume::default();
-                    absent.identity.content =
-                        (*tag == "UUID=").then(|| name[tag.len()..].trim_matches('"').to_lowercase());
-                    Some(absent)
-                });
+            if let Ok(path) = tool::run(&["findfs", name])
+                && let Some(volume) = self.present(Path::new(&path))
+            {
+                return Some(volume);
+            }
+            let mut absent = Volume::default();
+            if *tag == "UUID=" {
+                absent.identity.content = Some(name[tag.len()..].trim_matches('"').to_lowercase());
+            }
+            return Some(absent);
         }
 
         let path = Path::new(name);
@@ -156,6 +160,7 @@ impl<'a> Probe<'a> {
             return known.clone();
         }
         self.devices.borrow_mut().insert(number.to_string(), Volume::default());
+
         let dir = self.paths.at("/sys/dev/block").join(number);
         let mapping = attribute(&dir, "dm/uuid").unwrap_or_default();
         let stacked = if mapping.starts_with("LVM-") {
@@ -168,6 +173,8 @@ impl<'a> Probe<'a> {
             None
         };
         let mut volume = stacked.unwrap_or_default();
+
+        // A mapped device lies on its slaves, and a partition on the disk in the parent directory.
         let partition = attribute(&dir, "partition");
         let lower: Vec<Volume> = fs::read_dir(dir.join("slaves"))
             .into_iter()
@@ -195,7 +202,9 @@ impl<'a> Probe<'a> {
         volume.identity.fixed = volume.identity.fixed.or(fixed);
         volume.identity.number = Some(format!("{}/{number}", self.node));
         volume.identity.content = path.and_then(|path| content(&path));
-        lower.into_iter().for_each(|lower| volume.rest_on(lower));
+        for device in lower {
+            volume.rest_on(device);
+        }
         self.devices.borrow_mut().insert(number.to_string(), volume.clone());
         volume
     }
@@ -208,18 +217,19 @@ impl<'a> Probe<'a> {
             .find(|path| number_of(path).as_deref() == Some(number))
     }
 
-    /// The device of a mount, whose source may have been renamed since. Btrfs has numbers of its own.
+    /// The device of a mount, whose source may have been renamed since.
     pub fn mounted(&self, number: &str, source: &str) -> Option<Volume> {
         let source = Path::new(source);
-        let own = source.is_absolute().then(|| number_of(source)).flatten();
+        let source_number = if source.is_absolute() { number_of(source) } else { None };
+        // A mount of Btrfs has an anonymous device number, so only its source leads to the disk.
         if number.starts_with("0:") {
-            own.map(|own| self.device(&own, Some(source)))
-        } else {
-            Some(self.device(number, (own.as_deref() == Some(number)).then_some(source)))
+            return Some(self.device(&source_number?, Some(source)));
         }
+        let is_source_valid = source_number.as_deref() == Some(number);
+        Some(self.device(number, is_source_valid.then_some(source)))
     }
 
-    /// None if LVM cannot be asked. Groups that other nodes own are included.
+    /// The physical volumes, including those of groups that other nodes own. `None` if LVM cannot be asked.
     fn members(&self) -> Option<&[Member]> {
         let list = || {
             let columns = "vg_name,vg_uuid,pv_name";
@@ -234,9 +244,13 @@ impl<'a> Probe<'a> {
                 columns,
             ];
 
-            let member = |line: &str| match line.trim().split('|').map(String::from).collect::<Vec<_>>().try_into() {
-                Ok::<[String; 3], _>([group, uuid, device]) => Some(Member { group, uuid, device }),
-                Err(_) => None,
+            let member = |line: &str| match line.trim().split('|').collect::<Vec<_>>()[..] {
+                [group, uuid, device] => Some(Member {
+                    group: group.to_string(),
+                    uuid: uuid.to_string(),
+                    device: device.to_string(),
+                }),
+                _ => None,
             };
             Some(tool::run(&args).ok()?.lines().filter_map(member).collect())
         };
@@ -274,31 +288,28 @@ impl<'a> Probe<'a> {
                 let devices = ask(&["sh-dev", resource]);
                 let backing = ask(&["sh-ll-dev", resource]);
                 let is_path = |line: &&str| line.starts_with('/') || *line == "none";
-                replicas.extend(
-                    devices
-                        .lines()
-                        .filter(is_path)
-                        .zip(backing.lines().filter(is_path))
-                        .enumerate()
-                        .map(|(index, (device, backing))| Replica {
-                            resource: resource.to_string(),
-                            index,
-                            device: device.to_string(),
-                            backing: backing.to_string(),
-                        }),
-                );
+                let pairs = devices.lines().filter(is_path).zip(backing.lines().filter(is_path));
+                for (index, (device, backing)) in pairs.enumerate() {
+                    replicas.push(Replica {
+                        resource: resource.to_string(),
+                        index,
+                        device: device.to_string(),
+                        backing: backing.to_string(),
+                    });
+                }
             }
             replicas
         })
     }
 
-    /// The DRBD device for whose path this holds, primary or not.
+    /// The DRBD device whose path `is_wanted` accepts, whether or not it is primary.
     fn replica(&self, is_wanted: impl Fn(&str) -> bool) -> Option<Volume> {
         let replica = self.replicas().iter().find(|replica| is_wanted(&replica.device))?;
         let mut volume = Volume::default();
         volume.identity.fixed = Some(format!("drbd:{}/{}", replica.resource, replica.index));
-        let backing = Some(&replica.backing).filter(|backing| !backing.starts_with("/dev/drbd"));
-        if let Some(backing) = backing.and_then(|backing| self.named(backing)) {
+        if !replica.backing.starts_with("/dev/drbd")
+            && let Some(backing) = self.named(&replica.backing)
+        {
             volume.rest_on(backing);
         }
         Some(volume)
@@ -307,8 +318,10 @@ impl<'a> Probe<'a> {
     fn resource(&self, name: &str) -> Volume {
         let mut volume = Volume::default();
         volume.identity.fixed = Some(format!("drbd:{name}"));
-        let own = self.replicas().iter().filter(|replica| replica.resource == name);
-        for device in own.filter_map(|replica| self.named(&replica.device)) {
+        for replica in self.replicas().iter().filter(|replica| replica.resource == name) {
+            let Some(device) = self.named(&replica.device) else {
+                continue;
+            };
             volume.parts.push(device.identity);
             volume.below.extend(device.below);
         }

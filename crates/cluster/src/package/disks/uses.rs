@@ -76,24 +76,27 @@ pub(super) fn of_packages(paths: &Paths, probe: &Probe<'_>) -> Vec<Use> {
     uses
 }
 
-/// All uses of all disks; of the mounts of one disk, only the first.
+/// All uses of all disks. A disk with several mounts is listed only with the first.
 pub fn uses(paths: &Paths) -> Vec<Use> {
     let probe = Probe::new(paths);
     let mut uses = of_packages(paths, &probe);
+
     let mut seen = BTreeSet::new();
     let own = mounts::table().into_iter().map(|mount| (None, mount));
     let foreign = mounts::namespaces().flat_map(|(pid, table)| table.into_iter().map(move |mount| (Some(pid), mount)));
-    for (pid, mount) in own
-        .chain(foreign)
-        .filter(|(_, mount)| seen.insert(mount.device.clone()))
-    {
+    for (pid, mount) in own.chain(foreign) {
+        if !seen.insert(mount.device.clone()) {
+            continue;
+        }
         let place = match pid.map(mounts::describe) {
             Some(process) => format!("{} in the mount namespace of process {process}", mount.point),
             None => mount.point.clone(),
         };
-        let is_new = |new: &Use| !uses.iter().any(|known| known.volume == new.volume);
-        let found = of_mount(&probe, &mount, place, None).filter(is_new);
-        uses.extend(found);
+        if let Some(found) = of_mount(&probe, &mount, place, None)
+            && !uses.iter().any(|known| known.volume == found.volume)
+        {
+            uses.push(found);
+        }
     }
 
     let read = |file: &str| fs::read_to_string(paths.at(file)).unwrap_or_default();
@@ -111,7 +114,7 @@ pub fn uses(paths: &Paths) -> Vec<Use> {
     for (device, purpose) in swaps.chain(open).chain(fstab) {
         // A path outside /dev may be on a server that does not answer.
         let is_disk = device.starts_with("/dev/") || !device.starts_with('/');
-        if let Some(mut volume) = is_disk.then(|| probe.named(&device)).flatten() {
+        if is_disk && let Some(mut volume) = probe.named(&device) {
             // A label names the same disk on every node, which a path need not.
             if !device.starts_with('/') {
                 volume.identity.name.get_or_insert_with(|| device.replace('"', ""));
