@@ -217,8 +217,7 @@ impl Node {
 
     /// All addresses with their interface, in the order of the file.
     pub fn addresses(&self) -> impl Iterator<Item = (&Interface, &InterfaceAddress)> {
-        let pairs = |interface| Interface::pairs(interface);
-        self.interfaces.iter().flat_map(pairs)
+        self.interfaces.iter().flat_map(Interface::pairs)
     }
 
     /// The addresses at which it can be reached.
@@ -303,7 +302,7 @@ impl Subnet {
             IpAddr::V4(ip) => (32, u32::from(ip).trailing_zeros()),
             IpAddr::V6(ip) => (128, u128::from(ip).trailing_zeros()),
         };
-        let prefix = self.prefix.unwrap_or(bits - zeros.min(u32::from(bits)) as u8);
+        let prefix = self.prefix.unwrap_or(bits - zeros as u8);
         IpNetwork::new(self.address, prefix).unwrap_or_else(|_| self.address.into())
     }
 

@@ -1,4 +1,4 @@
-//! USER_NAME, USER_HOST and USER_ROLE, which come in threes.
+//! Reads the access rules of a cluster or package file. A rule is a USER_NAME line, followed by USER_HOST and USER_ROLE.
 
 use super::line::{Entry, problem};
 use super::{Notes, Problem, needs};
@@ -10,7 +10,13 @@ const USERS_MAX: usize = 8;
 /// Rules while they are read.
 #[derive(Default)]
 pub(super) struct AccessReader {
-    rules: Vec<(Spanned<Vec<String>>, Option<AccessHost>, Option<AccessRole>)>,
+    rules: Vec<UnfinishedRule>,
+}
+
+struct UnfinishedRule {
+    users: Spanned<Vec<String>>,
+    host: Option<AccessHost>,
+    role: Option<AccessRole>,
 }
 
 impl AccessReader {
@@ -31,11 +37,15 @@ impl AccessReader {
             } else {
                 words.into_iter().map(String::from).collect()
             };
-            self.rules.push((entry.spanned(users), None, None));
+            self.rules.push(UnfinishedRule {
+                users: entry.spanned(users),
+                host: None,
+                role: None,
+            });
             return Ok(());
         }
 
-        let (_, host, role) = needs(self.rules.last_mut(), entry, "USER_NAME")?;
+        let UnfinishedRule { host, role, .. } = needs(self.rules.last_mut(), entry, "USER_NAME")?;
         if entry.keyword == "USER_HOST" {
             *host = Some(match entry.word()? {
                 word if word.eq_ignore_ascii_case("ANY_SERVICEGUARD_NODE") => AccessHost::Any,
@@ -52,10 +62,10 @@ impl AccessReader {
         Ok(())
     }
 
-    /// The rules; what is missing in one is an error.
+    /// Returns the complete rules, and notes an error for each incomplete one.
     pub fn finish(self, notes: &mut Notes) -> Vec<AccessRule> {
         let mut rules = Vec::new();
-        for (users, host, role) in self.rules {
+        for UnfinishedRule { users, host, role } in self.rules {
             match (host, role) {
                 (Some(host), Some(role)) => rules.push(AccessRule { users, host, role }),
                 (None, _) => notes

@@ -1,7 +1,10 @@
 //! What must hold within a cluster file or a package file, and between them.
+//!
+//! These checks run only on files in which each line is valid by itself. They add their errors and warnings to [`Notes`].
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use super::line::problem;
@@ -63,13 +66,13 @@ pub(super) fn cluster(config: &ClusterConfig, notes: &mut Notes) {
     without_effect(config, notes);
 }
 
-/// Warns of subnets and roles that nothing in the cluster fits.
+/// Warns of subnets and roles that have no effect, because they match no address, login name or node.
 fn without_effect(config: &ClusterConfig, notes: &mut Notes) {
     let mut warn = |at: &Pos, warning: String| notes.warnings.push(problem(at, warning));
     for monitored in &config.subnets {
         let subnet = &monitored.subnet;
-        let mut ips = config.nodes.iter().flat_map(Node::ips);
-        if !ips.any(|ip| subnet.may_contain(ip)) {
+        let has_node = config.nodes.iter().flat_map(Node::ips).any(|ip| subnet.may_contain(ip));
+        if !has_node {
             warn(
                 &subnet.pos,
                 format!("no node has an address in the subnet {}", **subnet),
@@ -99,7 +102,7 @@ fn without_effect(config: &ClusterConfig, notes: &mut Notes) {
 }
 
 fn names_and_addresses(config: &ClusterConfig, notes: &mut Notes) {
-    // Host names that differ only in case are one.
+    // Host names that differ only in case name the same host.
     let mut names: BTreeMap<String, &Pos> = BTreeMap::new();
     let mut addresses: BTreeMap<IpAddr, (&str, &Pos)> = BTreeMap::new();
     for node in &config.nodes {
@@ -117,86 +120,93 @@ fn names_and_addresses(config: &ClusterConfig, notes: &mut Notes) {
     }
 }
 
-/// Who decides between two halves of the cluster.
+/// Checks the cluster lock, which decides which half of a split cluster continues: a quorum server or a lock LUN.
 fn lock(config: &ClusterConfig, notes: &mut Notes) {
-    let luns: Vec<&Spanned<std::path::PathBuf>> =
-        config.nodes.iter().filter_map(|node| node.lock_lun.as_ref()).collect();
-    if let Some(server) = &config.quorum_server {
-        if let Some(lun) = luns.first() {
-            let (first, line, kind) = if server.host.pos.line < lun.pos.line {
-                (&lun.pos, lun.pos.line, "Quorum Server")
-            } else {
-                (&server.host.pos, server.host.pos.line, "Cluster lock LUN")
-            };
-            let wrong = format!("Duplicate cluster lock, line {line}. {kind} already specified.");
-            notes.errors.push(problem(first, wrong));
-        }
+    let first_lun = config.nodes.iter().find_map(|node| node.lock_lun.as_ref());
+    match (&config.quorum_server, first_lun) {
+        (Some(server), _) => quorum_server(config, &server.host, first_lun, notes),
+        (None, Some(lun)) => lock_lun(config, lun, notes),
+        (None, None) if config.nodes.len() == 2 => two_nodes_without_lock(config, notes),
+        (None, None) => {}
+    }
+}
 
-        let member = |node: &Node| {
-            let named = node.name.eq_ignore_ascii_case(&server.host);
-            named
-                || node
-                    .addresses()
-                    .any(|(_, address)| address.ip.to_string() == *server.host)
+fn quorum_server(config: &ClusterConfig, host: &Spanned<String>, lun: Option<&Spanned<PathBuf>>, notes: &mut Notes) {
+    if let Some(lun) = lun {
+        let (second, first_kind) = if host.pos.line < lun.pos.line {
+            (&lun.pos, "Quorum Server")
+        } else {
+            (&host.pos, "Cluster lock LUN")
         };
-        if let Some(node) = config.nodes.iter().find(|node| member(node)) {
-            let wrong = format!(
-                "the quorum server is the node '{}' itself; it must be outside the cluster",
-                node.name
-            );
-            notes.errors.push(problem(&server.host.pos, wrong));
-        }
-
-        // The quorum server stores the name in a record whose fields these characters separate.
-        if let Some(c) = config.name.chars().find(|c| "@=|;".contains(*c)) {
-            let wrong = format!("with a quorum server, a cluster name cannot contain the character '{c}'");
-            notes.errors.push(problem(&config.name.pos, wrong));
-        }
-        return;
+        let wrong = format!(
+            "Duplicate cluster lock, line {}. {first_kind} already specified.",
+            second.line
+        );
+        notes.errors.push(problem(second, wrong));
     }
 
-    if let Some(lun) = luns.first() {
-        if let Some(node) = config.nodes.iter().find(|node| node.lock_lun.is_none()) {
-            let wrong = format!(
-                "the node '{}' has no CLUSTER_LOCK_LUN, but other nodes have one",
-                node.name
-            );
-            notes.errors.push(problem(&node.name.pos, wrong));
-        }
+    let is_server = |node: &&Node| {
+        node.name.eq_ignore_ascii_case(host)
+            || node
+                .addresses()
+                .any(|(_, address)| address.ip.to_string() == host.value)
+    };
+    if let Some(node) = config.nodes.iter().find(is_server) {
+        let wrong = format!(
+            "the quorum server is the node '{}' itself; it must be outside the cluster",
+            node.name
+        );
+        notes.errors.push(problem(&host.pos, wrong));
+    }
 
-        if config.nodes.len() > LOCK_LUN_NODES_MAX {
-            let wrong = format!(
-                "a CLUSTER_LOCK_LUN supports at most {LOCK_LUN_NODES_MAX} nodes; larger clusters need a QS_HOST"
-            );
-            notes.errors.push(problem(&lun.pos, wrong));
-        } else if config.nodes.len() == 4 {
-            let warning =
-                "a CLUSTER_LOCK_LUN cannot break a tie between two pairs of nodes: both halves halt their packages";
-            let hint = "a quorum server (QS_HOST) can break the tie".to_string();
-            notes.warnings.push(problem(&lun.pos, warning).with_hint(Some(hint)));
-        }
-    } else if config.nodes.len() == 2 {
-        let at = &config.nodes[1].name.pos;
-        if unfenced_nodes(config).is_empty() {
-            let warning = "without a quorum server, a node that starts alone waits for the other one";
-            let hint = "specify one with QS_HOST".to_string();
-            notes.warnings.push(problem(at, warning).with_hint(Some(hint)));
-        } else {
-            let wrong = "A Quorum Server or a lock lun is required for clusters of only two nodes.";
-            // The warning about keywords without effect is not shown for a file with errors.
-            let mut inert = config
-                .inert
-                .iter()
-                .chain(config.nodes.iter().flat_map(|node| &node.inert));
-            let ignored = inert
-                .find(|inert| inert.keyword.contains("_CLUSTER_LOCK_") || inert.keyword == "QS_ADDR")
-                .map(|it| format!("{} on line {} has no effect here; ", it.keyword, it.value.pos.line));
-            let hint = format!(
-                "{}specify QS_HOST, or give both nodes a FENCE_AGENT or a CLUSTER_LOCK_LUN",
-                ignored.unwrap_or_default()
-            );
-            notes.errors.push(problem(at, wrong).with_hint(Some(hint)));
-        }
+    // The quorum server stores the name in a record whose fields these characters separate.
+    if let Some(c) = config.name.chars().find(|c| "@=|;".contains(*c)) {
+        let wrong = format!("with a quorum server, a cluster name cannot contain the character '{c}'");
+        notes.errors.push(problem(&config.name.pos, wrong));
+    }
+}
+
+fn lock_lun(config: &ClusterConfig, lun: &Spanned<PathBuf>, notes: &mut Notes) {
+    if let Some(node) = config.nodes.iter().find(|node| node.lock_lun.is_none()) {
+        let wrong = format!(
+            "the node '{}' has no CLUSTER_LOCK_LUN, but other nodes have one",
+            node.name
+        );
+        notes.errors.push(problem(&node.name.pos, wrong));
+    }
+
+    if config.nodes.len() > LOCK_LUN_NODES_MAX {
+        let wrong =
+            format!("a CLUSTER_LOCK_LUN supports at most {LOCK_LUN_NODES_MAX} nodes; larger clusters need a QS_HOST");
+        notes.errors.push(problem(&lun.pos, wrong));
+    } else if config.nodes.len() == 4 {
+        let warning =
+            "a CLUSTER_LOCK_LUN cannot break a tie between two pairs of nodes: both halves halt their packages";
+        let hint = "a quorum server (QS_HOST) can break the tie".to_string();
+        notes.warnings.push(problem(&lun.pos, warning).with_hint(Some(hint)));
+    }
+}
+
+fn two_nodes_without_lock(config: &ClusterConfig, notes: &mut Notes) {
+    let at = &config.nodes[1].name.pos;
+    if unfenced_nodes(config).is_empty() {
+        let warning = "without a quorum server, a node that starts alone waits for the other one";
+        let hint = "specify one with QS_HOST".to_string();
+        notes.warnings.push(problem(at, warning).with_hint(Some(hint)));
+    } else {
+        let wrong = "A Quorum Server or a lock lun is required for clusters of only two nodes.";
+        // The warning about keywords without effect is not shown for a file with errors.
+        let ignored = config
+            .inert
+            .iter()
+            .chain(config.nodes.iter().flat_map(|node| &node.inert))
+            .find(|inert| inert.keyword.contains("_CLUSTER_LOCK_") || inert.keyword == "QS_ADDR")
+            .map(|it| format!("{} on line {} has no effect here; ", it.keyword, it.value.pos.line));
+        let hint = format!(
+            "{}specify QS_HOST, or give both nodes a FENCE_AGENT or a CLUSTER_LOCK_LUN",
+            ignored.unwrap_or_default()
+        );
+        notes.errors.push(problem(at, wrong).with_hint(Some(hint)));
     }
 }
 
@@ -257,13 +267,11 @@ fn capacities_and_sites(config: &ClusterConfig, notes: &mut Notes) {
                 notes.errors.push(problem(&capacity.name.pos, wrong));
             } else if !names.contains(&capacity.name.as_str()) {
                 names.push(&capacity.name);
-                let alone = names.len() > 1 && names.contains(&PACKAGE_LIMIT);
-                if alone || names.len() > CAPACITIES_MAX {
-                    let wrong = if alone {
-                        format!("{PACKAGE_LIMIT} cannot be combined with other capacities")
-                    } else {
-                        format!("a cluster can have at most {CAPACITIES_MAX} capacities")
-                    };
+                if names.len() > 1 && names.contains(&PACKAGE_LIMIT) {
+                    let wrong = format!("{PACKAGE_LIMIT} cannot be combined with other capacities");
+                    notes.errors.push(problem(&capacity.name.pos, wrong));
+                } else if names.len() > CAPACITIES_MAX {
+                    let wrong = format!("a cluster can have at most {CAPACITIES_MAX} capacities");
                     notes.errors.push(problem(&capacity.name.pos, wrong));
                 }
             }
@@ -289,7 +297,7 @@ fn capacities_and_sites(config: &ClusterConfig, notes: &mut Notes) {
     }
 }
 
-/// Checks a package file whose lines are right. `start` is the place of what is missing.
+/// Checks a package file whose lines are right. A missing keyword is reported at `start`, the beginning of the file.
 pub(super) fn package(config: &PackageConfig, start: &Pos, notes: &mut Notes) {
     let empty = matches!(&config.nodes, PackageNodes::Named(nodes) if nodes.is_empty());
     for (missing, keyword) in [
@@ -365,8 +373,9 @@ pub fn check_packages(cluster: &ClusterConfig, packages: &[&PackageConfig]) -> V
             errors.push(problem(&package.name.pos, wrong));
         }
 
-        let same_priority = |other: &&&PackageConfig| package.priority.is_some() && other.priority == package.priority;
-        if let (Some(priority), Some(other)) = (&package.priority, earlier.iter().find(same_priority)) {
+        if let Some(priority) = &package.priority
+            && let Some(other) = earlier.iter().find(|other| other.priority == package.priority)
+        {
             let wrong = format!("the package '{}' already has PRIORITY {priority}", other.name);
             errors.push(problem(&priority.pos, wrong));
         }
@@ -411,8 +420,14 @@ fn depends_on(package: &PackageConfig, other: &PackageConfig, packages: &[&Packa
     false
 }
 
-/// What one package says of the cluster.
+/// Checks one package against the cluster file.
 fn in_cluster(cluster: &ClusterConfig, package: &PackageConfig, errors: &mut Vec<Problem>) {
+    nodes_and_subnets(cluster, package, errors);
+    weights_and_policies(cluster, package, errors);
+    fail_fast_and_roles(cluster, package, errors);
+}
+
+fn nodes_and_subnets(cluster: &ClusterConfig, package: &PackageConfig, errors: &mut Vec<Problem>) {
     if let PackageNodes::Named(nodes) = &package.nodes {
         for node in nodes.iter().filter(|node| cluster.node(node).is_none()) {
             let same = cluster.nodes.iter().find(|other| other.name.eq_ignore_ascii_case(node));
@@ -446,7 +461,9 @@ fn in_cluster(cluster: &ClusterConfig, package: &PackageConfig, errors: &mut Vec
             errors.push(problem(&subnet.pos, wrong));
         }
     }
+}
 
+fn weights_and_policies(cluster: &ClusterConfig, package: &PackageConfig, errors: &mut Vec<Problem>) {
     let mut capacities = cluster.nodes.iter().flat_map(|node| &node.capacities);
     for weight in &package.weights {
         if !capacities.clone().any(|capacity| capacity.name == weight.name) {
@@ -477,7 +494,9 @@ fn in_cluster(cluster: &ClusterConfig, package: &PackageConfig, errors: &mut Vec
             "this FAILOVER_POLICY needs nodes with a SITE",
         ));
     }
+}
 
+fn fail_fast_and_roles(cluster: &ClusterConfig, package: &PackageConfig, errors: &mut Vec<Problem>) {
     let fail_fast = match package.services.iter().find(|service| service.fail_fast) {
         Some(service) => Some(("SERVICE_FAIL_FAST_ENABLED", &service.name.pos)),
         None => package

@@ -9,6 +9,7 @@ use crate::model::{
     Spanned, Thousandths, Weight,
 };
 
+/// One second in microseconds, the unit of the times in the file.
 const SECOND: u64 = 1_000_000;
 
 /// Keywords that may stand several times, beside those that begin a group.
@@ -39,8 +40,9 @@ pub fn read_cluster(file: &str, bytes: &[u8]) -> Result<Checked<ClusterConfig>, 
         },
     };
     for mut entry in entries {
-        let taken = look_up(&mut entry, CLUSTER).and_then(|keyword| reader.take(&entry, keyword));
-        reader.notes.errors.extend(taken.err());
+        if let Err(error) = look_up(&mut entry, CLUSTER).and_then(|keyword| reader.take(&entry, keyword)) {
+            reader.notes.errors.push(error);
+        }
     }
     reader.notes.check_value();
 
@@ -60,7 +62,7 @@ pub fn read_cluster(file: &str, bytes: &[u8]) -> Result<Checked<ClusterConfig>, 
         }
     }
 
-    // The checks look at the whole. After an error in a line they would complain about what follows from it.
+    // These checks look at the whole file. After an error in a line, they would report the consequences of that error.
     if notes.errors.is_empty() {
         check::cluster(&config, &mut notes);
     }
@@ -123,6 +125,7 @@ impl Reader {
             }
             "SITE_NAME" => config.sites.push(entry.spanned(entry.word()?.to_string())),
             "NODE_NAME" => {
+                // A node with an invalid name is added, too, so that the following lines cause no further errors.
                 let name = entry.node_name();
                 let kept = name.as_deref().unwrap_or_default().to_string();
                 config.nodes.push(Node::new(entry.spanned(kept)));
@@ -263,7 +266,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Keeps what has no effect where it belongs, so that it is written back there.
+    /// Keeps a keyword without effect with its node or with the cluster, so that it is written back in the same place.
     fn keep_inert(&mut self, inert: Inert) {
         let of_node = ["FIRST_CLUSTER_LOCK_PV", "SECOND_CLUSTER_LOCK_PV", "SERIAL_DEVICE_FILE"];
         match self.config.nodes.last_mut() {

@@ -6,7 +6,7 @@ use std::fmt::{Display, Write};
 use super::line::entries;
 use super::modular::variable_name;
 use super::write::{restart_word, write_package};
-use crate::model::{PackageConfig, ServiceCommand};
+use crate::model::{Modules, PackageConfig, ServiceCommand};
 
 /// A word for the shell with exactly this text.
 pub fn shell_quote(text: &str) -> String {
@@ -22,7 +22,7 @@ impl Variables {
         let _ = writeln!(self.0, "{name}={}", shell_quote(&value.to_string()));
     }
 
-    /// Element `index` of several arrays.
+    /// Sets element `index` of several arrays, whose names get the prefix `SG_`.
     fn row<const N: usize>(&mut self, index: usize, row: [(&str, &dyn Display); N]) {
         for (name, value) in row {
             self.set(format_args!("SG_{name}[{index}]"), value);
@@ -38,17 +38,20 @@ impl Variables {
 
 /// All parameters of a package.
 pub fn package_environment(config: &PackageConfig) -> String {
+    // The beginnings of the keywords that become plain variables, and of those that become arrays.
     const SINGLE: &[&str] = &["PACKAGE_", "FAIL", "AUTO_RUN", "NODE_FAIL", "RUN_", "HALT_", "PRIORITY"];
     const LISTED: &[&str] = &["NODE_NAME", "MODULE_", "DEPENDENCY_", "WEIGHT_", "USER_"];
     let mut out = Variables::default();
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
-    for entry in entries("", write_package(config, false).as_bytes()).0 {
-        let is = |prefixes: &[&str]| {
+    // The package is written and read back, which gives each parameter in the form that it has in the file.
+    let (written, _) = entries("", write_package(config, false).as_bytes());
+    for entry in written {
+        let is_among = |prefixes: &[&str]| {
             !entry.keyword.contains('/') && prefixes.iter().any(|prefix| entry.keyword.starts_with(prefix))
         };
-        if is(SINGLE) {
+        if is_among(SINGLE) {
             out.set(format_args!("SG_{}", entry.keyword), entry.string());
-        } else if is(LISTED) {
+        } else if is_among(LISTED) {
             let count = counts.entry(entry.keyword.clone()).or_default();
             out.row(*count, [(&entry.keyword, &entry.string())]);
             *count += 1;
@@ -62,6 +65,15 @@ pub fn package_environment(config: &PackageConfig) -> String {
 /// The parameters that the modules act on.
 pub fn module_environment(config: &PackageConfig) -> String {
     let mut out = Variables::default();
+    set_services(&mut out, config);
+    if let Some(modules) = &config.modules {
+        set_modules(&mut out, modules);
+        set_toolkit(&mut out, modules);
+    }
+    out.0
+}
+
+fn set_services(out: &mut Variables, config: &PackageConfig) {
     for (index, service) in config.services.iter().enumerate() {
         out.row(
             index,
@@ -86,11 +98,9 @@ pub fn module_environment(config: &PackageConfig) -> String {
         };
         out.row(index, [command, ("SERVICE_RESTART", &restart_word(service.restarts))]);
     }
+}
 
-    let Some(modules) = &config.modules else {
-        return out.0;
-    };
-
+fn set_modules(out: &mut Variables, modules: &Modules) {
     out.list("OPERATION_SEQUENCE", modules.sequence.iter().map(|path| path.display()));
     out.list(
         "EXTERNAL_PRE_SCRIPT",
@@ -149,7 +159,9 @@ pub fn module_environment(config: &PackageConfig) -> String {
     for (name, value) in &modules.variables {
         out.set(name, value);
     }
+}
 
+fn set_toolkit(out: &mut Variables, modules: &Modules) {
     // A parameter that is given once is element 0, which bash also reads as $NAME.
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     for (parameter, value) in &modules.toolkit {
@@ -161,5 +173,4 @@ pub fn module_environment(config: &PackageConfig) -> String {
         }
         *count += 1;
     }
-    out.0
 }

@@ -1,4 +1,7 @@
 //! The control script of a modular package: its parameters, and the same steps that legacy packages and csync run.
+//!
+//! The script lists its steps in the array `steps`. Volume groups, file systems and addresses use common steps, which read arrays such
+//! as `VG` and `IP`. Each script and service gets a step of its own: a pair of functions `start_STEP` and `stop_STEP`.
 
 use std::fmt::Write;
 
@@ -9,8 +12,8 @@ use crate::model::{Part, ServiceCommand, StorageSettings};
 
 const MODULE_STEPS: &str = include_str!("control_script.modules");
 
-/// A script that starts these parts in their order, and halts them in reverse order. `whole`: they are the whole package, and not
-/// a change of one that is running.
+/// A script that starts these parts in their order, and halts them in reverse order. `whole` says that the parts are the whole package,
+/// not a change of a running one.
 pub fn modular_script(package: &str, parts: &[Part], storage: &StorageSettings, whole: bool) -> String {
     let mut head = format!("#!/bin/bash\n# Generated from the file of the package {package}.\n");
     let mut functions = MODULE_STEPS.to_string();
@@ -21,16 +24,15 @@ pub fn modular_script(package: &str, parts: &[Part], storage: &StorageSettings, 
     set("VGCHANGE", &storage.vgchange);
     set("DEACTIVATION_RETRY_COUNT", &storage.deactivation_retries.to_string());
     set("FS_MOUNT_RETRY_COUNT", &storage.mount_retries.to_string());
+    // A change kills no users of a file system: they may be services that are to keep running.
+    let umount_retries = if whole { storage.umount_retries } else { 0 };
+    set("FS_UMOUNT_COUNT", &umount_retries.to_string());
 
-    // The processes that use a file system may be services that are to keep running.
-    set(
-        "FS_UMOUNT_COUNT",
-        &if whole { storage.umount_retries } else { 0 }.to_string(),
-    );
     for (index, part) in parts.iter().enumerate() {
         let mut row = |row: &[(&str, &str)]| {
-            row.iter()
-                .for_each(|(name, value)| set(&format!("{name}[{index}]"), value))
+            for (name, value) in row {
+                set(&format!("{name}[{index}]"), value);
+            }
         };
         let mut own_step = |kind: &str, start: String, stop: String| {
             let _ = writeln!(

@@ -9,11 +9,12 @@ pub(super) struct Keyword {
     pub about: &'static str,
     /// It is read, kept and written back, but changes nothing.
     pub inert: bool,
-    /// Values of such a keyword that ask for nothing, so that no warning is needed; `*` stands for all.
+    /// The values of an inert keyword that match what happens anyway, so that no warning is needed; `*` stands for all.
     pub harmless: &'static [&'static str],
 }
 
 impl Keyword {
+    /// An inert keyword causes a warning unless it has one of these values.
     pub const fn unless(self, harmless: &'static [&'static str]) -> Keyword {
         Keyword { harmless, ..self }
     }

@@ -20,7 +20,7 @@ pub(super) struct Entry {
     pub pos: Pos,
     /// The value without the blanks around it; empty when there is none.
     pub value: Spanned<String>,
-    /// The comment, when it follows the value without a blank: the `#` may have been meant as part of the value.
+    /// A comment follows the value without a blank: the `#` may have been meant as part of the value.
     pub glued_comment: bool,
 }
 
@@ -35,7 +35,7 @@ impl Entry {
         problem(pos, message)
     }
 
-    /// A value that was made of this entry's.
+    /// Gives `value` the position of this entry's value.
     pub fn spanned<T>(&self, value: T) -> Spanned<T> {
         Spanned::new(value, self.value.pos.clone())
     }
@@ -61,14 +61,14 @@ pub(super) fn entries(file: &str, bytes: &[u8]) -> (Vec<Entry>, Vec<Problem>) {
         line: line as u32 + 1,
         col: col as u32 + 1,
     };
-    let wrong = |wrong: Problem| {
+    let not_text = |problem: Problem| {
         let hint = "save it as plain text in UTF-8, or convert it with iconv(1)".to_string();
-        (Vec::new(), vec![wrong.with_hint(Some(hint))])
+        (Vec::new(), vec![problem.with_hint(Some(hint))])
     };
     let text = match text::read(bytes) {
         Ok(text) if !text.contains(&0) => text,
-        Ok(_) => return wrong(problem(&pos(0, 0), "not a UTF-8 text file")),
-        Err(error) => return wrong(problem(&pos(error.line() - 1, 0), error.to_string())),
+        Ok(_) => return not_text(problem(&pos(0, 0), "not a UTF-8 text file")),
+        Err(error) => return not_text(problem(&pos(error.line() - 1, 0), error.to_string())),
     };
 
     let mut entries = Vec::new();

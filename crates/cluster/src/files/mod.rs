@@ -68,7 +68,7 @@ pub struct Checked<T> {
 }
 
 impl<T> Checked<T> {
-    /// The file as a new one.
+    /// Applies the stricter rules for a file that has not been applied yet.
     ///
     /// # Errors
     /// Its mistakes.
@@ -121,12 +121,13 @@ const SERVICE_GROUP: &[&str] = &[
 struct Notes {
     errors: Vec<Problem>,
     warnings: Vec<Problem>,
+    /// See [`Checked::mistakes`].
     mistakes: Vec<Problem>,
     /// Where each keyword that may stand only once was found.
     once: BTreeMap<String, Pos>,
     /// The error for the last weight or capacity, until its value comes.
     no_value: Option<Problem>,
-    /// Keywords without effect whose values ask for something, each at its first place.
+    /// The keywords without effect that deserve a warning, each with its first position.
     ignored: Vec<(&'static Keyword, Pos)>,
 }
 
@@ -134,7 +135,10 @@ impl Notes {
     /// Notes where a keyword stands that may be there only once, or once in its group.
     fn once(&mut self, entry: &Entry) -> Result<(), Problem> {
         if let Some((_, members)) = GROUPS.iter().find(|(first, _)| *first == entry.keyword) {
-            members.iter().for_each(|member| drop(self.once.remove(*member)));
+            // A new group begins, in which each member may be given again.
+            for member in *members {
+                self.once.remove(*member);
+            }
             return Ok(());
         }
 
@@ -217,6 +221,7 @@ impl Notes {
         ))
     }
 
+    /// Gives each problem the text of its line, and sorts the problems by line.
     fn sort(&mut self, bytes: &[u8]) {
         let text = line::decode(bytes);
         let lines: Vec<&[u8]> = text.lines().collect();
@@ -245,21 +250,19 @@ fn look_up(entry: &mut Entry, table: &'static [Keyword]) -> Result<&'static Keyw
         return Ok(keyword);
     }
 
-    let (other, kind, way) = if std::ptr::eq(table, CLUSTER) {
+    let (other, kind, option) = if std::ptr::eq(table, CLUSTER) {
         (PACKAGE, "package", "-P")
     } else {
         (CLUSTER, "cluster", "-C")
     };
     let wrong = |message: String, hint: Option<String>| Err(problem(&entry.pos, message).with_hint(hint));
     if find(other, word).is_some() {
-        let hint = format!("specify a {kind} file with {way}");
+        let hint = format!("specify a {kind} file with {option}");
         return wrong(format!("{word} belongs in a {kind} file"), Some(hint));
     }
 
-    let name = word.trim_end_matches([':', '=']);
-    if let Some((name, _)) = word
-        .split_once(['=', ':'])
-        .filter(|(name, _)| find(table, name).is_some())
+    if let Some((name, _)) = word.split_once(['=', ':'])
+        && find(table, name).is_some()
     {
         return wrong(
             format!("missing space after {name}"),
@@ -272,11 +275,12 @@ fn look_up(entry: &mut Entry, table: &'static [Keyword]) -> Result<&'static Keyw
     } else {
         &[]
     };
+    let name = word.trim_end_matches([':', '=']);
     let names = table.iter().chain(modular).map(|keyword| keyword.name);
     wrong(format!("unknown keyword {word}"), did_you_mean(name.as_bytes(), names))
 }
 
-/// The value of a group's later line, such as CAPACITY_VALUE, that needs an earlier one.
+/// Returns `found`, the group that a line such as CAPACITY_VALUE belongs to. Without one, the line `before` is reported as missing.
 fn needs<T>(found: Option<T>, entry: &Entry, before: &str) -> Result<T, Problem> {
     found.ok_or_else(|| problem(&entry.pos, format!("{} must follow a {before}", entry.keyword)))
 }
@@ -293,7 +297,7 @@ pub fn newer_syntax<'a>(cluster: &'a ClusterConfig, packages: &'a [PackageConfig
     modular.or(keyword.map(|inert| (inert.keyword.to_string(), &inert.value.pos)))
 }
 
-/// The first place of a file, for what is missing in it.
+/// The beginning of a file, where missing keywords are reported.
 fn start(file: &str) -> Pos {
     Pos {
         file: file.into(),

@@ -69,7 +69,11 @@ pub(super) fn take(
     let count = || entry.number(0, 1000).map(|count| count as u32);
     match keyword.name {
         "MODULE_NAME" => modules.names.push((entry.word()?.to_string(), None)),
-        "MODULE_VERSION" => needs(modules.names.last_mut(), entry, "MODULE_NAME")?.1 = Some(entry.word()?.to_string()),
+        "MODULE_VERSION" => {
+            let word = entry.word()?;
+            let (_, version) = needs(modules.names.last_mut(), entry, "MODULE_NAME")?;
+            *version = Some(word.to_string());
+        }
         "OPERATION_SEQUENCE" => add(&mut modules.sequence, entry, entry.path()?)?,
         "EXTERNAL_PRE_SCRIPT" => add(&mut modules.pre_scripts, entry, entry.path()?)?,
         "EXTERNAL_SCRIPT" => add(&mut modules.scripts, entry, entry.path()?)?,
@@ -131,26 +135,7 @@ pub(super) fn take(
         }
         "SERVICE_CMD" | "SERVICE_HEALTH_CMD" => {
             let service = needs(services.last_mut(), entry, "SERVICE_NAME")?;
-            let command = entry.required_string()?;
-            service.command = Some(match (&service.command, keyword.name) {
-                (Some(ServiceCommand::Unit), name) => {
-                    let hint = "begin another service with SERVICE_NAME".to_string();
-                    return Err(
-                        problem(&entry.pos, format!("a SYSTEMD_UNIT cannot have a {name}")).with_hint(Some(hint))
-                    );
-                }
-                (Some(_), _) => {
-                    return Err(problem(
-                        &entry.pos,
-                        "a service cannot have both SERVICE_CMD and SERVICE_HEALTH_CMD",
-                    ));
-                }
-                (None, "SERVICE_CMD") => ServiceCommand::Line(command),
-                (None, _) => ServiceCommand::Health(HealthCheck {
-                    command,
-                    timeout: HealthCheck::TIMEOUT,
-                }),
-            });
+            service.command = Some(service_command(service, entry, keyword)?);
         }
         "SERVICE_HEALTH_TIMEOUT" => {
             let check = services.last_mut().and_then(|service| match &mut service.command {
@@ -182,6 +167,27 @@ pub(super) fn take(
     Ok(())
 }
 
+/// Reads SERVICE_CMD or SERVICE_HEALTH_CMD for a service, which must not have a command yet.
+fn service_command(service: &Service, entry: &Entry, keyword: &Keyword) -> Result<ServiceCommand, Problem> {
+    let command = entry.required_string()?;
+    match (&service.command, keyword.name) {
+        (Some(ServiceCommand::Unit), name) => {
+            let hint = "begin another service with SERVICE_NAME".to_string();
+            Err(problem(&entry.pos, format!("a SYSTEMD_UNIT cannot have a {name}")).with_hint(Some(hint)))
+        }
+        (Some(_), _) => Err(problem(
+            &entry.pos,
+            "a service cannot have both SERVICE_CMD and SERVICE_HEALTH_CMD",
+        )),
+        (None, "SERVICE_CMD") => Ok(ServiceCommand::Line(command)),
+        (None, _) => Ok(ServiceCommand::Health(HealthCheck {
+            command,
+            timeout: HealthCheck::TIMEOUT,
+        })),
+    }
+}
+
+/// Adds a value to a list, which must not have it yet.
 fn add<T: PartialEq>(list: &mut Vec<Spanned<T>>, entry: &Entry, value: T) -> Result<(), Problem> {
     if let Some(first) = list.iter().find(|first| first.value == value) {
         return Err(entry.wrong(format!(
@@ -219,7 +225,7 @@ fn file_system(fs: &mut FileSystem, entry: &Entry) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Also as control scripts write it: nothing, `-r 2`, `-R`.
+/// Reads SERVICE_RESTART; `None` means no limit. The forms of control scripts are accepted, too: nothing, `-r 2`, `-R`.
 fn restarts(entry: &Entry) -> Result<Option<u32>, Problem> {
     let value = entry.string();
     match value.trim() {
@@ -300,40 +306,33 @@ pub(super) fn check(config: &PackageConfig, modules: &Modules, notes: &mut Notes
         .filter(|fs| !fs.directory.is_empty())
         .map(|fs| (format!("the mount point {}", fs.directory), &fs.pos))
         .chain(addresses().map(|ip| (format!("the address {ip}"), &ip.pos)));
-    let resources = modules.resources.iter();
-    for (what, at) in unique.chain(resources.map(|it| (format!("the generic resource '{}'", it.name), &it.pos))) {
+    let resources = modules
+        .resources
+        .iter()
+        .map(|resource| (format!("the generic resource '{}'", resource.name), &resource.pos));
+    for (what, at) in unique.chain(resources) {
         if let Some(first) = seen.insert(what.clone(), at.line) {
             error(at, format!("{what} is already specified on line {first}"));
         }
     }
 }
 
-/// What only one package of a cluster can have.
+/// The addresses, storage and units of a package, which no other package may have. Each is described in words, with its position.
 pub(crate) fn exclusive(package: &PackageConfig) -> Vec<(String, &Pos)> {
     let Some(modules) = &package.modules else {
         return Vec::new();
     };
 
-    let mut all: Vec<(String, &Pos)> = modules
-        .ip_subnets
-        .iter()
-        .flat_map(|subnet| &subnet.addresses)
-        .map(|ip| (format!("the address {ip}"), &ip.pos))
-        .collect();
-    all.extend(
-        modules
-            .volume_groups
-            .iter()
-            .map(|name| (format!("the volume group {name}"), &name.pos)),
-    );
-
-    all.extend(
-        modules
-            .file_systems
-            .iter()
-            .filter(|fs| fs.is_disk())
-            .map(|fs| (format!("the device {}", fs.name), &fs.pos)),
-    );
+    let mut all = Vec::new();
+    for ip in modules.ip_subnets.iter().flat_map(|subnet| &subnet.addresses) {
+        all.push((format!("the address {ip}"), &ip.pos));
+    }
+    for name in &modules.volume_groups {
+        all.push((format!("the volume group {name}"), &name.pos));
+    }
+    for fs in modules.file_systems.iter().filter(|fs| fs.is_disk()) {
+        all.push((format!("the device {}", fs.name), &fs.pos));
+    }
     for service in &package.services {
         if service.command == Some(ServiceCommand::Unit) {
             let unit = service.name.trim_end_matches(".service");

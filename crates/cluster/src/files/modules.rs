@@ -234,8 +234,11 @@ pub fn expand(text: &str, package: &str) -> String {
             Some(braced) => braced,
             None => piece.split_at(piece.find(|c| !in_name(c)).unwrap_or(piece.len())),
         };
-        let mut known = DIRECTORIES.into_iter().chain([("SG_PACKAGE", package)]);
-        match known.find(|(known, _)| *known == name) {
+        match DIRECTORIES
+            .into_iter()
+            .chain([("SG_PACKAGE", package)])
+            .find(|(known, _)| *known == name)
+        {
             Some((_, value)) => expanded.extend([value, rest]),
             None => expanded.extend(["$", piece]),
         }

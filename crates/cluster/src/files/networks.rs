@@ -10,10 +10,12 @@ use crate::model::{ClusterConfig, Node, PackageConfig, Spanned};
 
 /// The most heartbeat networks: what Corosync's transport can use.
 const LINKS_MAX: usize = 8;
+/// Two addresses with fewer leading bits in common are never taken to be in one network.
+const MIN_PREFIX: u32 = 8;
 
 /// The heartbeat networks: for each one the address of each node, in the order of the nodes.
 ///
-/// The file has no netmasks, so the addresses of two nodes that begin alike the longest belong together. Later,
+/// The file has no netmasks, so the addresses of two nodes with the longest common prefix belong together. Later,
 /// [`check_networks`] compares this with the netmasks on the nodes.
 ///
 /// # Errors
@@ -42,32 +44,7 @@ pub fn heartbeat_links(config: &ClusterConfig) -> Result<Vec<Vec<IpAddr>>, Probl
             return Err(none(node));
         }
 
-        let mut pairs: Vec<(u32, usize, usize)> = Vec::new();
-        for (i, a) in own.iter().enumerate() {
-            // Addresses of one network have more in common than the networks have.
-            let least = own
-                .iter()
-                .filter(|b| a.value != b.value)
-                .map(|b| common_bits(a.value, b.value))
-                .max()
-                .map_or(0, |bits| bits + 1)
-                .max(8);
-            pairs.extend(
-                theirs
-                    .iter()
-                    .enumerate()
-                    .map(|(j, b)| (common_bits(a.value, b.value), i, j))
-                    .filter(|(bits, ..)| *bits >= least),
-            );
-        }
-
-        pairs.sort_by_key(|(bits, i, j)| (std::cmp::Reverse(*bits), *i, *j));
-        let mut chosen: Vec<Option<usize>> = vec![None; own.len()];
-        for (_, i, j) in pairs {
-            if chosen[i].is_none() && !chosen.contains(&Some(j)) {
-                chosen[i] = Some(j);
-            }
-        }
+        let chosen = pair_addresses(&own, &theirs);
         for (i, j) in chosen.iter().enumerate() {
             let Some(j) = j else {
                 let wrong = format!(
@@ -87,6 +64,34 @@ pub fn heartbeat_links(config: &ClusterConfig) -> Result<Vec<Vec<IpAddr>>, Probl
         }
     }
     Ok(links)
+}
+
+/// For each address in `own`, the index of the address in `theirs` that is in the same network. The closest pairs are chosen first.
+fn pair_addresses(own: &[&Spanned<IpAddr>], theirs: &[&Spanned<IpAddr>]) -> Vec<Option<usize>> {
+    let mut pairs = Vec::new();
+    for (i, ip) in own.iter().enumerate() {
+        // Addresses of one network have more in common than the networks have.
+        let least = own
+            .iter()
+            .filter(|other| ip.value != other.value)
+            .map(|other| common_bits(ip.value, other.value) + 1)
+            .fold(MIN_PREFIX, u32::max);
+        for (j, other) in theirs.iter().enumerate() {
+            let bits = common_bits(ip.value, other.value);
+            if bits >= least {
+                pairs.push((std::cmp::Reverse(bits), i, j));
+            }
+        }
+    }
+    pairs.sort();
+
+    let mut chosen = vec![None; own.len()];
+    for (_, i, j) in pairs {
+        if chosen[i].is_none() && !chosen.contains(&Some(j)) {
+            chosen[i] = Some(j);
+        }
+    }
+    chosen
 }
 
 /// How many leading bits two addresses have in common; 0 for addresses of different families.
@@ -112,6 +117,7 @@ pub fn check_networks(
     let mut errors = Vec::new();
     let mut seen: Vec<IpNetwork> = Vec::new();
     for link in heartbeat_links(cluster).unwrap_or_default() {
+        // The first node whose network is known sets the network of this link.
         let mut common = None;
         for (node, ip) in cluster.nodes.iter().zip(link) {
             let at = node.heartbeats().find(|heartbeat| heartbeat.value == ip);
@@ -145,10 +151,6 @@ pub fn check_networks(
 
     for package in packages {
         for subnet in &package.subnets {
-            let mut nodes = package
-                .nodes_in(cluster)
-                .into_iter()
-                .filter_map(|name| cluster.node(name));
             let lacks = |node: &Node| {
                 let networks: Option<Vec<IpNetwork>> = node
                     .addresses()
@@ -156,7 +158,12 @@ pub fn check_networks(
                     .collect();
                 networks.is_some_and(|networks| !networks.iter().any(|network| network.network() == subnet.address))
             };
-            if let Some(node) = nodes.find(|node| lacks(node)) {
+            let lacking = package
+                .nodes_in(cluster)
+                .into_iter()
+                .filter_map(|name| cluster.node(name))
+                .find(|node| lacks(node));
+            if let Some(node) = lacking {
                 let wrong = format!("the node '{}' has no address in the subnet {}", node.name, **subnet);
                 errors.push(problem(&subnet.pos, wrong));
             }

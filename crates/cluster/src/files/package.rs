@@ -51,8 +51,9 @@ pub fn read_package(file: &str, bytes: &[u8]) -> Result<Checked<PackageConfig>, 
         reader.notes.errors.extend(refuse_modular(&modular));
     }
     for mut entry in entries {
-        let taken = reader.line(&mut entry, &name, has_toolkit);
-        reader.notes.errors.extend(taken.err());
+        if let Err(error) = reader.line(&mut entry, &name, has_toolkit) {
+            reader.notes.errors.push(error);
+        }
     }
     reader.finish_dependencies();
     reader.notes.check_value();
@@ -100,8 +101,11 @@ fn idle_modules(config: &PackageConfig, named: &[Spanned<String>]) -> Option<Pro
             script.to_string_lossy().contains(&format!("/{directory}/"))
                 || script.file_stem().is_some_and(|stem| stem == name)
         };
-        let mut known = modules::BASE_MODULES.iter().chain(modules::MODULES);
-        known.any(|known| known.name == module) || scripts.iter().any(is_own)
+        let is_built_in = modules::BASE_MODULES
+            .iter()
+            .chain(modules::MODULES)
+            .any(|known| known.name == module);
+        is_built_in || scripts.iter().any(is_own)
     };
     let idle: Vec<_> = named
         .iter()
@@ -126,8 +130,8 @@ fn is_modular_only(entry: &Entry) -> bool {
     modular::is_variable(entry) || (modular::parameter(entry).is_some() && !shared)
 }
 
-/// A modular file names no script. Without a parameter that only such files have, the lower case of their keywords tells them from a
-/// legacy file that lacks its scripts.
+/// Whether a file is that of a modular package. Such a file names no control script. To tell it from a legacy file that lacks its
+/// scripts, it must also have a parameter of modular packages, or spell `package_name` in lower case.
 fn is_modular(entries: &[Entry]) -> bool {
     let script = |entry: &Entry| ["RUN_SCRIPT", "HALT_SCRIPT"].contains(&entry.keyword.as_str());
     let modular = |entry: &Entry| {
@@ -158,12 +162,13 @@ struct Reader {
 
 struct UnfinishedDependency {
     name: Spanned<String>,
+    /// The other package, and whether it must be up.
     condition: Option<(Spanned<String>, bool)>,
     location: Option<DependencyLocation>,
 }
 
 impl Reader {
-    /// `has_toolkit`: the file names a module that is not ours, so it may have any parameter.
+    /// Reads one line. `has_toolkit` says that the file names a module that is not ours, so it may have any parameter.
     fn line(&mut self, entry: &mut Entry, package: &str, has_toolkit: bool) -> Result<(), Problem> {
         let Some(modules) = &mut self.modules else {
             return look_up(entry, PACKAGE).and_then(|keyword| self.take(entry, keyword));
@@ -171,14 +176,13 @@ impl Reader {
         if modular::is_variable(entry) {
             return modular::take_variable(modules, entry, &mut self.notes);
         }
-        if [
+        let paths = [
             "SCRIPT_LOG_FILE",
             "OPERATION_SEQUENCE",
             "EXTERNAL_SCRIPT",
             "EXTERNAL_PRE_SCRIPT",
-        ]
-        .contains(&entry.keyword.as_str())
-        {
+        ];
+        if paths.contains(&entry.keyword.as_str()) {
             entry.value.value = modules::expand(&entry.value, package);
         }
 
@@ -244,7 +248,9 @@ impl Reader {
                     _ => Some(entry.spanned(entry.number(1, 3000)? as u16)),
                 };
             }
-            "SERVICE_NAME" => _ = add_service(&mut config.services, entry)?,
+            "SERVICE_NAME" => {
+                add_service(&mut config.services, entry)?;
+            }
             "SERVICE_FAIL_FAST_ENABLED" => {
                 let fail_fast = entry.yes_no()?;
                 needs(config.services.last_mut(), entry, "SERVICE_NAME")?.fail_fast = fail_fast;

@@ -10,18 +10,18 @@ use crate::model::{Dependency, DependencyLocation, Modules, PackageConfig, Packa
 
 /// The settings of a control script, all empty.
 const HEAD: &str = include_str!("control_script.head");
-/// A control script whose later part serves any package.
+/// The control script of csync. Its body, the part after the settings, serves any package.
 const CSYNC: &str = include_str!("../../../../share/templates/serviceguard/csync.script.template");
-/// Where that part begins.
+/// The line with which the body begins.
 const BODY: &str = "# --- Your own commands";
 
-/// The order of the start in that part.
+/// The line of the body that gives the order of the start.
 pub(super) const STEPS: &str = "steps=(volume_groups file_systems addresses own_commands services)";
 
 /// The time limit of new packages for their start and their halt.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Lines of it that are only right for csync, whose address comes after the service, and what any package has.
+/// Lines of the body that are right only for csync, whose address comes after the service, each with its replacement.
 const REPLACED: [(&str, &str); 3] = [
     (
         "# The first runs when storage, services and address are there, the second before they go.",
@@ -37,7 +37,7 @@ const REPLACED: [(&str, &str); 3] = [
     ),
 ];
 
-/// What a package need not have: written as comments.
+/// The beginnings of optional keywords, whose lines the template has as comments.
 const OPTIONAL: &[&str] = &["PACKAGE_DESCRIPTION", "SERVICE_", "SUBNET", "DEPENDENCY_"];
 
 /// A package file for a package of this name, with its defaults and a comment for each keyword.
@@ -119,7 +119,6 @@ pub enum TemplateError {
 
 /// The parameters of the toolkit `module` from its configuration file, which has lines `NAME=VALUE`.
 pub fn toolkit_parameters(module: &str, text: &str) -> Result<Vec<(String, String)>, TemplateError> {
-    let lines = text.lines().map(str::trim).enumerate();
     let parameter = |(index, line): (usize, &str)| {
         let (name, value) = line.split_once('=').ok_or(TemplateError::ToolkitLine(index + 1))?;
         let name = name.trim_start_matches("export ").split('[').next().unwrap_or_default();
@@ -132,14 +131,16 @@ pub fn toolkit_parameters(module: &str, text: &str) -> Result<Vec<(String, Strin
             value.unwrap_or_default().to_string(),
         ))
     };
-    lines
+    text.lines()
+        .map(str::trim)
+        .enumerate()
         .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
         .map(parameter)
         .collect()
 }
 
-/// The file of a modular package, with examples for the parameters of these modules.
-pub fn modular_template(mut config: PackageConfig, names: &[String], detail: Detail) -> Result<String, TemplateError> {
+/// The package type that the modules `names` select, if any, and the optional modules that they stand for.
+fn resolve_modules(names: &[String]) -> Result<(Option<PackageType>, Vec<&'static str>), TemplateError> {
     let mut typed: Option<(&String, PackageType)> = None;
     let mut wanted = Vec::new();
     for name in names {
@@ -171,8 +172,13 @@ pub fn modular_template(mut config: PackageConfig, names: &[String], detail: Det
                 .map(|module| module.name),
         );
     }
+    Ok((typed.map(|(_, kind)| kind), wanted))
+}
 
-    config.kind = typed.map_or(config.kind, |(_, kind)| kind);
+/// The file of a modular package, with examples for the parameters of these modules.
+pub fn modular_template(mut config: PackageConfig, names: &[String], detail: Detail) -> Result<String, TemplateError> {
+    let (kind, wanted) = resolve_modules(names)?;
+    config.kind = kind.unwrap_or(config.kind);
     let listed = &mut config.modules.get_or_insert_default().names;
     let named = names.iter().map(String::as_str).chain(wanted.iter().copied());
     for name in ["sg/basic"].into_iter().chain(named) {

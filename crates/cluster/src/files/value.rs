@@ -13,6 +13,11 @@ const NAME_MAX: usize = 39;
 /// The largest number of seconds that Serviceguard accepts.
 const SECONDS_MAX: u64 = 4294;
 
+/// Whether a character may be part of an id in Pacemaker's configuration.
+fn is_id_char(c: char) -> bool {
+    c.is_ascii_alphanumeric() || ".-_".contains(c)
+}
+
 impl Entry {
     /// The only word of the value.
     pub fn word(&self) -> Result<&str, Problem> {
@@ -45,9 +50,11 @@ impl Entry {
 
     /// As [`Entry::string`], but not empty.
     pub fn required_string(&self) -> Result<String, Problem> {
-        Some(self.string())
-            .filter(|value| !value.trim().is_empty())
-            .ok_or_else(|| self.wrong(format!("{} has no value", self.keyword)))
+        let value = self.string();
+        if value.trim().is_empty() {
+            return Err(self.wrong(format!("{} has no value", self.keyword)));
+        }
+        Ok(value)
     }
 
     /// One of several words; their case does not count.
@@ -173,8 +180,9 @@ impl Entry {
             .map(|prefix| prefix.parse::<u8>().ok().filter(|p| *p <= most).ok_or_else(wrong))
             .transpose()?;
         let subnet = Subnet { address, prefix };
-        let host = prefix.is_none() && subnet.network().prefix() > most - 2;
-        if host || address.is_unspecified() {
+        // Without a prefix, an address that ends in fewer than two zero bits is that of a host.
+        let is_host = prefix.is_none() && subnet.network().prefix() > most - 2;
+        if is_host || address.is_unspecified() {
             return Err(wrong().with_hint(Some("the host bits of a subnet address must be zero".to_string())));
         }
 
@@ -218,15 +226,14 @@ impl Entry {
     /// The name of a cluster.
     pub fn cluster_name(&self) -> Result<String, Problem> {
         // Braces open sections in corosync.conf; quotation marks and the rest are Serviceguard's own rule.
-        self.name(
-            |name| match name.chars().find(|c| "/\\*{}\"".contains(*c) || c.is_control()) {
-                Some(c) => Err(format!(
-                    "a cluster name cannot contain the character '{}'",
-                    c.escape_default()
-                )),
-                None => Ok(()),
-            },
-        )
+        let word = self.name()?;
+        match word.chars().find(|c| "/\\*{}\"".contains(*c) || c.is_control()) {
+            Some(c) => Err(self.wrong(format!(
+                "a cluster name cannot contain the character '{}'",
+                c.escape_default()
+            ))),
+            None => Ok(word),
+        }
     }
 
     /// The name of a node: a hostname without its domain.
@@ -240,50 +247,57 @@ impl Entry {
             let wrong = format!("{} must be a hostname without its domain, not '{word}'", self.keyword);
             return Err(self.wrong(wrong).with_hint(Some(hint)));
         }
-        self.name(|name| {
-            let fits = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c)) && !name.starts_with('-');
-            fits.then_some(()).ok_or_else(|| format!("'{name}' is not a hostname"))
-        })
+
+        let name = self.name()?;
+        if name.starts_with('-') || !name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c)) {
+            return Err(self.wrong(format!("'{name}' is not a hostname")));
+        }
+        Ok(name)
     }
 
     /// The name of a package. It becomes the id of a resource, which begins with a letter.
     pub fn package_name(&self) -> Result<String, Problem> {
-        self.name(|name| {
-            let ends = name.starts_with(|c: char| c.is_ascii_alphabetic()) && name.ends_with(|c: char| c.is_ascii_alphanumeric());
-            let inside = name.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c));
-            if !ends || !inside {
-                return Err(format!("invalid package name '{name}': it must begin with a letter, end with a letter or digit, and contain only letters, digits, '.', '-' and '_'"));
-            }
-            if name.starts_with("sg-") { Err(format!("invalid package name '{name}': the prefix 'sg-' is reserved")) } else { Ok(()) }
-        })
+        let name = self.name()?;
+        let has_valid_ends =
+            name.starts_with(|c: char| c.is_ascii_alphabetic()) && name.ends_with(|c: char| c.is_ascii_alphanumeric());
+        if !has_valid_ends || !name.chars().all(is_id_char) {
+            return Err(self.wrong(format!(
+                "invalid package name '{name}': it must begin with a letter, end with a letter or digit, \
+                 and contain only letters, digits, '.', '-' and '_'"
+            )));
+        }
+        if name.starts_with("sg-") {
+            return Err(self.wrong(format!("invalid package name '{name}': the prefix 'sg-' is reserved")));
+        }
+        Ok(name)
     }
 
     /// The name of a capacity. It becomes part of an id.
     pub fn capacity_name(&self) -> Result<String, Problem> {
-        self.name(|name| {
-            let fits = name.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c));
-            let wrong =
-                || format!("invalid capacity name '{name}': only letters, digits, '.', '-' and '_' are allowed");
-            fits.then_some(()).ok_or_else(wrong)
-        })
+        let name = self.name()?;
+        if !name.chars().all(is_id_char) {
+            return Err(self.wrong(format!(
+                "invalid capacity name '{name}': only letters, digits, '.', '-' and '_' are allowed"
+            )));
+        }
+        Ok(name)
     }
 
     /// The name of a generic resource. It becomes part of an id, and the name of a file.
     pub fn resource_name(&self) -> Result<String, Problem> {
-        self.name(|name| {
-            let valid = |c: char| c.is_ascii_alphanumeric() || ".-_".contains(c);
-            let fits = name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(valid);
-            fits.then_some(())
-                .ok_or_else(|| format!("invalid resource name '{name}'"))
-        })
+        let name = self.name()?;
+        if !name.starts_with(|c: char| c.is_ascii_alphanumeric()) || !name.chars().all(is_id_char) {
+            return Err(self.wrong(format!("invalid resource name '{name}'")));
+        }
+        Ok(name)
     }
 
-    fn name(&self, rule: impl FnOnce(&str) -> Result<(), String>) -> Result<String, Problem> {
+    /// A word that is short enough for a name.
+    fn name(&self) -> Result<String, Problem> {
         let word = self.word()?;
         if word.chars().count() > NAME_MAX {
             return Err(self.wrong(format!("{} must not exceed {NAME_MAX} characters", self.keyword)));
         }
-        rule(word).map_err(|wrong| self.wrong(wrong))?;
         Ok(word.to_string())
     }
 }

@@ -9,7 +9,7 @@ use super::line::entries;
 use super::modules::PARAMETERS;
 use crate::model::{
     AccessHost, AccessRole, AccessRule, AddressFamily, ClusterConfig, Dependency, DependencyLocation, FailbackPolicy,
-    FailoverPolicy, Inert, Modules, Node, PackageConfig, PackageNodes, PackageType, ServiceCommand, Spanned,
+    FailoverPolicy, Inert, Modules, Node, PackageConfig, PackageNodes, PackageType, Service, ServiceCommand, Spanned,
     StorageSettings, Weight,
 };
 
@@ -77,6 +77,13 @@ impl Writer {
         self.text.push('\n');
     }
 
+    /// One line for each value.
+    fn lines(&mut self, depth: usize, name: &'static str, values: impl IntoIterator<Item = impl Display>) {
+        for value in values {
+            self.line(depth, name, value);
+        }
+    }
+
     /// A line whose value is one of a few fixed words, or a number.
     fn choice(&mut self, depth: usize, name: &'static str, value: impl Display) {
         let value = value.to_string();
@@ -84,9 +91,9 @@ impl Writer {
     }
 
     fn inert(&mut self, depth: usize, inert: &[Inert]) {
-        inert
-            .iter()
-            .for_each(|inert| self.line(depth, inert.keyword, &inert.value));
+        for inert in inert {
+            self.line(depth, inert.keyword, &inert.value);
+        }
     }
 
     fn access(&mut self, rules: &[AccessRule]) {
@@ -170,8 +177,11 @@ pub fn write_cluster(config: &ClusterConfig, comments: bool) -> String {
         comment(&mut out.text, "", warning);
     }
 
-    config.sites.iter().for_each(|site| out.line(0, "SITE_NAME", site));
-    config.nodes.iter().for_each(|node| write_node(&mut out, node));
+    out.lines(0, "SITE_NAME", &config.sites);
+    for node in &config.nodes {
+        write_node(&mut out, node);
+    }
+
     let micros = |time: &Duration| time.as_micros();
     if let Some(interval) = &config.heartbeat_interval {
         out.line(0, "HEARTBEAT_INTERVAL", micros(interval));
@@ -188,10 +198,7 @@ pub fn write_cluster(config: &ClusterConfig, comments: bool) -> String {
     for subnet in &config.subnets {
         out.line(0, "SUBNET", *subnet.subnet);
         out.line(1, "IP_MONITOR", if subnet.ip_monitor { "ON" } else { "OFF" });
-        subnet
-            .polling_targets
-            .iter()
-            .for_each(|target| out.line(1, "POLLING_TARGET", target));
+        out.lines(1, "POLLING_TARGET", &subnet.polling_targets);
     }
 
     out.line(0, "MAX_CONFIGURED_PACKAGES", config.max_packages);
@@ -246,7 +253,6 @@ pub fn write_package(config: &PackageConfig, comments: bool) -> String {
 }
 
 pub(super) fn package(out: &mut Writer, config: &PackageConfig) {
-    let yes = |yes: bool| if yes { "YES" } else { "NO" };
     let seconds = |time: Option<Duration>| time.map_or("NO_TIMEOUT".to_string(), |time| time.as_secs().to_string());
     out.line(0, "PACKAGE_NAME", &config.name);
     if let Some(description) = &config.description {
@@ -254,9 +260,9 @@ pub(super) fn package(out: &mut Writer, config: &PackageConfig) {
     }
     for (name, version) in config.modules.iter().flat_map(|modules| &modules.names) {
         out.line(0, "MODULE_NAME", name);
-        version
-            .iter()
-            .for_each(|version| out.line(1, "MODULE_VERSION", version));
+        if let Some(version) = version {
+            out.line(1, "MODULE_VERSION", version);
+        }
     }
 
     out.choice(
@@ -290,10 +296,10 @@ pub(super) fn package(out: &mut Writer, config: &PackageConfig) {
     );
     match &config.nodes {
         PackageNodes::Any => out.line(0, "NODE_NAME", "*"),
-        PackageNodes::Named(nodes) => nodes.iter().for_each(|node| out.line(0, "NODE_NAME", node)),
+        PackageNodes::Named(nodes) => out.lines(0, "NODE_NAME", nodes),
     }
-    out.choice(0, "AUTO_RUN", yes(config.auto_run));
-    out.choice(0, "NODE_FAIL_FAST_ENABLED", yes(config.node_fail_fast));
+    out.choice(0, "AUTO_RUN", yes_no(config.auto_run));
+    out.choice(0, "NODE_FAIL_FAST_ENABLED", yes_no(config.node_fail_fast));
     if !config.is_modular() {
         out.line(0, "RUN_SCRIPT", config.run_script.display());
     }
@@ -311,35 +317,44 @@ pub(super) fn package(out: &mut Writer, config: &PackageConfig) {
 
     let priority = config.priority.as_ref().map(|priority| priority.to_string());
     out.choice(0, "PRIORITY", priority.as_deref().unwrap_or("NO_PRIORITY"));
-    for service in &config.services {
-        if service.command == Some(ServiceCommand::Unit) {
-            out.line(0, "SYSTEMD_UNIT", &service.name);
-        } else {
-            out.line(0, "SERVICE_NAME", &service.name);
-        }
-        if let Some(ServiceCommand::Line(line)) = &service.command {
-            out.line(1, "SERVICE_CMD", quoted(line));
-        }
-        if let Some(ServiceCommand::Health(check)) = &service.command {
-            out.line(1, "SERVICE_HEALTH_CMD", quoted(&check.command));
-            out.line(1, "SERVICE_HEALTH_TIMEOUT", check.timeout.as_secs());
-        }
-        if service.command.is_some() {
-            out.line(1, "SERVICE_RESTART", restart_word(service.restarts));
-        }
-        out.choice(1, "SERVICE_FAIL_FAST_ENABLED", yes(service.fail_fast));
-        out.line(1, "SERVICE_HALT_TIMEOUT", service.halt_timeout.as_secs());
-    }
 
-    config.subnets.iter().for_each(|subnet| out.line(0, "SUBNET", subnet));
-    config
-        .dependencies
-        .iter()
-        .for_each(|dependency| write_dependency(out, dependency));
+    for service in &config.services {
+        write_service(out, service);
+    }
+    out.lines(0, "SUBNET", &config.subnets);
+    for dependency in &config.dependencies {
+        write_dependency(out, dependency);
+    }
     out.weights(0, &config.weights, "WEIGHT_NAME", "WEIGHT_VALUE");
-    config.modules.iter().for_each(|modules| write_modules(out, modules));
+    if let Some(modules) = &config.modules {
+        write_modules(out, modules);
+    }
     out.access(&config.access);
     out.inert(0, &config.inert);
+}
+
+fn yes_no(value: bool) -> &'static str {
+    if value { "YES" } else { "NO" }
+}
+
+fn write_service(out: &mut Writer, service: &Service) {
+    if service.command == Some(ServiceCommand::Unit) {
+        out.line(0, "SYSTEMD_UNIT", &service.name);
+    } else {
+        out.line(0, "SERVICE_NAME", &service.name);
+    }
+    if let Some(ServiceCommand::Line(line)) = &service.command {
+        out.line(1, "SERVICE_CMD", quoted(line));
+    }
+    if let Some(ServiceCommand::Health(check)) = &service.command {
+        out.line(1, "SERVICE_HEALTH_CMD", quoted(&check.command));
+        out.line(1, "SERVICE_HEALTH_TIMEOUT", check.timeout.as_secs());
+    }
+    if service.command.is_some() {
+        out.line(1, "SERVICE_RESTART", restart_word(service.restarts));
+    }
+    out.choice(1, "SERVICE_FAIL_FAST_ENABLED", yes_no(service.fail_fast));
+    out.line(1, "SERVICE_HALT_TIMEOUT", service.halt_timeout.as_secs());
 }
 
 /// The value of service_restart.
@@ -354,8 +369,8 @@ pub(super) fn restart_word(restarts: Option<u32>) -> String {
 /// Free text as a value: between quotation marks, unless it is read back only without them.
 fn quoted(text: &str) -> String {
     let quoted = format!("\"{}\"", text.replace('"', "\\\""));
-    let read = entries("", format!("x {quoted}").as_bytes()).0;
-    match read.first() {
+    let (read_back, _) = entries("", format!("x {quoted}").as_bytes());
+    match read_back.first() {
         Some(entry) if entry.string() == text => quoted,
         _ => text.to_string(),
     }
@@ -363,13 +378,13 @@ fn quoted(text: &str) -> String {
 
 fn write_modules(out: &mut Writer, modules: &Modules) {
     let paths = |out: &mut Writer, name, paths: &[Spanned<PathBuf>]| {
-        paths.iter().for_each(|path| out.line(0, name, path.display()))
+        out.lines(0, name, paths.iter().map(|path| path.display()))
     };
     paths(out, "OPERATION_SEQUENCE", &modules.sequence);
     for subnet in &modules.ip_subnets {
         out.line(0, "IP_SUBNET", &subnet.subnet);
-        subnet.nodes.iter().for_each(|node| out.line(1, "IP_SUBNET_NODE", node));
-        subnet.addresses.iter().for_each(|ip| out.line(1, "IP_ADDRESS", ip));
+        out.lines(1, "IP_SUBNET_NODE", &subnet.nodes);
+        out.lines(1, "IP_ADDRESS", &subnet.addresses);
     }
 
     for resource in &modules.resources {
@@ -400,7 +415,7 @@ fn write_modules(out: &mut Writer, modules: &Modules) {
         }
     }
 
-    modules.volume_groups.iter().for_each(|name| out.line(0, "VG", name));
+    out.lines(0, "VG", &modules.volume_groups);
     let word = |text: &str| {
         if text.contains(|c: char| c.is_whitespace() || "#\"".contains(c)) {
             quoted(text)

@@ -111,8 +111,8 @@ impl FileSystem {
 
     /// Whether another one must be mounted first, because it holds the mount point or the source of this one.
     fn needs(&self, other: &FileSystem) -> bool {
-        let mut paths = [self.directory.as_str()].into_iter().chain(self.bind_source());
-        self.directory != other.directory && paths.any(|path| Path::new(path).starts_with(&other.directory))
+        let is_below = |path: &str| Path::new(path).starts_with(&other.directory);
+        self.directory != other.directory && (is_below(&self.directory) || self.bind_source().is_some_and(is_below))
     }
 
     /// Whether it is on a block device.
@@ -189,7 +189,7 @@ pub enum Comparison {
 }
 
 impl Comparison {
-    /// All of them, each before those that its symbol begins with.
+    /// All of them, with `<=` before `<` and `>=` before `>`, so that a parser finds the longer symbol first.
     pub const ALL: [Comparison; 6] = [
         Comparison::Equal,
         Comparison::NotEqual,
@@ -292,7 +292,8 @@ impl Part {
         }
     }
 
-    /// Whether it can become `other` without being stopped: they differ only in what matters later.
+    /// Whether it can become `other` without being stopped: they differ only in settings that a running part does not depend on,
+    /// such as a restart limit or the options for unmounting.
     pub fn continues_as(&self, other: &Part) -> bool {
         let mount = |fs: &FileSystem| {
             (
@@ -355,6 +356,7 @@ impl Modules {
             }
         }
 
+        // `next` is the position after the usual modules that have been placed so far.
         let mut next = 0;
         for module in USUAL {
             // Toolkits come between the addresses and the external scripts.
@@ -364,11 +366,13 @@ impl Modules {
                     .take_while(|other| !other.starts_with("sg/"))
                     .count();
             }
-            let listed = order.iter().position(|other| other == module);
-            if listed.is_none() {
-                order.insert(next, module.to_string());
+            match order.iter().position(|other| other == module) {
+                Some(position) => next = next.max(position + 1),
+                None => {
+                    order.insert(next, module.to_string());
+                    next += 1;
+                }
             }
-            next = next.max(listed.unwrap_or(next) + 1);
         }
         order
     }
@@ -446,6 +450,7 @@ impl PackageConfig {
                 .map(|name| Part::VolumeGroup(name.value.clone())),
         );
 
+        // File systems are mounted in the order of their mount points, except that each waits for those that it needs.
         let mut file_systems: Vec<FileSystem> = modules.file_systems.iter().map(|fs| fs.value.clone()).collect();
         file_systems.sort_by(|one, other| one.directory.cmp(&other.directory));
         while !file_systems.is_empty() {
@@ -453,6 +458,7 @@ impl PackageConfig {
             let next = file_systems.iter().position(is_ready).unwrap_or(0);
             parts.push(Part::FileSystem(file_systems.remove(next)));
         }
+
         for IpSubnet {
             subnet,
             nodes,
@@ -474,6 +480,7 @@ impl PackageConfig {
                 restarts: service.restarts,
             })
         }));
+
         let order = modules.order();
         parts.sort_by_key(|part| order.iter().position(|module| module == part.module()));
         parts
