@@ -42,6 +42,9 @@ const POLL: Duration = Duration::from_secs(2);
 const DEPENDENCY_POLL: Duration = Duration::from_millis(500);
 /// How long a cancelled worker may take to end its script and services.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(20);
+/// How often, and after which pause, the worker checks that the cluster shows a new node attribute.
+const ATTRIBUTE_CHECKS: usize = 50;
+const ATTRIBUTE_POLL: Duration = Duration::from_millis(50);
 
 pub(super) fn is_worker() -> bool {
     std::env::var_os(WORKER).is_some()
@@ -60,10 +63,10 @@ struct Progress {
 /// The line that the worker sends to the agent: the OCF status and the exit reason.
 type Outcome = (u8, String);
 
-/// Who has the result of the start.
+/// Whether the agent is still waiting for the start.
 #[derive(Clone, Copy, PartialEq)]
 enum Phase {
-    /// The agent is waiting for it.
+    /// The agent is waiting for the result.
     Foreground,
     /// The agent has reported success, and the start continues.
     Background,
@@ -121,7 +124,7 @@ impl<'a> Start<'a> {
     }
 
     /// Ends a worker that is still running. The halt then releases what the start has taken so far.
-    /// False: there was none.
+    /// Returns false if no start was in progress.
     pub fn cancel(&self) -> bool {
         let running = self.read().filter(|progress| progress.failure.is_none());
         let Some(worker) = running.map(|progress| progress.worker) else {
@@ -136,7 +139,7 @@ impl<'a> Start<'a> {
         true
     }
 
-    /// The package is no longer starting.
+    /// Removes the record and the node attribute that mark the package as starting.
     pub fn clear(&self) {
         if self.read().is_some_and(|progress| progress.background) {
             let _ = self.set(&attributes::starting(&self.parameters.package), None);
@@ -190,7 +193,7 @@ impl<'a> Start<'a> {
         recorder: &Recorder<'_>,
         state: &RecentState,
     ) -> Result<(), ActionFailure> {
-        // A new DC repeats a start that is in progress.
+        // A new DC (Pacemaker's designated controller) repeats a start that is in progress.
         self.await_previous_worker();
         let package = configuration.package(&self.parameters.package);
         let (done, finished) = channel::<()>();
@@ -258,15 +261,21 @@ impl<'a> Start<'a> {
             };
 
             // Older versions would start a dependent too early.
-            let mut online = state.nodes.iter().filter(|node| node.online);
-            let safe = !configuration.has_dependents(&package.name)
-                || online.all(|node| state.attribute(&node.name, attributes::FEATURES).is_some());
-            if safe && view.has_waiting_work(&package.name, &disabled) {
+            let all_can_wait = || {
+                state
+                    .nodes
+                    .iter()
+                    .filter(|node| node.online)
+                    .all(|node| state.attribute(&node.name, attributes::FEATURES).is_some())
+            };
+            let is_safe = !configuration.has_dependents(&package.name) || all_can_wait();
+            if is_safe && view.has_waiting_work(&package.name, &disabled) {
                 self.continue_in_background();
             }
         }
     }
 
+    /// Marks the package as starting, and reports success to the agent once the cluster shows that mark.
     fn continue_in_background(&self) {
         let mut phase = self.phase();
         if *phase != Phase::Foreground {
@@ -276,17 +285,21 @@ impl<'a> Start<'a> {
         let Parameters { package, node, .. } = self.parameters;
         let starting = attributes::starting(package);
         // The owner attribute keeps a package whose switching is disabled on this node.
-        let published = self.write(true, None).is_ok()
+        let is_marked = self.write(true, None).is_ok()
             && self.set(&starting, Some("1")).is_ok()
-            && self.set(&attributes::owner(package), Some("1")).is_ok()
-            && (0..50).any(|_| {
-                std::thread::sleep(Duration::from_millis(50));
-                let state = Engine::new(&LocalRunner).state();
-                state.is_ok_and(|state| state.attribute(node, &starting).is_some())
-            });
-        if published {
-            *phase = Phase::Background;
-            send(&Ok(()));
+            && self.set(&attributes::owner(package), Some("1")).is_ok();
+        if !is_marked {
+            return;
+        }
+
+        for _ in 0..ATTRIBUTE_CHECKS {
+            std::thread::sleep(ATTRIBUTE_POLL);
+            let state = Engine::new(&LocalRunner).state();
+            if state.is_ok_and(|state| state.attribute(node, &starting).is_some()) {
+                *phase = Phase::Background;
+                send(&Ok(()));
+                return;
+            }
         }
     }
 
@@ -294,31 +307,30 @@ impl<'a> Start<'a> {
     fn await_dependencies(&self, package: &PackageConfig) {
         let needs: Vec<_> = package.dependencies.iter().filter(|need| need.up).collect();
         let node = &self.parameters.node;
-        let starting = |state: &EngineState| {
+        let is_any_starting = |state: &EngineState| {
             needs.iter().any(|need| {
-                let mut nodes = state.starting_in_background(&need.package);
-                nodes.any(|other| need.location != DependencyLocation::SameNode || other == node)
+                state
+                    .starting_in_background(&need.package)
+                    .any(|other| need.location != DependencyLocation::SameNode || other == node)
+            })
+        };
+        let are_all_up = |state: &EngineState| {
+            let is_online = |name: &String| state.node(name).is_some_and(|node| node.online);
+            needs.iter().all(|need| {
+                state
+                    .instances(&need.package)
+                    .any(|instance| !instance.failed && instance.nodes.iter().any(is_online))
             })
         };
 
-        let missing = |state: &EngineState| {
-            let runs = |name: &String| state.node(name).is_some_and(|node| node.online);
-            let up = |name: &str| {
-                state
-                    .instances(name)
-                    .any(|one| !one.failed && one.nodes.iter().any(runs))
-            };
-            !needs.iter().all(|need| up(&need.package))
-        };
-
         let state = || Engine::new(&LocalRunner).state();
-        if needs.is_empty() || !state().is_ok_and(|state| starting(&state)) {
+        if needs.is_empty() || !state().is_ok_and(|state| is_any_starting(&state)) {
             return;
         }
         loop {
             self.continue_in_background();
             std::thread::sleep(DEPENDENCY_POLL);
-            if state().is_ok_and(|state| !starting(&state) && !missing(&state)) {
+            if state().is_ok_and(|state| !is_any_starting(&state) && are_all_up(&state)) {
                 return;
             }
         }

@@ -14,32 +14,32 @@ use dsau_base::sys::Paths;
 /// Runs an OCF action; `agent` does the action itself.
 pub fn run(
     action: &str,
-    Checks {
+    checks: &Checks<'_>,
+    agent: impl FnOnce() -> Result<(), ActionFailure>,
+) -> Result<(), ActionFailure> {
+    let Checks {
         parameters,
         paths,
         state,
-    }: &Checks<'_>,
-    agent: impl FnOnce() -> Result<(), ActionFailure>,
-) -> Result<(), ActionFailure> {
+    } = checks;
     let start = Start::new(parameters, paths);
     if action == "monitor" {
         return start.status().unwrap_or_else(agent);
     }
+    if action != "start" && action != "stop" {
+        return agent();
+    }
 
     // An agent that is called outside of a cluster has nothing to wait for and nobody to report to.
-    let Some(configuration) = ["start", "stop"]
-        .contains(&action)
-        .then(|| Configuration::load(paths))
-        .flatten()
-    else {
+    let Some(configuration) = Configuration::load(paths) else {
         return agent();
     };
 
     let recorder = Recorder::new(paths, &configuration, &parameters.node);
     let package = &parameters.package;
     if action == "stop" {
-        // The cause must be read while it is still visible, and must not delay the halt.
         let cancelled = start.cancel();
+        // The cause of the halt must be read while it is still visible, and must not delay the halt.
         let (observation, result) = std::thread::scope(|scope| {
             let observation = scope.spawn(|| Observation::now(&recorder));
             let result = agent();
@@ -87,7 +87,9 @@ impl ClusterChecks for Checks<'_> {
 
     fn ensure_disks_free(&self, warn: &dyn Fn(&str)) -> Result<(), String> {
         let check = control::taken_elsewhere(self.paths, &self.parameters.package, &self.parameters.node);
-        check.warnings().for_each(|warning| warn(&warning));
+        for warning in check.warnings() {
+            warn(&warning);
+        }
         check.conflict.map_or(Ok(()), |conflict| Err(conflict.to_string()))
     }
 }

@@ -1,5 +1,7 @@
 //! Why a package has started or halted. Pacemaker does not pass on its reasons, so they are derived from the state of the cluster,
 //! from the [claims](super::claim) of commands and from the events before. Without such evidence, the cause is unknown.
+//!
+//! A claim is the record of a command that is running, or whose planned starts and halts are still outstanding.
 
 use super::claim::{Action, Claim};
 use super::event::{CLUSTER_HALTED, Cause, DEPENDENCY_HALTS, FAILBACK, Program, STOPPED};
@@ -33,7 +35,8 @@ impl Facts<'_> {
         })
     }
 
-    /// The command since an event that has a claim on an action and `explains` it. None if there are several.
+    /// The command that has caused an action: it began after the event `after`, has a claim on the action, and `explains` accepts it.
+    /// `None` if there is no such command, or if there are different ones.
     fn command(
         &self,
         action: Action,
@@ -52,27 +55,40 @@ impl Facts<'_> {
 
     /// Whether a change of the package `other` can start or halt this one, through dependencies or capacities.
     fn is_affected(&self, package: &PackageConfig, other: &str) -> bool {
+        // Collect the packages that are connected to this one by dependencies, in either direction.
         let mut linked = vec![package.name.as_str()];
         let mut next = 0;
         while let Some(name) = linked.get(next).copied() {
-            for one in &self.configuration.packages {
-                for need in &one.dependencies {
-                    let pair = [one.name.as_str(), need.package.as_str()];
-                    if pair.contains(&name) {
-                        linked.extend(pair.into_iter().find(|name| !linked.contains(name)));
+            for dependent in &self.configuration.packages {
+                for need in &dependent.dependencies {
+                    let pair = [dependent.name.as_str(), need.package.as_str()];
+                    if pair.contains(&name)
+                        && let Some(new) = pair.into_iter().find(|name| !linked.contains(name))
+                    {
+                        linked.push(new);
                     }
                 }
             }
             next += 1;
         }
-        let mut nodes = self.configuration.cluster.nodes.iter();
-        other != *package.name && (linked.contains(&other) || nodes.any(|node| !node.capacities.is_empty()))
+
+        let has_capacities = self
+            .configuration
+            .cluster
+            .nodes
+            .iter()
+            .any(|node| !node.capacities.is_empty());
+        other != *package.name && (linked.contains(&other) || has_capacities)
     }
 
     /// Whether a command on other packages affects this one.
     fn is_side_effect(&self, package: &PackageConfig, claim: &Claim) -> bool {
-        let mut targets = claim.command.targets.iter();
-        !claim.command.names(&package.name) && targets.any(|other| self.is_affected(package, other))
+        !claim.command.names(&package.name)
+            && claim
+                .command
+                .targets
+                .iter()
+                .any(|other| self.is_affected(package, other))
     }
 
     /// The event for the start of a package on a node.
@@ -85,8 +101,10 @@ impl Facts<'_> {
 
         let last = self.latest(package, node);
         let command = self.starting_command(package, node, last);
-        let failover = last.filter(|_| command.is_none());
-        if let Some((last, cause)) = failover.and_then(|last| Some((last, self.failover_cause(package, node, last)?))) {
+        if command.is_none()
+            && let Some(last) = last
+            && let Some(cause) = self.failover_cause(package, node, last)
+        {
             let kind = if last.node() == Some(node) {
                 EventKind::Started
             } else {
@@ -100,14 +118,16 @@ impl Facts<'_> {
         }
 
         let cause = command.or_else(|| self.dependency_started(package, node, last));
-        let from = last.and_then(|last| last.from.as_deref().filter(|_| !last.is_up()));
+        let from = last.filter(|last| !last.is_up()).and_then(|last| last.from.as_deref());
         Some(event(EventKind::Started, from, cause.unwrap_or_else(Cause::unknown)))
     }
 
+    /// The command that has caused a start. The explanations are tried from the most direct to the least direct.
     fn starting_command(&self, package: &PackageConfig, node: &str, last: Option<&Event>) -> Option<Cause> {
         let name = package.name.as_str();
         let by = |explains: &dyn Fn(Program, &Claim) -> bool| self.command(Action::Start, package, last, explains);
         let permitted = self.state.attribute(node, &attributes::permit(name)).is_some();
+        // A command that starts nodes while there are no members forms the cluster.
         let forms = |program, claim: &Claim| program == Program::RunNodes && claim.members == 0;
         let direct = by(&|program, claim| match program {
             Program::RunPackage | Program::Deploy => claim.command.names(name) && permitted,
@@ -115,7 +135,7 @@ impl Facts<'_> {
             _ => false,
         });
 
-        // A move is older than the halt that it has caused.
+        // `cmrunpkg --move` begins before the halt that it causes, so it is older than `last`.
         let moved = || {
             let moves = |_, claim: &Claim| claim.command.is_move_command() && claim.command.names(name) && permitted;
             self.command(Action::Start, package, None, moves)
@@ -135,6 +155,7 @@ impl Facts<'_> {
             })
         };
 
+        // Several different commands may have formed the cluster together.
         let formed = || {
             let formation = |claim: &Claim| {
                 claim.command.program().is_some_and(|program| forms(program, claim))
@@ -182,6 +203,7 @@ impl Facts<'_> {
             .any(|step| self.now.saturating_sub(step.time) < IMMEDIATE)
     }
 
+    /// The cause of a start that has only waited for a needed package.
     fn dependency_started(&self, package: &PackageConfig, node: &str, last: Option<&Event>) -> Option<Cause> {
         package.dependencies.iter().filter(|need| need.up).find_map(|need| {
             let start = self.latest(self.configuration.package(&need.package)?, node)?;
@@ -214,6 +236,7 @@ impl Facts<'_> {
         Some(Event::new(kind, Some(name), Some(node), None, cause))
     }
 
+    /// Why a package halts. Failures and the state of the cluster and node come first, then dependencies, then failback and commands.
     fn halt_cause(&self, package: &PackageConfig, node: &str) -> Option<Cause> {
         let state = self.state;
         let name = package.name.as_str();
@@ -224,15 +247,18 @@ impl Facts<'_> {
         });
         let by =
             |explains: &dyn Fn(Program, &Claim) -> bool| self.command(Action::Halt, package, previous_halt, explains);
-        let or = |command: Option<Cause>, text: &str| Some(command.unwrap_or(Cause::automatic(text)));
+
         if here.is_some_and(|instance| instance.failed) {
-            return or(None, state.failure_reason(name, node).unwrap_or("package failed"));
+            return Some(Cause::automatic(
+                state.failure_reason(name, node).unwrap_or("package failed"),
+            ));
         }
         if state.stops_everything {
-            return or(by(&|program, _| program == Program::HaltCluster), CLUSTER_HALTED);
+            let command = by(&|program, _| program == Program::HaltCluster);
+            return Some(command.unwrap_or(Cause::automatic(CLUSTER_HALTED)));
         }
         if !state.quorate && !state.nodes.is_empty() {
-            return or(None, "quorum lost");
+            return Some(Cause::automatic("quorum lost"));
         }
 
         if let Some(member) = state.node(node).filter(|node| node.standby || node.shutdown) {
@@ -242,19 +268,17 @@ impl Facts<'_> {
             } else {
                 "stopping Pacemaker"
             };
-            return or(command, &format!("node {node} is {what}"));
+            return Some(command.unwrap_or(Cause::automatic(format!("node {node} is {what}"))));
         }
 
-        let released =
+        let is_disabled_here =
             package.kind != PackageType::Failover && state.attribute(node, &attributes::disabled(name)).is_some();
-        if released || here.is_some_and(|instance| instance.is_halted()) {
+        if is_disabled_here || here.is_some_and(|instance| instance.is_halted()) {
             let halts = |program, claim: &Claim| {
                 matches!(program, Program::HaltPackage | Program::Deploy) || claim.command.is_move_command()
             };
-            return or(
-                by(&|program, claim| halts(program, claim) && claim.command.names(name)),
-                STOPPED,
-            );
+            let command = by(&|program, claim| halts(program, claim) && claim.command.names(name));
+            return Some(command.unwrap_or(Cause::automatic(STOPPED)));
         }
 
         let view = ClusterView {
@@ -288,7 +312,7 @@ impl Facts<'_> {
                 let text = format!("{text} (failback)");
                 Some(Cause { text, user })
             }
-            (Some(primary), None) => or(None, &format!("{FAILBACK}{primary}")),
+            (Some(primary), None) => Some(Cause::automatic(format!("{FAILBACK}{primary}"))),
             (None, command) => command,
         }
     }
@@ -318,17 +342,19 @@ impl Facts<'_> {
     /// A package that needs this one has failed here since this one started, and has not started elsewhere.
     fn dependent_failed(&self, package: &PackageConfig, node: &str) -> Option<Cause> {
         let since = self.latest(package, node).map_or(0, |last| last.order);
-        let drags = |other: &&PackageConfig| {
+        let is_failed_dependent = |other: &&PackageConfig| {
             let ended_here = |last: &Event| {
                 last.node() == Some(node) && last.order > since && self.now.saturating_sub(last.time) < IMMEDIATE
             };
-            let mut needs = other.dependencies.iter();
-            needs.any(|need| need.up && need.package == package.name)
+            other
+                .dependencies
+                .iter()
+                .any(|need| need.up && need.package == package.name)
                 && self.state.failure(&other.name, node).is_some()
                 && (self.state.instances(&other.name).any(|one| one.failed)
                     || self.latest(other, node).is_some_and(ended_here))
         };
-        let other = self.configuration.packages.iter().find(drags)?;
+        let other = self.configuration.packages.iter().find(is_failed_dependent)?;
         Some(Cause::automatic(format!("dependent {} failed", *other.name)))
     }
 }

@@ -64,7 +64,7 @@ pub(super) struct Claim {
     pub members: usize,
     /// What was planned when it began.
     pub earlier: Plan,
-    /// What it has left to be done. None: it is running.
+    /// The actions that it has caused and that are still planned after its end. `None` while it is running.
     pub outstanding: Option<Plan>,
 }
 

@@ -45,23 +45,29 @@ impl Recorder<'_> {
     }
 
     fn end(&self, succeeded: bool) {
-        let planned = succeeded.then(|| claim::planned(self.paths));
-        let halted = matches!(planned, Some(Err(EngineError::NotRunning)));
-        let plan = planned.and_then(Result::ok).unwrap_or_default().1;
+        let mut plan = Plan::new();
+        let mut is_halted = false;
+        if succeeded {
+            match claim::planned(self.paths) {
+                Ok((_, planned)) => plan = planned,
+                Err(error) => is_halted = matches!(error, EngineError::NotRunning),
+            }
+        }
+
         let process = session::identify(std::process::id());
         self.change_claims(|claims| {
             let own = |claim: &&mut Claim| Some(claim.process) == process && claim.outstanding.is_none();
             for claim in claims.iter_mut().filter(own) {
                 claim.outstanding = Some(plan.difference(&claim.earlier).cloned().collect());
-                let was_last = match claim.command.program() {
+                let halts_last_node = match claim.command.program() {
                     Some(Program::HaltCluster) => claim.members > 0,
                     Some(Program::HaltNode) => claim.members == 1,
                     _ => false,
                 };
                 if !succeeded {
                     self.record(claim.command.failure("failed"));
-                } else if halted && was_last && self.is_member() {
-                    // No DC is left to record it.
+                } else if is_halted && halts_last_node && self.is_member() {
+                    // The DC, Pacemaker's designated controller, records the halts of nodes, but none is left.
                     let cause = Cause::of(&claim.command);
                     self.record(Event::new(EventKind::NodeHalted, None, Some(self.node), None, cause));
                 }
@@ -86,23 +92,20 @@ impl Recorder<'_> {
         }
 
         let ended = |claim: &Claim| claim.outstanding.is_some() && before.contains(claim);
-        let plan = before
-            .iter()
-            .any(ended)
-            .then(|| claim::planned(self.paths).ok())
-            .flatten()
-            .unwrap_or_default()
-            .1;
+        let plan = if before.iter().any(ended) {
+            claim::planned(self.paths).map(|(_, plan)| plan).unwrap_or_default()
+        } else {
+            Plan::new()
+        };
         self.change_claims(|claims| {
             for claim in claims {
                 if claim.is_interrupted() {
                     self.record(claim.command.failure("interrupted"));
                     claim.outstanding = Some(Plan::new());
-                } else if ended(claim) {
-                    claim
-                        .outstanding
-                        .iter_mut()
-                        .for_each(|left| left.retain(|step| plan.contains(step)));
+                } else if ended(claim)
+                    && let Some(outstanding) = &mut claim.outstanding
+                {
+                    outstanding.retain(|step| plan.contains(step));
                 }
             }
         });

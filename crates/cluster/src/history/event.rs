@@ -34,7 +34,7 @@ pub enum EventKind {
     Restarted,
     /// A failover to or from a node is at risk.
     NotReady,
-    /// It no longer is.
+    /// A failover to or from a node is no longer at risk.
     Ready,
 }
 
@@ -242,12 +242,15 @@ impl Event {
 
     /// The event that an entry of the history stands for.
     pub fn restored(self) -> Event {
-        let notice = self
-            .cause
-            .split_once(": ")
-            .filter(|_| self.kind == EventKind::Command)
-            .and_then(|(name, cause)| Some((NOTICES.into_iter().find(|kind| kind.name() == name)?, cause)));
-        let Some((kind, cause)) = notice else { return self };
+        if self.kind != EventKind::Command {
+            return self;
+        }
+        let Some((name, cause)) = self.cause.split_once(": ") else {
+            return self;
+        };
+        let Some(kind) = NOTICES.into_iter().find(|kind| kind.name() == name) else {
+            return self;
+        };
 
         Event {
             kind,
@@ -336,6 +339,9 @@ impl fmt::Display for Event {
             EventKind::Ready => write!(f, "node {to} is ready"),
         }?;
         write!(f, ": {}", self.cause.text)?;
-        self.user.iter().try_for_each(|user| write!(f, " (by {user})"))
+        if let Some(user) = &self.user {
+            write!(f, " (by {user})")?;
+        }
+        Ok(())
     }
 }

@@ -1,4 +1,6 @@
 //! Why a node has joined or left the cluster, and when its readiness has changed.
+//!
+//! Only the DC, Pacemaker's designated controller, records these events. A node is unclean while Pacemaker does not know that it is off.
 
 use super::cause::Facts;
 use super::claim::Claim;
@@ -8,7 +10,7 @@ use crate::engine::{EngineNode, running_on};
 use crate::model::PackageType;
 use crate::readiness::Readiness;
 
-/// Pacemaker has lost a member. A node that it has not seen since the cluster formed is unclean too, but is not expected.
+/// Whether Pacemaker has lost a member. A node that it has not seen since the cluster formed is unclean too, but is not expected.
 fn is_lost(node: &EngineNode) -> bool {
     !node.online && node.expected_up && !node.standby
 }
@@ -63,6 +65,7 @@ impl Facts<'_> {
         ((command.program() == Some(Program::RunNodes)) == starts).then(|| Cause::of(command))
     }
 
+    /// The event for a node whose state differs from its latest event.
     fn node_change(&self, node: &EngineNode) -> Option<Event> {
         let name = node.name.as_str();
         let was_up = self
@@ -103,20 +106,28 @@ impl Facts<'_> {
                 let moved = package.kind == PackageType::Failover && !running_on(self.state, &package.name).is_empty();
                 // The node may have failed before it could pass on the halt.
                 let is_halted = self.state.instances(&package.name).any(|one| one.is_halted());
-                let start = self
-                    .latest(package, name)
-                    .filter(|_| !is_halted)
-                    .filter(|last| last.is_up() && last.node() == Some(name) && !moved);
-                let cause = start.and_then(|start| self.departure(name, start));
-                let lost = |cause| Event::new(EventKind::Lost, Some(&package.name), Some(name), None, cause);
-                changes.extend(cause.map(lost));
+                if !moved
+                    && !is_halted
+                    && let Some(last) = self.latest(package, name)
+                    && last.is_up()
+                    && last.node() == Some(name)
+                    && let Some(cause) = self.departure(name, last)
+                {
+                    changes.push(Event::new(
+                        EventKind::Lost,
+                        Some(&package.name),
+                        Some(name),
+                        None,
+                        cause,
+                    ));
+                }
             }
         }
         changes
     }
 }
 
-/// An event for each running node that has become unready or ready. Nothing is said while a node that checks itself has yet to do so.
+/// An event for each running node that has become unready or ready. There are none while a node's check is pending and not overdue.
 pub(super) fn readiness_changes(readiness: &Readiness<'_>, events: &[Event]) -> Vec<Event> {
     if readiness
         .unchecked()

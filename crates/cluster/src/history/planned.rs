@@ -15,13 +15,13 @@ const SETTLING: u64 = 30 * 1000;
 /// In milliseconds: how long after its entry in the history cmmodpkg(8) may take effect.
 const ENABLING: u64 = 2 * 1000;
 
-/// The halts that deserve no alert yet. A failure ends the grace of its node or package.
+/// The halts that deserve no alert yet. Each has a grace period, which a failure of its node or package ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PlannedHalts {
-    /// Those that are halting, halted, or only just back.
+    /// The nodes that are halting, halted, or only just back.
     pub nodes: BTreeSet<String>,
-    /// The same for packages.
+    /// The packages that are halting, halted, or only just back.
     pub packages: BTreeSet<String>,
     /// The packages whose switching a halt has disabled, and nobody has enabled since, even if they are running again.
     #[serde(skip)]
@@ -65,7 +65,8 @@ impl<'a> Absences<'a> {
         self.0.remove(name);
     }
 
-    /// Those within their grace, unless they have been back for `settling`. The clock of another node may be ahead.
+    /// The names that are within their grace period, unless they have been back for `settling` milliseconds. Times may lie in the
+    /// future, because the clock of another node may be ahead.
     fn current(&self, now: u64, settling: u64) -> BTreeSet<String> {
         self.0
             .iter()
@@ -87,7 +88,7 @@ impl PlannedHalts {
     /// How long maintenance may take, from the halt on.
     pub const GRACE: Duration = Duration::from_secs(15 * 60);
 
-    /// `events`: the history, oldest first. `now`: when the look at the cluster began, in milliseconds since 1970.
+    /// Replays the history `events`, oldest first. `now` is when the query of the cluster began, in milliseconds since 1970.
     pub fn at(events: &[Event], now: u64) -> PlannedHalts {
         let mut nodes = Absences::default();
         let mut packages = Absences::default();

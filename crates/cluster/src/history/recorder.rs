@@ -2,6 +2,8 @@
 //!
 //! A node publishes its latest event in a private attribute, which causes no transition. The others copy it from there. If they
 //! have missed the event before it, or cannot read the value, they fetch the whole history of that node over ssh.
+//!
+//! The DC is the node that Pacemaker has elected as its designated controller.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +25,7 @@ const MAX_CAUSE: usize = 240;
 /// Copies the history of these nodes to the recorder: [`crate::node::fetch_history`]. Only methods that take it can wait for ssh.
 pub type Fetch = fn(&Recorder<'_>, &[&str]);
 
-/// The cluster at the begin of an action. Its cause is no longer visible at the end.
+/// The cluster at the beginning of an action. By the end of the action, its cause is no longer visible.
 #[derive(Debug, Default)]
 pub struct Observation {
     /// Milliseconds since 1970.
@@ -60,8 +62,12 @@ impl Published {
         let mut published = Published::default();
         for (node, value) in values.into_iter().filter(|(_, value)| has_value(value)) {
             match serde_json::from_str(&value) {
-                Ok(event) => drop(published.events.insert(node, event)),
-                Err(_) => drop(published.unreadable.insert(node, value)),
+                Ok(event) => {
+                    published.events.insert(node, event);
+                }
+                Err(_) => {
+                    published.unreadable.insert(node, value);
+                }
             }
         }
         published
@@ -96,6 +102,10 @@ impl<'a> Recorder<'a> {
         self.history.read().unwrap_or_default()
     }
 
+    fn latest_own_event(&self) -> Option<Event> {
+        self.events().into_iter().rfind(|event| event.origin == self.node)
+    }
+
     fn facts<'s>(&'s self, observation: &'s Observation, events: &'s [Event]) -> Facts<'s> {
         Facts {
             configuration: self.configuration,
@@ -121,7 +131,10 @@ impl<'a> Recorder<'a> {
 
     /// Records the halt of a package on this node, or why it has failed. `before`: the cluster when the halt began. It uses no ssh.
     pub fn halted(&self, package: &str, before: &Observation, failure: Option<&str>) {
+        // Wait until a start that has just ended has been recorded.
         drop(self.lock_package(package));
+
+        // Events after a gap are not stored yet, but they help to find the cause.
         let unconnected = self.import(self.published().events);
         let mut events = self.events();
         events.extend(unconnected);
@@ -168,8 +181,9 @@ impl<'a> Recorder<'a> {
         // Of many packages that start together, the first one fetches for all.
         let _lock = self.history.lock("fetch");
         let Published { events, mut unreadable } = self.published();
-        let own = self.events().into_iter().rfind(|event| event.origin == self.node);
-        if own.is_some() && events.get(self.node) != own.as_ref() {
+        if let Some(latest) = self.latest_own_event()
+            && events.get(self.node) != Some(&latest)
+        {
             self.publish();
         }
 
@@ -238,8 +252,10 @@ impl<'a> Recorder<'a> {
     fn publish(&self) {
         // Without the lock, an older event could overwrite a newer one.
         let _lock = self.history.lock("publish");
-        let latest = self.events().into_iter().rfind(|event| event.origin == self.node);
-        if let Some(json) = latest.and_then(|event| serde_json::to_string(&event).ok()) {
+        if let Some(json) = self
+            .latest_own_event()
+            .and_then(|event| serde_json::to_string(&event).ok())
+        {
             // This fails while the node is halted. It is repeated when the node runs.
             let _ = Engine::new(&LocalRunner).set_private_attribute(LATEST, &escape_non_ascii(&json));
         }

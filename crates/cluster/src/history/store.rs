@@ -65,7 +65,7 @@ impl History {
         replace(&self.runtime.join("claims.json"), &serde_json::to_vec(claims)?, 0o600)
     }
 
-    /// Remembers a value of a node that is no event. False: it is the same as the last one.
+    /// Remembers a value that a node has published and that cannot be read as an event. Returns whether it differs from the last one.
     pub(super) fn note_unreadable(&self, node: &str, value: &str) -> bool {
         let file = self.runtime.join(format!("unreadable-{node}"));
         let known = fs::read(&file).is_ok_and(|last| last == value.as_bytes());
@@ -115,8 +115,7 @@ impl History {
             return replace(&self.file, &lines(&known[known.len() - KEPT..])?, 0o600);
         }
 
-        let mut options = File::options();
-        let mut file = options
+        let mut file = File::options()
             .create(true)
             .read(true)
             .append(true)
@@ -132,7 +131,7 @@ impl History {
         file.write_all(&[separator, &lines(&new)?].concat())
     }
 
-    /// The node leaves its cluster: the events would be mistaken for those of its next one.
+    /// Sets the file aside when the node leaves its cluster, so that the events are not mistaken for those of its next cluster.
     pub fn retire(&self) {
         let _ = fs::rename(&self.file, self.file.with_extension("old"));
     }

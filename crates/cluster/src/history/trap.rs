@@ -59,7 +59,7 @@ pub(super) fn engine_id(node: &str) -> String {
 /// section 3.2), as the default of snmptrap does after a reboot.
 pub(super) fn engine_clock(time: u64) -> String {
     const DAY: u64 = 24 * 3600;
-    // snmptrap replaces a time of 0.
+    // Each day counts as one boot. The time starts at 1, because snmptrap replaces a time of 0.
     format!("{},{}", time / 1000 / DAY + 1, time / 1000 % DAY + 1)
 }
 
@@ -67,9 +67,12 @@ pub(super) fn engine_clock(time: u64) -> String {
 pub(super) fn send(paths: &Paths, cluster: &str, event: &Event) {
     let log = |text: String| dsau_base::log::notice(c"cmcld", &format!("cannot send an SNMP trap: {text}"));
     let file = paths.at(SETTINGS);
-    let Some(args) = arguments(cluster, event).filter(|_| file.exists()) else {
+    let Some(args) = arguments(cluster, event) else {
         return;
     };
+    if !file.exists() {
+        return;
+    }
 
     let settings = match RcFile::load(&file, UnknownLines::Keep) {
         Ok(settings) => settings,
@@ -77,9 +80,10 @@ pub(super) fn send(paths: &Paths, cluster: &str, event: &Event) {
     };
     let setting = |name| settings.get(name).map(ToString::to_string).unwrap_or_default();
     let destinations = setting(DESTINATIONS);
-    let engine = Some(setting(ENGINE_ID))
-        .filter(|id| !id.is_empty())
-        .unwrap_or_else(|| engine_id(&event.origin));
+    let mut engine = setting(ENGINE_ID);
+    if engine.is_empty() {
+        engine = engine_id(&event.origin);
+    }
     let clock = engine_clock(clock::milliseconds().unsigned_abs());
     let credentials = paths.at(CREDENTIALS);
 

@@ -1,4 +1,7 @@
-//! What follows from the reports of the running nodes. Nothing here does I/O.
+//! Compares the readiness reports of the running nodes, and finds what could prevent a failover. Nothing here does I/O.
+//!
+//! The owners of a package are the nodes that run it, and its other running nodes are standbys. The neighbour of a node is the next
+//! running node, whose fence devices it checks.
 
 use std::collections::BTreeMap;
 
@@ -41,11 +44,24 @@ pub fn package_problems<'a>(
     problems
 }
 
+/// The nodes that form one of the `pairs` with `node`.
+fn partners<'a>(pairs: &[(&'a str, &'a str)], node: &str) -> Vec<&'a str> {
+    let mut partners = Vec::new();
+    for &(one, other) in pairs {
+        if one == node {
+            partners.push(other);
+        } else if other == node {
+            partners.push(one);
+        }
+    }
+    partners
+}
+
 /// The reports together with the configuration and the state of the cluster.
 pub struct Readiness<'a> {
     pub cluster: &'a ClusterConfig,
     pub packages: &'a [PackageConfig],
-    /// That of the configuration.
+    /// The generation of the applied configuration.
     pub generation: u64,
     pub state: &'a EngineState,
     pub reports: &'a Reports,
@@ -92,11 +108,13 @@ impl Readiness<'_> {
     }
 
     fn without_vote(&self) -> Vec<&str> {
-        let server = self.cluster.quorum_server.as_ref();
+        let Some(server) = &self.cluster.quorum_server else {
+            return Vec::new();
+        };
         let lacks_vote = |node: &&str| {
-            server
-                .zip(self.reports.get(*node))
-                .is_some_and(|(server, report)| !report.connections.has_vote_of(&server.host))
+            self.reports
+                .get(*node)
+                .is_some_and(|report| !report.connections.has_vote_of(&server.host))
         };
         self.online().filter(lacks_vote).collect()
     }
@@ -124,16 +142,13 @@ impl Readiness<'_> {
                 .filter_map(|node| Some((*node, view.lost_resource(package, node)?))),
         );
 
-        // One node with room is enough, and a priority makes room.
+        // Capacity is a problem only if every standby lacks it. A package with a priority displaces other packages.
         if package.kind == PackageType::Failover && package.priority.is_none() && !owners.is_empty() {
-            problems.extend(
-                standbys
-                    .iter()
-                    .map(|node| Some((*node, view.exhausted(package, node)?)))
-                    .collect::<Option<Vec<_>>>()
-                    .into_iter()
-                    .flatten(),
-            );
+            let all_exhausted: Option<Vec<_>> = standbys
+                .iter()
+                .map(|node| Some((*node, view.exhausted(package, node)?)))
+                .collect();
+            problems.extend(all_exhausted.unwrap_or_default());
         }
         problems
     }
@@ -142,22 +157,19 @@ impl Readiness<'_> {
     pub fn troubles(&self) -> Vec<Trouble> {
         let mut troubles = Vec::new();
         for package in self.packages {
-            troubles.extend(
-                self.package_problems(package)
-                    .into_iter()
-                    .map(|(node, why)| Trouble::not_ready(node, &package.name, &why, RECHECK)),
-            );
+            for (node, why) in self.package_problems(package) {
+                troubles.push(Trouble::not_ready(node, &package.name, &why, RECHECK));
+            }
         }
 
         for (node, check) in self.checks() {
-            troubles.extend(
-                check
-                    .problems
-                    .iter()
-                    .map(|why| Trouble::new(format!("fencing is at risk on {node}: {why}"), RECHECK).of_node(node)),
-            );
-            let neighbour = check.scope.neighbour.as_ref().filter(|name| self.is_online(name));
-            if let Some((neighbour, why)) = neighbour.zip(check.fencing.as_ref()) {
+            for why in &check.problems {
+                troubles.push(Trouble::new(format!("fencing is at risk on {node}: {why}"), RECHECK).of_node(node));
+            }
+            if let Some(neighbour) = &check.scope.neighbour
+                && self.is_online(neighbour)
+                && let Some(why) = &check.fencing
+            {
                 troubles.push(
                     Trouble::new(format!("{node} could not fence {neighbour}: {why}"), RECHECK).of_node(neighbour),
                 );
@@ -171,26 +183,31 @@ impl Readiness<'_> {
             let what = format!("the readiness check on {node} does not end");
             troubles.push(Trouble::new(what, "look for a hanging disk there, or a full /run").of_node(node));
         }
-        troubles.extend(self.cluster.quorum_server.iter().flat_map(|server| {
+
+        if let Some(server) = &self.cluster.quorum_server {
             let host = &server.host;
-            self.without_vote().into_iter().map(move |node| {
-                let hint =
-                    format!("check corosync-qdevice on {node} and corosync-qnetd on {host}; after a reinstallation of {host}, apply the cluster file again");
-                Trouble::new(format!("the quorum server {host} does not vote for {node}"), hint).of_node(node)
-            })
-        }));
+            for node in self.without_vote() {
+                let hint = format!(
+                    "check corosync-qdevice on {node} and corosync-qnetd on {host}; \
+                     after a reinstallation of {host}, apply the cluster file again"
+                );
+                troubles.push(
+                    Trouble::new(format!("the quorum server {host} does not vote for {node}"), hint).of_node(node),
+                );
+            }
+        }
         troubles.extend(self.lost_links());
         troubles
     }
 
     /// A node that has lost a link to all others is named once; otherwise each pair of nodes is.
     fn lost_links(&self) -> Vec<Trouble> {
-        let online = Vec::from_iter(self.online());
+        let online = self.online().collect::<Vec<_>>();
         let mut troubles = Vec::new();
         for (link, addresses) in heartbeat_links(self.cluster).unwrap_or_default().iter().enumerate() {
-            let misses = |one: &str, other: &str| {
-                let both = self.reports.get(one).zip(self.state.node(other));
-                both.is_some_and(|(report, other)| report.connections.lost_links.contains(&(other.id, link)))
+            let misses = |one: &str, other: &str| match (self.reports.get(one), self.state.node(other)) {
+                (Some(report), Some(other)) => report.connections.lost_links.contains(&(other.id, link)),
+                _ => false,
             };
             let mut pairs: Vec<(&str, &str)> = Vec::new();
             for (index, one) in online.iter().enumerate() {
@@ -202,17 +219,9 @@ impl Readiness<'_> {
                 );
             }
 
-            let partners = |pairs: &[(&str, &str)], node: &str| {
-                let partner = |(one, other): &(&str, &str)| match node {
-                    _ if *one == node => Some(other.to_string()),
-                    _ => (*other == node).then(|| one.to_string()),
-                };
-                Vec::from_iter(pairs.iter().filter_map(partner))
-            };
-            while let Some(node) = online
-                .iter()
-                .max_by_key(|node| partners(&pairs, node).len())
-                .filter(|_| !pairs.is_empty())
+            // The node with the most lost partners is blamed first, which accounts for all its pairs.
+            while !pairs.is_empty()
+                && let Some(node) = online.iter().max_by_key(|node| partners(&pairs, node).len())
             {
                 let address = self
                     .cluster

@@ -1,8 +1,10 @@
 //! Whether the cluster could fail over. Each node checks itself and publishes a report; any node can compare the reports.
 //!
-//! The [check](crate::node::readiness) runs in a process of its own. The report is a private node attribute of Pacemaker, so it causes no transition and ends with
-//! the membership of the node. The vote of a quorum server counts only while the node is connected to it. The summary of `cmviewcl` is `ok`
-//! only if there is no warning. What a standby lacks of the owner's files is not in the reports: `cmviewcl` asks the nodes for that.
+//! The [check](crate::node::readiness) runs in a process of its own. The report is a private node attribute of Pacemaker, so it causes no
+//! transition and ends with the membership of the node. The vote of a quorum server counts only while the node is connected to it.
+//!
+//! The summary of `cmviewcl` is `ok` only if there is no warning. The reports do not say which files of the node that runs a package
+//! are missing on a standby node: `cmviewcl` asks the nodes for that.
 //!
 //! | file | owns |
 //! |---|---|

@@ -21,7 +21,7 @@ pub struct Report {
     pub connections: Connections,
     /// The latest check since the node has joined.
     pub check: Option<Check>,
-    /// The next one should have ended long ago.
+    /// The next check should have ended long ago.
     pub is_overdue: bool,
 }
 
@@ -42,7 +42,7 @@ pub struct Check {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Scope {
-    /// That of the applied configuration.
+    /// The generation of the applied configuration.
     pub generation: u64,
     /// The node whose fence devices this one queries. Some devices lock out clients that log in too often, so only one node does.
     pub neighbour: Option<String>,
@@ -55,12 +55,12 @@ pub struct Scope {
 /// The next running node in the order of the cluster file.
 pub(super) fn neighbour(cluster: &ClusterConfig, state: &EngineState, node: &str) -> Option<String> {
     let names = cluster.nodes.iter().map(|node| node.name.as_str());
-    let mut running = names
+    names
         .clone()
         .skip_while(|name| *name != node)
         .chain(names)
-        .filter(|name| *name != node && state.node(name).is_some_and(|node| node.online));
-    running.next().map(String::from)
+        .find(|name| *name != node && state.node(name).is_some_and(|node| node.online))
+        .map(String::from)
 }
 
 impl Scope {
@@ -86,8 +86,9 @@ impl Scope {
         }
 
         let is_up = |package: &String| {
-            let mut instances = state.instances(package);
-            instances.any(|one| one.role == "Started" && !one.is_starting() && one.nodes.iter().any(|on| on == node))
+            state
+                .instances(package)
+                .any(|one| one.role == "Started" && !one.is_starting() && one.nodes.iter().any(|on| on == node))
         };
         Scope {
             generation,
@@ -100,7 +101,7 @@ impl Scope {
 
 /// The reports of the running nodes.
 pub fn published(engine: &Engine<'_>) -> Reports {
-    let values = engine.private_attribute(ATTRIBUTE).unwrap_or_default().into_iter();
+    let values = engine.private_attribute(ATTRIBUTE).unwrap_or_default();
     let report = |(node, value): (String, String)| Some((node, serde_json::from_str(&value).ok()?));
-    values.filter_map(report).collect()
+    values.into_iter().filter_map(report).collect()
 }

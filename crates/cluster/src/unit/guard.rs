@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use super::{NODE_UNIT, Unit, systemctl};
 use dsau_base::sys::{Paths, UNIT_DROP_INS, replace};
 
-/// The units of one owner, and the name of their drop-ins.
+/// Who starts a guarded unit. Each owner has its own file name for drop-ins.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Owner {
     /// Packages.
@@ -40,16 +40,19 @@ impl Owner {
         units
     }
 
-    /// Makes these the only drop-ins of this owner: their texts by unit.
+    /// Makes `wanted`, which has the text for each unit, the only drop-ins of this owner. After an error it continues with the other
+    /// units, and returns the first error.
     pub fn install(self, paths: &Paths, wanted: &BTreeMap<String, String>) -> io::Result<()> {
-        // It outlives a process that is killed between a change and the reload.
+        // This file marks that systemd must reload. It outlives a process that is killed between a change and the reload.
         let reload = paths.at("/run/dsau/daemon-reload");
         let mut result = Ok(());
         for unit in self.guarded(paths).iter().filter(|unit| !wanted.contains_key(*unit)) {
             let path = self.drop_in(paths, unit);
             result = result.and(permit(&reload).and_then(|()| fs::remove_file(&path)));
             // The directory may have other drop-ins.
-            let _ = path.parent().map(fs::remove_dir);
+            if let Some(directory) = path.parent() {
+                let _ = fs::remove_dir(directory);
+            }
         }
 
         for (unit, text) in wanted {

@@ -1,4 +1,7 @@
 //! systemd units as the cluster sees them, through systemctl(1).
+//!
+//! A wrapper is a target or a oneshot service, whose state says nothing about any process. Its members are the services that are part
+//! of it.
 
 pub(crate) mod guard;
 mod needs;
@@ -20,6 +23,7 @@ const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,UnitFileS
 const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// A job is limited by the timeouts of its unit and of the package.
 const JOB_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+/// The pause before a failed query is repeated.
 const REEXECUTION: Duration = Duration::from_secs(3);
 
 /// systemctl has failed: its first message.
@@ -69,7 +73,7 @@ impl Unit {
         Unit(UnitProperties::parse(text.lines()))
     }
 
-    /// The last value.
+    /// The last value of a property; empty if it has none.
     fn get(&self, property: &str) -> &str {
         self.0.values(property).last().map_or("", String::as_str)
     }
@@ -146,7 +150,7 @@ impl Unit {
             return None;
         }
 
-        // The codes are those of waitid(2).
+        // The codes are those of waitid(2): 1 is CLD_EXITED, 2 is CLD_KILLED and 3 is CLD_DUMPED.
         Some(match (self.get("Result"), code) {
             ("success", _) if has_died => "has no process left".to_string(),
             ("success", _) => "has stopped".to_string(),

@@ -38,14 +38,15 @@ impl Needs {
 
     /// The paths without which systemd refuses or skips its start. `systemctl show` does not print these checks.
     pub fn checked_paths(&self, unit: &str) -> Vec<String> {
-        let texts = self
+        let texts: Vec<String> = self
             .sources
             .iter()
-            .filter_map(|path| std::fs::read_to_string(path).ok());
-        checked_paths(&Vec::from_iter(texts).join("\n"), unit)
+            .filter_map(|path| std::fs::read_to_string(path).ok())
+            .collect();
+        checked_paths(&texts.join("\n"), unit)
     }
 
-    /// A property has a line for each of its commands or files.
+    /// Parses the output of `systemctl show`, in which a property has a line for each of its commands or files.
     fn parse(text: &str) -> Needs {
         let properties = UnitProperties::parse(text.lines());
         let values = |name: &'static str| {
@@ -59,36 +60,37 @@ impl Needs {
         let program = |command: &str| Some(command.strip_prefix("{ path=")?.split_once(" ; argv[]=")?.0.to_string());
         let preparations = values("ExecStartPre").filter(|command| command.contains(" ; ignore_errors=no ;"));
         let has_own_root = values("RootDirectory").chain(values("RootImage")).next().is_some();
-        let programs = preparations.chain(values("ExecStart")).filter(|_| !has_own_root);
+        // The paths of a unit with its own root directory are not those of this machine.
+        let programs = if has_own_root {
+            Vec::new()
+        } else {
+            preparations.chain(values("ExecStart")).filter_map(program).collect()
+        };
 
-        // An earlier command of the unit, or another unit, may write such a file.
+        // An earlier command of the unit, or another unit, may write an environment file.
         let is_lasting = |path: &&str| values("ExecStartPre").next().is_none() && !Path::new(path).starts_with("/run");
         let environment = values("EnvironmentFiles").filter_map(|file| file.strip_suffix(" (ignore_errors=no)"));
+
         let words = |name| values(name).flat_map(|value| value.split(' '));
         let is_created = |path: &Path| {
-            let mut managed = MANAGED
+            let is_managed = MANAGED
                 .iter()
-                .flat_map(|(name, top)| words(name).map(|below| Path::new(top).join(below)));
+                .flat_map(|(name, top)| words(name).map(|below| Path::new(top).join(below)))
+                .any(|managed| managed.starts_with(path));
             let is_prepared = values("ExecStartPre").any(|command| command.contains(&*path.to_string_lossy()));
-            is_prepared
-                || path.starts_with("/run")
-                || path.starts_with("/var/run")
-                || managed.any(|own| own.starts_with(path))
+            is_managed || is_prepared || path.starts_with("/run") || path.starts_with("/var/run")
         };
-        // An optional one begins with a sign.
+        // An optional directory has a prefix such as `-`, so it does not begin with a slash.
         let directories = values("WorkingDirectory")
             .chain(words("ReadWritePaths"))
             .chain(words("ReadOnlyPaths"))
             .filter(|path| !has_own_root && path.starts_with('/') && !is_created(Path::new(path)));
 
         let units = ["Requires", "Requisite", "BindsTo"].into_iter().flat_map(words);
-        let account = |name| {
-            values(name)
-                .next()
-                .filter(|_| values("DynamicUser").all(|value| value != "yes"))
-        };
+        let has_dynamic_user = values("DynamicUser").any(|value| value == "yes");
+        let account = |name| if has_dynamic_user { None } else { values(name).next() };
         Needs {
-            programs: programs.filter_map(program).collect(),
+            programs,
             files: values("FragmentPath")
                 .chain(environment.filter(is_lasting))
                 .chain(directories)

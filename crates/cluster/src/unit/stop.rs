@@ -15,13 +15,13 @@ const GRACE: Duration = Duration::from_secs(10);
 /// Where systemd's hierarchy is with version 2 and version 1 of control groups.
 const HIERARCHIES: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/systemd"];
 
-/// Returns when the unit has stopped and no process of it is left. False: there was nothing to stop.
+/// Stops a unit, and waits until no process of it is left. Returns whether there was anything to stop.
 pub(crate) fn stop(name: &str) -> Result<bool, SystemctlError> {
     let mut unit = Unit::show(name)?;
     let mut is_queued = false;
     while !unit.is_stopped() {
         if Unit::show(NODE_UNIT)?.has_job() {
-            // The guard orders this stop after that of the node's unit, which is waiting for it.
+            // The unit's drop-in orders this stop after that of the node's unit, which in turn is waiting for this one.
             systemctl(&["stop", "--no-block", "--job-mode=ignore-dependencies", "--", name])?;
         } else if !is_queued || !unit.has_job() {
             systemctl(&["stop", "--no-block", "--", name])?;
@@ -34,9 +34,11 @@ pub(crate) fn stop(name: &str) -> Result<bool, SystemctlError> {
     // With `KillMode=process`, which all start scripts have, systemd leaves the other processes running.
     let group = unit.get("ControlGroup");
     let left = || {
+        if !group.ends_with(unit.id()) {
+            return Vec::new();
+        }
         HIERARCHIES
             .iter()
-            .filter(|_| group.ends_with(unit.id()))
             .flat_map(|top| processes(Path::new(&format!("{top}{group}"))))
             .collect::<Vec<Pid>>()
     };
