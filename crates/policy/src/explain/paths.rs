@@ -2,14 +2,16 @@
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::reach::{Reach, depth, left_out, matches, reach};
 use super::{About, Explained, Mention, sequence_index};
+use crate::footprint::{RESOLVER_FILE, Reach, exclusion, matches_by_name, reach, recursion_depth};
 use crate::keywords::builtin_variables;
 use crate::program::uses;
 use crate::{Body, EditCommand, Program, Rule, Section};
 
 /// Limit of objects per rule.
 const MAX_OBJECTS: usize = 10_000;
+/// Further commands of an edit are only counted.
+const MAX_SHOWN_COMMANDS: usize = 3;
 
 /// The effect of a rule on an object.
 struct Effect {
@@ -20,9 +22,8 @@ struct Effect {
 }
 
 fn touches(does: String, decides: Vec<&'static str>) -> Option<Effect> {
-    let relation = "touches";
     Some(Effect {
-        relation,
+        relation: "touches",
         does,
         decides,
     })
@@ -61,8 +62,8 @@ pub(super) fn explain(program: &Program, path: &BStr) -> Explained {
     }
 
     // Run order: by entry of the action sequence, `+>` links before `->`, then text order.
-    let single = |rule: &Rule| u8::from(matches!(rule.body, Body::Link { children: false, .. }));
-    found.sort_by_key(|(number, rule, mention)| (mention.turn.unwrap_or(usize::MAX), single(rule), *number));
+    let is_single_link = |rule: &Rule| matches!(rule.body, Body::Link { children: false, .. });
+    found.sort_by_key(|(number, rule, mention)| (mention.turn.unwrap_or(usize::MAX), is_single_link(rule), *number));
     let mut mentions: Vec<Mention> = found.into_iter().map(|(.., mention)| mention).collect();
     let mut facts = last_words(&mut mentions);
     facts.extend(autodefined(program, path));
@@ -118,7 +119,7 @@ fn autodefined(program: &Program, path: &BStr) -> Vec<String> {
         .collect()
 }
 
-/// The first `admit` rule that covers the path; all others for the path of this rule count with it.
+/// Names the first `admit` rule that covers the path. Later rules for the same directory apply together with it.
 fn access(program: &Program, path: &BStr) -> Option<String> {
     let covers = |rule: &&Rule| {
         let paths = program.context.iterate(rule.promiser.as_bstr());
@@ -134,10 +135,10 @@ fn access(program: &Program, path: &BStr) -> Option<String> {
     ))
 }
 
-/// The relevant attributes of a rule, expanded.
-fn attributes(program: &Program, rule: &Rule, leave: &[&str]) -> String {
+/// The expanded attributes of a rule, other than those in `omitted`.
+fn attributes(program: &Program, rule: &Rule, omitted: &[&str]) -> String {
     let mut text = String::new();
-    for attr in rule.attrs.0.iter().filter(|attr| !leave.contains(&attr.name)) {
+    for attr in rule.attrs.0.iter().filter(|attr| !omitted.contains(&attr.name)) {
         let value = program.context.expand(attr.value.as_bstr());
         text.push_str(&format!(" {}={value}", attr.name));
     }
@@ -152,6 +153,23 @@ fn permissions(rule: &Rule) -> Vec<&'static str> {
         .collect()
 }
 
+/// The properties that a rule of `files:` sets. It sets none if its action only warns.
+fn decided_by_files(rule: &Rule) -> Vec<&'static str> {
+    let action = rule
+        .attrs
+        .get("action")
+        .map(|attr| attr.value.to_ascii_lowercase())
+        .unwrap_or_default();
+    let mut decides = permissions(rule);
+    if action == b"touch" || action == b"create" {
+        decides.push("existence");
+    } else if !action.starts_with(b"fix") {
+        decides.clear();
+    }
+    decides
+}
+
+/// What a rule does with the path. `None` if it does not concern the path.
 fn effect(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
     let context = &program.context;
     let text = crate::validate::list_text(rule, context);
@@ -159,27 +177,15 @@ fn effect(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
     match rule.section {
         Section::Copy => copy(program, rule, path),
         Section::Files => {
-            let reached = objects().find_map(|object| swept(program, rule, &object, path, depth(program, rule)))?;
-            let mut decides = permissions(rule);
-            let action = rule
-                .attrs
-                .get("action")
-                .map(|attr| attr.value.to_ascii_lowercase())
-                .unwrap_or_default();
-            if action == b"touch" || action == b"create" {
-                decides.push("existence");
-            }
-            if !action.starts_with(b"fix") && action != b"touch" && action != b"create" {
-                decides.clear();
-            }
-
+            let reached =
+                objects().find_map(|object| swept(program, rule, &object, path, recursion_depth(program, rule)))?;
             touches(
                 format!("checks it{}:{}", reached.description, attributes(program, rule, &[])),
-                decides,
+                decided_by_files(rule),
             )
         }
         Section::Tidy => {
-            let levels = depth(program, rule).saturating_add(1);
+            let levels = recursion_depth(program, rule).saturating_add(1);
             let reached = objects().find_map(|object| match reach(&object, path)? {
                 Reach::Named => None,
                 _ => swept(program, rule, &object, path, levels),
@@ -216,7 +222,7 @@ fn effect(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
             Reach::Named => reads(format!("requires it:{}", attributes(program, rule, &[]))),
             _ => None,
         }),
-        Section::Resolve if path == "/etc/resolv.conf" => touches(
+        Section::Resolve if path == RESOLVER_FILE => touches(
             format!("names the server {}", context.expand(rule.promiser.as_bstr())),
             vec!["content"],
         ),
@@ -225,9 +231,8 @@ fn effect(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
             .and_then(|text| reads(format!("runs {}", uses::shown(&text)))),
         Section::Services => {
             let top = rule
-                .attrs
-                .all("watch")
-                .flat_map(|attr| context.iterate(attr.value.as_bstr()))
+                .watched_paths()
+                .flat_map(|path| context.iterate(path))
                 .find(|top| reach(top, path).is_some())?;
             reads(format!(
                 "watches {top} for the service {}",
@@ -237,9 +242,10 @@ fn effect(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
         Section::Processes => match &rule.body {
             Body::Restart(command) => {
                 let text = context.expand(command.as_bstr());
-                names_path(&text, path)
-                    .then(|| reads(format!("restarts with {}", uses::shown(&text))))
-                    .flatten()
+                if !names_path(&text, path) {
+                    return None;
+                }
+                reads(format!("restarts with {}", uses::shown(&text)))
             }
             _ => None,
         },
@@ -278,7 +284,7 @@ fn swept(program: &Program, rule: &Rule, object: &BString, path: &BStr, levels: 
     let (description, is_excluded) = match reach(object, path)? {
         Reach::Named => (String::new(), false),
         Reach::Matched => (format!(" by the wildcard {object}"), false),
-        Reach::Below(far) if far <= levels => match left_out(program, rule, path, far) {
+        Reach::Below(depth) if depth <= levels => match exclusion(program, rule, path, depth) {
             Some(why) => (format!(" in the recursive scan of {object}, but {why}"), true),
             None => (format!(" in the recursive scan of {object}"), false),
         },
@@ -291,11 +297,7 @@ fn swept(program: &Program, rule: &Rule, object: &BString, path: &BStr, levels: 
 }
 
 fn copy(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
-    let dest = rule
-        .attrs
-        .get("destination")
-        .map(|attr| attr.value.as_bstr())
-        .unwrap_or_default();
+    let dest = rule.destination().unwrap_or_default();
     let server = rule
         .attrs
         .get("server")
@@ -305,12 +307,12 @@ fn copy(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
         .map(|server| format!("{server}:"))
         .unwrap_or_default();
 
-    // Whether it has the file depends on the source: [`super::class_dirs`].
-    if rule.attrs.get("classdirs").is_some() {
+    // Whether such a copy has the file depends on its source, which the caller gets from `class_dirs`.
+    if rule.has_class_dirs() {
         return None;
     }
 
-    let levels = depth(program, rule);
+    let levels = recursion_depth(program, rule);
     let pairs = program.context.iterate_tied(rule.promiser.as_bstr(), dest);
     pairs.into_iter().take(MAX_OBJECTS).find_map(|(source, dest)| {
         let rest = attributes(program, rule, &["destination", "server"]);
@@ -326,10 +328,11 @@ fn copy(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
             );
         }
 
-        let local = from
-            .is_empty()
-            .then(|| swept(program, rule, &source, path, levels))
-            .flatten()?;
+        // Only a local copy reads a path of this host.
+        if !from.is_empty() {
+            return None;
+        }
+        let local = swept(program, rule, &source, path, levels)?;
         reads(format!("copies it to {dest}{}:{rest}", local.description))
     })
 }
@@ -346,7 +349,7 @@ fn link(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
             (false, Some(Reach::Named)) => {
                 return touches(format!("makes it a link to {to}:{rest}"), vec!["existence", "content"]);
             }
-            (true, Some(Reach::Below(far))) if far <= depth(program, rule).saturating_add(1) => {
+            (true, Some(Reach::Below(depth))) if depth <= recursion_depth(program, rule).saturating_add(1) => {
                 return touches(
                     format!("makes it a link to the same name in {to}, if that exists:{rest}"),
                     vec!["existence", "content"],
@@ -383,28 +386,28 @@ fn edit(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
     });
 
     let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
-    let chosen = |what: &str| {
+    let matches_name = |what: &str| {
         commands
             .iter()
             .filter(|command| command.name == what)
-            .any(|command| matches(&command.arg, name))
+            .any(|command| matches_by_name(&command.arg, name))
     };
     match reach(&object, path)? {
-        Reach::Below(far) if far > levels || chosen("Exclude") || chosen("Ignore") => return None,
-        Reach::Below(_) if value("Include").is_some() && !chosen("Include") => return None,
+        Reach::Below(depth) if depth > levels || matches_name("Exclude") || matches_name("Ignore") => return None,
+        Reach::Below(_) if value("Include").is_some() && !matches_name("Include") => return None,
         // A rule for a plain file does not reach below it.
         Reach::Below(_) if value("Include").is_none() && value("Recurse").is_none() => return None,
         _ => {}
     }
 
-    let does = |command: &&EditCommand| {
+    let does = |command: &EditCommand| {
         format!("{} {}", command.name, uses::shown(&command.arg))
             .trim_end()
             .to_string()
     };
-    let mut shown: Vec<String> = commands.iter().take(3).map(|command| does(&command)).collect();
-    if commands.len() > 3 {
-        shown.push(format!("and {} more", commands.len() - 3));
+    let mut shown: Vec<String> = commands.iter().take(MAX_SHOWN_COMMANDS).map(does).collect();
+    if commands.len() > MAX_SHOWN_COMMANDS {
+        shown.push(format!("and {} more", commands.len() - MAX_SHOWN_COMMANDS));
     }
 
     let mut decides = vec!["content"];

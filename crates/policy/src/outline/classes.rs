@@ -53,7 +53,8 @@ pub struct HostClasses<'a> {
     host: KnownHost<'a>,
     /// The classes that the host has by its name.
     own: HashSet<BString>,
-    /// Those by its aliases. They yield to groups: a service name such as `db` does not make the host a member of `db`.
+    /// The classes that the host has by its aliases. They yield to groups:
+    /// a service name such as `db` does not make the host a member of `db`.
     by_alias: HashSet<BString>,
     groups: Memberships,
     subgroups: Subgroups,
@@ -67,7 +68,7 @@ fn classes_of_name(name: &str) -> impl Iterator<Item = BString> {
     HostName::new(name).classes().into_iter().map(BString::from)
 }
 
-/// Whether `other` has no opinion on a name that nothing has.
+/// Whether `other` leaves arbitrary names undecided, so that the names of other hosts are false. The empty name serves as the probe.
 fn leaves_names(other: OtherClasses<'_>) -> bool {
     other("".into()).is_none()
 }
@@ -116,8 +117,10 @@ impl Outline {
         other: OtherClasses<'a>,
     ) -> Option<HostClasses<'a>> {
         let certain = |group: &Group| !group.has_variable_import();
-        let differs = self.has_variable_imports && self.groups.iter().any(Group::has_variable_import);
-        differs.then(|| HostClasses::new(self, host, other).evaluate(self, certain, leaves_names(other)))
+        if !self.has_variable_imports || !self.groups.iter().any(Group::has_variable_import) {
+            return None;
+        }
+        Some(HostClasses::new(self, host, other).evaluate(self, certain, leaves_names(other)))
     }
 }
 
@@ -135,8 +138,10 @@ impl<'a> HostClasses<'a> {
         }
     }
 
-    /// With `is_indexed`, a plain name that is not one of the host is known to be false.
+    /// Evaluates the lines of groups that `counts` accepts, in order. With `is_indexed`, a plain name that is not a name of the host is
+    /// known to be false, so only the members that the index finds are looked at.
     fn evaluate(mut self, outline: &Outline, counts: impl Fn(&Group) -> bool, is_indexed: bool) -> Self {
+        // The members that may name this host, each as its line and its position in that line.
         let named: Vec<&(usize, usize)> = self
             .own
             .iter()
@@ -160,7 +165,7 @@ impl<'a> HostClasses<'a> {
                     .copied()
                     .collect()
             } else if self.is_offline {
-                // Any name may be its own, so one stands for all.
+                // The host may have any name, so the first of a series of names stands for all of them.
                 [&group.samples[..], &group.others].concat()
             } else {
                 (0..values.len()).collect()
@@ -168,18 +173,21 @@ impl<'a> HostClasses<'a> {
             members.sort_unstable();
             members.dedup();
 
-            let applies = group
-                .guards
-                .iter()
-                .filter(|_| !members.is_empty())
-                .map(|guard| self.passes(guard))
-                .min();
+            // Whether the host reads this line and has its predicate. `None` if there is no condition or no member to look at.
+            let applies = if members.is_empty() {
+                None
+            } else {
+                group.guards.iter().map(|guard| self.passes(guard)).min()
+            };
             let before = self.groups.values[group.number].unwrap_or(Membership::No);
             let mut now = before;
             if applies != Some(Membership::No) {
                 for value in members.iter().map(|at| &values[*at]) {
                     let (holds, removes) = self.member(value);
-                    if let (Value::Word(word, _), false, true) = (value, removes, holds != Membership::No) {
+                    if let Value::Word(word, _) = value
+                        && !removes
+                        && holds != Membership::No
+                    {
                         let is_group = |class: &BStr| self.groups.get(class).is_some_and(|is| is != Membership::No);
                         self.subgroups.add(group.assignment.name.as_bstr(), word, is_group);
                     }
@@ -213,7 +221,7 @@ impl<'a> HostClasses<'a> {
         &self.subgroups
     }
 
-    /// By the lines of the groups alone.
+    /// The groups of the host according to their lines alone; see also [`HostClasses::memberships`].
     pub fn groups(&self) -> &Memberships {
         &self.groups
     }

@@ -7,9 +7,9 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::Outline;
 use crate::ClassExpr;
+use crate::footprint::starred;
 use crate::role_paths::rules_of_role;
 use crate::syntax::ast::Stmt;
-use crate::syntax::lexer::Cursor;
 use crate::syntax::parse::{ClassCache, parse};
 use crate::syntax::{look_alikes, role_scope};
 use dsau_base::text::wildcard::matches;
@@ -67,23 +67,19 @@ struct Import {
 /// The name relative to `inputs`. An absolute name is that of the copy on each host.
 pub fn relative_import(name: &BStr) -> &BStr {
     let is_rooted = matches!(name.as_bytes(), [b'/' | b'$', ..]);
-    let name = name
+    let below_inputs = name
         .split_once_str("/cfengine/inputs/")
-        .or_else(|| name.rsplit_once_str("/inputs/"))
-        .filter(|_| is_rooted)
-        .map_or(name.as_bytes(), |(_, name)| name);
+        .or_else(|| name.rsplit_once_str("/inputs/"));
+    let name = match below_inputs {
+        Some((_, relative)) if is_rooted => relative,
+        _ => name.as_bytes(),
+    };
     name.strip_prefix(b"./").unwrap_or(name).as_bstr()
 }
 
 /// Whether some values of its variables turn the name of an import into that of a file in `inputs`.
 pub(super) fn matches_import(name: &BStr, file: &BStr) -> bool {
-    let mut pattern = Vec::new();
-    let mut rest = name.as_bytes();
-    while let Some(&byte) = rest.first() {
-        let reference = Cursor::reference_len(rest);
-        pattern.push(if reference > 0 { b'*' } else { byte });
-        rest = &rest[reference.max(1)..];
-    }
+    let pattern = starred(name);
     // A variable at the start may be the path of `inputs` itself.
     matches(&pattern, file) || pattern.strip_prefix(b"*/").is_some_and(|rest| matches(rest, file))
 }
@@ -110,7 +106,7 @@ impl Outline {
             outline.roles = files.roles();
         }
 
-        // They come last, when the groups are known.
+        // The roles come last, when the groups are known.
         let mut roles = outline.roles.clone().into_iter();
         while let Some(import) = queue
             .pop_front()
@@ -138,9 +134,11 @@ impl Outline {
             }
 
             count += 1;
-            let bytes = (count <= MAX_FILES)
-                .then(|| files.read(import.name.as_bstr()))
-                .flatten();
+            let bytes = if count <= MAX_FILES {
+                files.read(import.name.as_bstr())
+            } else {
+                None
+            };
             let Some((source, _)) =
                 bytes.and_then(|bytes| look_alikes::source(&Arc::from(import.name.to_str_lossy()), bytes).ok())
             else {

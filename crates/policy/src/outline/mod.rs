@@ -18,11 +18,10 @@ use crate::classes::hard_classes::{Shape, shape};
 use crate::syntax::ast::{Assignment, Value};
 use crate::{Context, Pos, Rule, STRICT_SITE, Section, SiteRules};
 pub use classes::{HostClasses, KnownHost};
-pub use dependencies::{PathRule, Statement, may_be_within};
+pub use dependencies::{PathRule, Statement};
 use imports::Guard;
 pub use imports::{PolicyFiles, UnreadImport, relative_import};
 pub use memberships::{Membership, Memberships};
-pub use rules::RuleOutline;
 
 /// The variable that lists directories of `master_files` which every host may read.
 pub(crate) const PUBLIC_DIRECTORIES: &str = "PublicDirectories";
@@ -33,7 +32,7 @@ struct Group {
     /// The predicate of the line, and the conditions of the imports that lead to it.
     guards: Vec<Guard>,
     assignment: Assignment,
-    /// That of its group.
+    /// The number of the group in [`memberships::GroupNames`].
     number: usize,
     /// The positions of the members that are no plain host names.
     others: Vec<usize>,
@@ -61,10 +60,9 @@ pub struct Outline {
     variables: HashMap<BString, Vec<Vec<Guard>>>,
     /// The texts that are assigned to each; `None` for the result of a function.
     texts: HashMap<BString, Vec<Option<BString>>>,
-    /// Those of variables, each with its conditions.
+    /// The assignments of variables, each with its conditions.
     assignments: Vec<(Assignment, Vec<Guard>)>,
-    rules: Vec<RuleOutline>,
-    /// Those of all sections, each with the conditions under which it is read and holds.
+    /// The rules of all sections, each with the conditions under which it is read and holds.
     all_rules: Vec<(Rule, Vec<Guard>)>,
     roles: BTreeSet<String>,
     /// The classes that `classes:` defines in roles. Only the hosts evaluate them.
@@ -72,6 +70,12 @@ pub struct Outline {
     undecided_strict: Option<Pos>,
     has_variable_imports: bool,
     may_set_any_variable: bool,
+}
+
+/// The name that an assignment sets, without its scope and index: `x` for `main.x[k]`.
+fn bare_name(assignment: &Assignment) -> &[u8] {
+    let unindexed = assignment.name.split_str("[").next().unwrap_or_default();
+    unindexed.rsplit_str(".").next().unwrap_or_default()
 }
 
 impl Outline {
@@ -92,8 +96,7 @@ impl Outline {
         self.may_set_any_variable |= assignment.values.iter().any(is_module);
 
         if !assignment.groups {
-            let name = assignment.name.split_str("[").next().unwrap_or_default();
-            let name = name.rsplit_str(".").next().unwrap_or_default();
+            let name = bare_name(&assignment);
             self.variables.entry(name.into()).or_default().push(guards.clone());
             self.assignments.push((assignment.clone(), guards.clone()));
             let text = |value: &Value| match value {
@@ -134,17 +137,16 @@ impl Outline {
 
     fn add_rule(&mut self, rule: Rule, guards: Vec<Guard>) {
         let is_for_all = guards.is_empty();
-        self.all_rules.push((rule.clone(), guards.clone()));
-        self.rules.extend(RuleOutline::of(&rule, guards));
+        self.all_rules.push((rule.clone(), guards));
         self.may_set_any_variable |= rule.attrs.get("returnvars").is_some();
         if rule.section != Section::Copy {
             return;
         }
 
         let has = |name: &str| rule.attrs.get(name).is_some();
-        if has("classdirs") {
-            let destination = rule.attrs.get("destination").map(|attr| attr.value.clone());
-            self.class_dir_destinations.extend(destination);
+        if rule.has_class_dirs() {
+            self.class_dir_destinations
+                .extend(rule.destination().map(BString::from));
         } else if is_for_all && has("server") && !["include", "exclude", "ignore", "filter"].into_iter().any(has) {
             self.common_sources.push(rule.promiser);
         }
@@ -199,7 +201,7 @@ impl Outline {
             .any(|guards| guards.iter().all(|guard| host.passes(guard) != Membership::No))
     }
 
-    /// They are strict only if `StrictSite` is on for all hosts.
+    /// The rules of the site. They are strict only if `StrictSite` is on for all hosts.
     pub fn site_rules(&self) -> SiteRules {
         self.constants.site_rules()
     }

@@ -38,7 +38,7 @@ pub struct UnknownReference<'r> {
     pub pos: &'r Pos,
     /// A shell reads the text, or whoever reads an edited file.
     pub may_be_foreign: bool,
-    /// It has a form that is common there, as `$(hostname)` and `${HOME}` have.
+    /// The reference has a form that is common in a shell, as `$(hostname)` and `${HOME}` have.
     pub looks_foreign: bool,
     /// It is a reference of the text itself, not of a variable in it.
     pub is_direct: bool,
@@ -48,7 +48,7 @@ impl UnknownReference<'_> {
     /// Whether an agent skips its rule.
     pub fn is_refused(&self, context: &Context) -> bool {
         context.site_rules().refuses_unknown_names
-            || self.is_direct && !self.may_be_foreign && !context.values().is_empty()
+            || (self.is_direct && !self.may_be_foreign && !context.values().is_empty())
     }
 
     pub fn message(&self) -> String {
@@ -80,7 +80,7 @@ pub(crate) fn in_text<'r>(used: &Used<'r>, context: &Context) -> Vec<UnknownRefe
             .split(|c: char| !c.is_alphanumeric() && c != '_')
             .next()
             .unwrap_or_default();
-        let is_own = context.values().has(word) || context.is_set(word) && !uses::is_special(word.as_bytes());
+        let is_own = context.values().has(word) || (context.is_set(word) && !uses::is_special(word.as_bytes()));
         is_own && !looks_foreign(b"", word, used.text)
     };
     let unknown = |written: BString| {
@@ -141,5 +141,5 @@ pub(crate) fn shell_sets(text: &BStr, name: &str) -> bool {
 /// For checks: whether the agent may find this name in its environment. That differs between a push, cron and a terminal, so a strict
 /// site counts only on `PATH`.
 pub fn may_be_in_environment(name: &str, context: &Context) -> bool {
-    name == "PATH" || !context.site_rules().refuses_unknown_names && !name.contains(|c: char| c.is_ascii_lowercase())
+    name == "PATH" || (!context.site_rules().refuses_unknown_names && !name.contains(|c: char| c.is_ascii_lowercase()))
 }

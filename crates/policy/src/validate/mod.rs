@@ -46,7 +46,7 @@ fn whole_rule(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String
         );
         report(rule.pos.clone(), text, None);
     }
-    cut_in_two(rule, context, report);
+    unintended_list(rule, context, report);
 
     let missing = |name: &str| rule.attrs.get(name).is_none();
     match rule.section {
@@ -153,7 +153,7 @@ pub(crate) fn list_text(rule: &Rule, context: &Context) -> BString {
 
 /// Reports a list separator in a path or command if one of the parts is not a path: then the text was not meant as a list, and
 /// its other parts would name objects that nobody intended.
-fn cut_in_two(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String, Option<&str>)) {
+fn unintended_list(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String, Option<&str>)) {
     let acts_on_paths = matches!(
         rule.section,
         Section::ShellCommands
@@ -207,8 +207,8 @@ pub(crate) fn warn_about_rule(rule: &Rule, context: &Context, report: &mut dyn F
         );
     }
 
-    let copies = rule.attrs.get("rotate").filter(|_| rule.section == Section::Disable);
-    if let Some(attr) = copies
+    if rule.section == Section::Disable
+        && let Some(attr) = rule.attrs.get("rotate")
         && let Some(value) = known(context, attr.value.as_ref())
         && attributes::number(&value).is_some_and(|count| count == 0 || count >= MAX_SENSIBLE_ROTATE)
     {
@@ -219,15 +219,18 @@ pub(crate) fn warn_about_rule(rule: &Rule, context: &Context, report: &mut dyn F
 
 /// A mode such as `rw`, whose letters do not name user, group or others.
 fn odd_mode(rule: &Rule, context: &Context) -> Option<Pos> {
-    let attr = rule.attrs.get("mode").filter(|_| rule.section != Section::MiscMounts)?;
+    if rule.section == Section::MiscMounts {
+        return None;
+    }
+    let attr = rule.attrs.get("mode")?;
     let value = known(context, attr.value.as_ref())?;
-    let whose = |part: &[u8]| part.first().is_none_or(|byte| b"ugoa".contains(byte));
-    let letters = |part: &[u8]| part.last().is_some_and(|byte| b"rwxst".contains(byte));
+    let names_users = |part: &[u8]| part.first().is_none_or(|byte| b"ugoa".contains(byte));
+    let has_permissions = |part: &[u8]| part.last().is_some_and(|byte| b"rwxst".contains(byte));
     // There is one sticky bit for all.
     let sticky = |part: &[u8]| part.trim_start_with(|c| matches!(c, '+' | '-')) == b"t";
     let odd = value
         .split(|byte| *byte == b',')
-        .any(|part| letters(part) && !whose(part) && !sticky(part));
+        .any(|part| has_permissions(part) && !names_users(part) && !sticky(part));
     odd.then(|| attr.pos.clone())
 }
 
@@ -322,9 +325,10 @@ fn lists_in_groups(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, S
             separator = command.arg.first().copied();
         }
 
-        let Some(separator) = separator.filter(|_| command.arg.contains(&b'$')) else {
+        let Some(separator) = separator else { continue };
+        if !command.arg.contains(&b'$') {
             continue;
-        };
+        }
 
         let what = match command.name {
             name if name.starts_with("BeginGroup") => "BeginGroup*",

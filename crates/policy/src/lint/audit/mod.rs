@@ -32,7 +32,7 @@ pub struct Audit<'l> {
     /// The classes and variables of the site.
     other_names: BTreeSet<String>,
     hosts: &'l [String],
-    /// The dotted names that templates ask for in vain.
+    /// The dotted names that templates ask for, but that no file sets.
     missing: RefCell<BTreeSet<String>>,
 }
 
@@ -44,7 +44,9 @@ impl<'l> Audit<'l> {
         hosts: &'l [String],
     ) -> Self {
         let mut root = Key::default();
-        layers.iter().for_each(|layer| root.add_table(&layer.table));
+        for layer in &layers {
+            root.add_table(&layer.table);
+        }
         classes.extend(outline.variable_names().map(ToString::to_string));
         Audit {
             layers,
@@ -56,18 +58,17 @@ impl<'l> Audit<'l> {
         }
     }
 
-    /// The check of each host finds the references of a policy that have no value.
+    /// Marks the values that a policy uses, and checks the order of their keys. References without a value are left to the check of
+    /// each host.
     pub fn policy(&self, program: &Program) -> Vec<Finding> {
         let mut found = Vec::new();
         uses::texts(program, &mut |used| {
             for mut path in all_references(used.text).map(steps) {
                 let keys = resolve(&[&self.root], &path).unwrap_or_default();
-                found.extend(
-                    keys.iter()
-                        .filter(|_| used.reader != Reader::Agent)
-                        .find_map(|key| key_order(key, used.pos)),
-                );
-                // A table stands for its keys.
+                if used.reader != Reader::Agent {
+                    found.extend(keys.iter().find_map(|key| key_order(key, used.pos)));
+                }
+                // A reference to a table stands for its keys, and resolving them marks them as used.
                 path.push(Step::Element);
                 drop(resolve(&[&self.root], &path));
             }
@@ -80,13 +81,12 @@ impl<'l> Audit<'l> {
         let mut start = vec![&self.root];
         if !lists.is_empty() {
             for (word, key) in self.root.descendants() {
-                start.extend(key.children.values().filter(|_| lists.contains(word)));
-                start.extend(
-                    lists
-                        .iter()
-                        .any(|list| key.children.contains_key(list.as_str()))
-                        .then_some(key),
-                );
+                if lists.contains(word) {
+                    start.extend(key.children.values());
+                }
+                if lists.iter().any(|list| key.children.contains_key(list.as_str())) {
+                    start.push(key);
+                }
             }
         }
 
@@ -99,7 +99,11 @@ impl<'l> Audit<'l> {
             match (keys, access) {
                 (Err(missing), _) => found.extend(self.unknown_name(&missing, pos)),
                 (Ok(keys), Access::Ordered) => found.extend(keys.iter().find_map(|key| key_order(key, pos))),
-                (Ok(keys), Access::Whole) => keys.iter().for_each(|key| key.is_wholly_used.set(true)),
+                (Ok(keys), Access::Whole) => {
+                    for key in keys {
+                        key.is_wholly_used.set(true);
+                    }
+                }
                 (Ok(_), Access::Single) => {}
             }
         }
@@ -115,6 +119,7 @@ impl<'l> Audit<'l> {
         found
     }
 
+    /// The role whose file has this position, if the site uses that role.
     fn role_of<'p>(&self, pos: &'p Pos) -> Option<&'p str> {
         Some(RolePath::of(pos.file.as_bytes())?.role).filter(|role| self.outline.uses_role(role))
     }
@@ -197,12 +202,29 @@ impl<'l> Audit<'l> {
             .map(|table| format!("{}.{word}", table.name).trim_start_matches('.').to_string());
         self.missing.borrow_mut().extend(names);
 
-        // These two are also common names of optional fields.
+        // `default` and `json` are helpers, but also common names of optional fields.
         if is_helper(word) && !["default", "json"].contains(&word) {
             let message = format!("the helper '{word}' is taken for the name of a value");
             return Some(Finding::warning("helper-arguments", pos, message, None));
         }
 
+        let hint = self.hint_for(missing, pos);
+        let message = format!("nothing sets '{word}'");
+        let mut finding = match hint {
+            Some(_) => Finding::warning("unknown-name", pos, message, hint),
+            // A role has optional fields that this site does not use.
+            None if self.role_of(pos).is_some() => {
+                return None;
+            }
+            None => Finding::note("unknown-name", pos, message),
+        };
+        finding.what.kind = Some(Box::new(DiagnosticKind::UnsetName(word.into())));
+        Some(finding)
+    }
+
+    /// Suggests what a name that nothing sets was meant to be.
+    fn hint_for(&self, missing: &Missing<'_, 'l>, pos: &Pos) -> Option<String> {
+        let word = missing.word.as_str();
         let suggest = |key: &Key<'_>| Some(format!("did you mean '{}' ({})?", key.name, key.nodes.first()?.place()));
         let mut hint = missing
             .tables
@@ -219,7 +241,7 @@ impl<'l> Audit<'l> {
 
         if missing.is_first {
             let stem = word.trim_end_matches(|c: char| c.is_ascii_digit() || c == '_');
-            let class = || others().find(|name| is_typo(word, name) || is_typo(stem, name) && name.len() > 4);
+            let class = || others().find(|name| is_typo(word, name) || (is_typo(stem, name) && name.len() > 4));
             let moved = || self.root.descendants().into_iter().find(|(name, _)| *name == word);
             let of_role = || self.root.children.get(self.role_of(pos)?)?.children.get(word);
 
@@ -263,18 +285,7 @@ impl<'l> Audit<'l> {
             )));
         }
 
-        let hint = hint.or_else(|| is_typo(word, "this").then(|| "did you mean 'this'?".into()));
-        let message = format!("nothing sets '{word}'");
-        let mut finding = match hint {
-            Some(_) => Finding::warning("unknown-name", pos, message, hint),
-            // A role has optional fields that this site does not use.
-            None if self.role_of(pos).is_some() => {
-                return None;
-            }
-            None => Finding::note("unknown-name", pos, message),
-        };
-        finding.what.kind = Some(Box::new(DiagnosticKind::UnsetName(word.into())));
-        Some(finding)
+        hint.or_else(|| is_typo(word, "this").then(|| "did you mean 'this'?".into()))
     }
 
     /// The findings in the files of values. Call it after all policies and templates.
@@ -323,6 +334,7 @@ impl<'l> Audit<'l> {
         found
     }
 
+    /// The first tag or reference in the text of a value that was probably meant to be expanded.
     fn reference_in(&self, text: &[u8]) -> Option<String> {
         // Jinja is usually written with blanks, and the `{{instance}}` of Grafana without.
         let tag = template_tags(text)
