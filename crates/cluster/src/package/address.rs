@@ -255,6 +255,7 @@ fn is_stationary(paths: &Paths, ip: IpAddr, interface: &Interface) -> io::Result
     };
     let is_first = interface.network.ip() == ip && ip.is_ipv4();
     let is_listed = configuration.cluster.nodes.iter().any(|node| node.ips().contains(&ip));
+    // The only address that the node has in a subnet is stationary too.
     let is_other_in_subnet = |have: &Configured| have.ip != ip && interface.network.contains(have.ip);
     Ok(is_first || is_listed || !configured()?.iter().any(is_other_in_subnet))
 }
@@ -270,7 +271,8 @@ pub(super) fn relocatable(paths: &Paths) -> BTreeMap<IpAddr, String> {
     entries.filter_map(read).collect()
 }
 
-/// Whether the owner of an address is another package than this one, and is up here.
+/// Whether `owner`, the package in the marker of an address, differs from `package` and is up here. False if either name is empty, which
+/// means unknown.
 fn is_of_other(paths: &Paths, owner: &str, package: &str) -> bool {
     let is_up = || matches!(StateDir::new(paths, owner).read(), Ok(Some(_)));
     !package.is_empty() && !owner.is_empty() && owner != package && is_up()
@@ -334,6 +336,8 @@ pub fn add(paths: &Paths, ip: IpAddr, subnet: &str, package: &str) -> Result<Int
     let marker = marker(paths, ip);
     let is_present = is_here(ip)?;
     let is_unmarked = is_present && !marker.exists();
+    // An address of a node must not move. One that is here without a marker is taken over only by a known package, and only if it
+    // is not stationary.
     if in_corosync_conf(paths, ip) || (is_unmarked && (package.is_empty() || is_stationary(paths, ip, &interface)?)) {
         return Err(AddressError::Heartbeat(ip));
     }
@@ -342,6 +346,7 @@ pub fn add(paths: &Paths, ip: IpAddr, subnet: &str, package: &str) -> Result<Int
     if is_present && is_of_other(paths, &owner, package) {
         return Err(AddressError::OtherPackage { ip, package: owner });
     }
+    // For IPv4, ARP shows whether another host has the address. For IPv6, the kernel checks that after it has been added.
     if !is_present
         && let IpAddr::V4(ip) = ip
         && let Some(ethernet) = interface.ethernet
@@ -353,6 +358,7 @@ pub fn add(paths: &Paths, ip: IpAddr, subnet: &str, package: &str) -> Result<Int
         });
     }
 
+    // The marker precedes the address. An existing marker is replaced only if the caller knows the package.
     if !is_present || !package.is_empty() {
         fs::create_dir_all(paths.at(MARKERS))?;
         let marked = format!("{}\n{package}\n{subnet}\n", interface.name);
@@ -426,6 +432,7 @@ fn ip_addr(verb: &'static str, ip: IpAddr, interface: &Interface) -> Result<(), 
 /// Waits for duplicate address detection (RFC 4862), by which the kernel makes sure that no other host has the address.
 fn wait_for_dad(ip: Ipv6Addr) -> Result<(), AddressError> {
     let look = || fs::read_to_string("/proc/net/if_inet6").map(|table| dad_flags(&table, ip).unwrap_or(DAD_FAILED));
+    // The detection goes on while the address is tentative and has not failed.
     let is_final =
         |flags: &io::Result<u32>| !matches!(flags, Ok(flags) if flags & (DAD_FAILED | TENTATIVE) == TENTATIVE);
     let flags = wait::poll(DAD_TIMEOUT, Duration::from_millis(20), look, is_final)?;

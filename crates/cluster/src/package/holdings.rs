@@ -148,6 +148,8 @@ impl StartRecord {
             return StartRecord { disks, ..holdings }.settled(paths);
         }
 
+        // There is no record. A mount is the package's if the log says so. It is presumed to be if its disk was not mounted before the
+        // start, the script names it, and fstab(5) does not mount it.
         let logged = Logged::since_last_start(log);
         let named = evidence::named_by(script);
         let automatic = automatic(paths);
@@ -222,6 +224,12 @@ impl StartRecord {
         let logged = Logged::since(&before.log, before.log_length);
         let table = mounts::table();
         let automatic = automatic(paths);
+        let is_new_writable_disk = |mount: &Mount| {
+            // Only a test has another root than `/`.
+            let is_below_root = Path::new(&mount.point).starts_with(paths.at("/"));
+            let was_mounted = before.mounts.iter().any(|other| other.device == mount.device);
+            mount.is_disk() && mount.writable && is_below_root && !was_mounted
+        };
         self.mounts.retain(|(mount, _)| table.contains(mount));
         for mount in &table {
             // What was there before, perhaps at the same mount point, is the package's only if the script has recognized it.
@@ -233,11 +241,7 @@ impl StartRecord {
                 continue;
             } else if before.named.contains(&mount.point) {
                 Claim::Named
-            } else if mount.is_disk()
-                && mount.writable
-                && Path::new(&mount.point).starts_with(paths.at("/"))
-                && !before.mounts.iter().any(|other| other.device == mount.device)
-            {
+            } else if is_new_writable_disk(mount) {
                 Claim::Presumed
             } else {
                 continue;
@@ -245,6 +249,7 @@ impl StartRecord {
             self.mounts.push((mount.clone(), claim));
         }
 
+        // A new address is the package's if its script names it.
         let now = address::all();
         self.addresses.retain(|ip| now.contains(ip));
         self.addresses.extend(
@@ -262,6 +267,7 @@ impl StartRecord {
         self.mounts.retain(is_strongest);
     }
 
+    /// The strongest claim of this package on a mount. `None`, for no claim, compares as weaker than any claim.
     pub fn claim_on(&self, mount: &Mount) -> Option<Claim> {
         self.mounts
             .iter()

@@ -159,6 +159,7 @@ impl Inspector<'_> {
 
     /// Whether a path may exist only where the package runs. `links` counts the symbolic links that have been followed so far.
     fn comes_with_start(&self, path: &Path, links: usize) -> bool {
+        // The path may be on a file system of this package, or of one that it depends on.
         let needed: Vec<_> = self
             .config
             .dependencies
@@ -183,7 +184,9 @@ impl Inspector<'_> {
                     .iter()
                     .any(|part| matches!(part, Part::Script { .. }))
         };
+        // The control script of a legacy package is itself the program to be checked, so it does not count.
         let may_mount = (self.config.is_modular() && has_scripts(self.config)) || needed.iter().any(has_scripts);
+        // The package's external scripts themselves get no such excuse.
         let is_script = self
             .parts
             .iter()
@@ -192,6 +195,7 @@ impl Inspector<'_> {
             return true;
         }
 
+        // The path may lead to such a place through a symbolic link.
         let follow_link = |link: &Path| {
             let target = link.parent().unwrap_or(link).join(link.read_link().ok()?);
             Some(target.join(path.strip_prefix(link).ok()?))

@@ -91,6 +91,7 @@ impl Keeper {
             let children = session::children();
             self.wait(0)?;
             if self.order.is_some() || self.end.is_some() {
+                // At a halt, every adopted process counts as a daemon. If the service has ended by itself, the recent ones do not.
                 let is_daemon = |since: &Instant| self.order.is_some() || since.elapsed() >= ENDING;
                 return Ok(self
                     .adopted
@@ -100,6 +101,7 @@ impl Keeper {
                     .collect());
             }
 
+            // A child of the keeper outside of the service's group is an orphan that the keeper has adopted.
             let has_left =
                 |pid: &Pid| *pid != self.service && getpgid(Some(*pid)).is_ok_and(|group| group != self.group);
             let orphans: Vec<Pid> = children.into_iter().filter(has_left).collect();
@@ -114,6 +116,8 @@ impl Keeper {
     /// `left` has the remaining processes of the service.
     fn terminate(&self, left: &[Stat], pending: &mut BTreeSet<i32>) {
         let is_due = |process: &&Stat| {
+            // A process is due if it is a child of the keeper or in the service's own group. So is a child of su(1), which gets
+            // the signal in place of its parent; see `is_su`.
             let is_first = process.parent == Pid::this().as_raw() || process.group == self.group.as_raw();
             let is_relayed = || left.iter().any(|parent| parent.pid == process.parent && is_su(parent));
             is_first || is_relayed()
@@ -124,7 +128,9 @@ impl Keeper {
                 continue;
             }
             let members = || left.iter().filter(|process| process.group == group);
-            // Only a signal to the group reaches a process that is being forked. Any other group may have a daemon.
+            // The service's own group is signalled as a whole, because only that reaches a process that is being forked. In any other
+            // group, a daemon could be hit too. There, and in a group with su(1), the processes are signalled one by one, except an su
+            // that has a child.
             if group == self.group.as_raw() && !members().any(is_su) {
                 let _ = killpg(self.group, Signal::SIGTERM);
                 continue;
@@ -137,7 +143,7 @@ impl Keeper {
 
     /// Ends all processes of the service except the `daemons`, and returns how the service has ended.
     fn finish(&mut self, daemons: &BTreeSet<Pid>) -> io::Result<WaitStatus> {
-        // What the service starts later, in order to shut down, is spared.
+        // Only the process groups that exist now get SIGTERM. Those that the service starts later, in order to shut down, are spared.
         let mut pending: BTreeSet<_> = session::descendants(daemons)
             .iter()
             .map(|process| process.group)
@@ -192,7 +198,8 @@ pub fn keep() -> io::Result<u8> {
         adopted: BTreeMap::new(),
     };
 
-    // A SIGKILL for the group must leave somebody to clean up. The service is kept even if the supervisor is gone.
+    // The keeper moves to the supervisor's process group, so that it survives a SIGKILL for the service's group and can clean up. If that
+    // fails because the supervisor is gone, it keeps the service all the same.
     let _ = getpgid(Some(getppid())).and_then(|group| setpgid(Pid::this(), group));
     let daemons = keeper.watch()?;
     match keeper.finish(&daemons)? {

@@ -74,6 +74,7 @@ pub(super) fn conflict(paths: &Paths, package: &str, own: &[FileSystem]) -> Opti
 /// Describes a mount of another package that `fs` would hide.
 fn hidden_mount(paths: &Paths, package: &str, fs: &FileSystem, table: &[Mount]) -> Option<String> {
     let point = resolve(&fs.directory, table);
+    // If something is mounted there already, the mounts below it are not newly hidden.
     if is_mounted(&point, table) {
         return None;
     }
@@ -116,7 +117,7 @@ fn unmounted_bind_source(
     None
 }
 
-/// The mount on a directory above `mount` that makes it unreachable.
+/// The mount that hides `mount`, if any. For example, `/srv/data` cannot be reached once something else is mounted at `/srv`.
 pub(super) fn cover<'a>(table: &'a [Mount], mount: &'a Mount) -> Option<&'a Mount> {
     let parent = |child: &&Mount| {
         table

@@ -15,11 +15,12 @@ pub(crate) fn is_in_maintenance(package: &str) -> bool {
         let flags = Engine::new(&LocalRunner).flags();
         flags.is_ok_and(|flags| matches!(flags.modes.get(package), Some(Mode::Detached(_))))
     };
-    // An instance whose halt has failed is unmanaged, too.
+    // An instance whose halt has failed is unmanaged too, but is also blocked.
     let state = Engine::new(&LocalRunner).state();
-    state.is_ok_and(|state| {
+    let is_left_alone = state.is_ok_and(|state| {
         state
             .instances(package)
             .any(|instance| !instance.managed && !instance.blocked)
-    }) && !is_detached()
+    });
+    is_left_alone && !is_detached()
 }

@@ -132,6 +132,7 @@ impl Head<'_> {
             if let Some(name) = assigned_name(line) {
                 head.assignments.push((name, code));
             } else if let Some(name) = function_name(line) {
+                // A function ends on its first line, or at a `}` in the first column.
                 let mut body = vec![line];
                 while !code.ends_with('}') && body.last().is_some_and(|line| !line.starts_with('}')) {
                     body.push(lines.next().ok_or(MigrateError::NoTemplate)?.1);
@@ -178,6 +179,7 @@ impl Head<'_> {
             }
         }
 
+        // The program then prints the name, index and value of each element, each followed by a NUL.
         for name in names {
             program +=
                 &format!("for _i in \"${{!{name}[@]}}\"; do printf '%s\\0' {name} \"$_i\" \"${{{name}[_i]}}\"; done\n");
@@ -351,6 +353,7 @@ pub fn migrate(
 
     let mut modules = variables.modules()?;
     modules.scripts.extend(external.map(|path| PathBuf::from(path).into()));
+    // Only the customer's own variables can become parameters, and only those that are no arrays.
     let is_passed = |name: &&String| pev && !is_standard(name) && variables.all(name).all(|(index, _)| index == 0);
     let passed: Vec<&String> = variables.0.keys().filter(is_passed).collect();
     let parameter = |name: &&String| (format!("PEV_{}", name.to_uppercase()), variables.get(name, 0));
@@ -360,6 +363,7 @@ pub fn migrate(
     config.services = variables.services(&legacy.services)?;
     config.inert.retain(|inert| inert.keyword != "OPERATION_SEQUENCE");
     config.make_modular(modules);
+    // Writing the package and reading it back checks its syntax and values.
     let written = files::write_package(&config, false);
     let config = files::read_package("", written.as_bytes())
         .map_err(MigrateError::Result)?

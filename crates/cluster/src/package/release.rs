@@ -96,7 +96,7 @@ impl<'a> Release<'a> {
         for mount in table.iter().rev().filter(|mount| is_own(mount)) {
             let mut obstacles = mounts::children(&table, mount);
             obstacles.retain(|below| !is_own(below));
-            // A script cannot tell who uses a bind mount.
+            // The script cannot tell who uses a bind mount, so that is unmounted here. So is a mount whose users the script has killed.
             let is_bind = mount.root != "/" && has_twin(&table, mount);
             if is_bind || busy.contains(&mount.point) {
                 obstacles.push(mount);
@@ -108,6 +108,7 @@ impl<'a> Release<'a> {
             }
         }
 
+        // A disk of which the package has no mount left is released everywhere else, too.
         self.note_unmounted();
         let table = mounts::table();
         for disk in &self.holdings.disks.unmounted {
@@ -172,7 +173,7 @@ impl<'a> Release<'a> {
             .chain(&self.before)
             .filter(|mount| !table.contains(mount));
 
-        // Another package may halt at the same time.
+        // Another package may halt at the same time, so a mount that it claims counts only if our claim is stronger.
         let theirs = |mount: &Mount| self.others.iter().any(|(_, other)| other.claim_on(mount).is_some());
         let disks: Vec<Disk> = gone
             .filter(|mount| self.own_claim(mount).is_some() || !theirs(mount))
@@ -200,6 +201,7 @@ impl<'a> Release<'a> {
 
     /// Unmounts a file system with everything below it. `force`: kill the processes that use them.
     fn unmount(&self, table: &[Mount], mount: &Mount, force: bool) -> Result<(), ReleaseError> {
+        // Another package's mount is refused, unless its claim is merely presumed, or no stronger than ours.
         let own = self.holdings.claim_on(mount).max(Some(Claim::Presumed));
         if let Some((package, _)) = self.others.iter().find(|(_, other)| other.claim_on(mount) > own) {
             return Err(ReleaseError::OtherPackage {
@@ -246,7 +248,8 @@ impl<'a> Release<'a> {
         let table = mounts::table();
         let of_disk = |mount: &&Mount| mount.device == disk.number;
         let left: Vec<&Mount> = table.iter().rev().filter(of_disk).collect();
-        // A disk that was mounted before the start is not the package's. Without a record, any remaining mount is taken as such.
+        // A disk that was mounted before the start is not the package's, and stays. If that was not recorded, a disk that still has a
+        // mount is assumed to be such a disk.
         let was_mounted = self.holdings.disks.was_mounted(&disk.number);
         if was_mounted.unwrap_or(!left.is_empty()) {
             return Ok(());
@@ -269,6 +272,7 @@ impl<'a> Release<'a> {
             self.unmount(&table, mount, true)?;
         }
 
+        // A failure in another mount namespace is found by the check that follows.
         for (pid, table) in mounts::other_namespaces(&disk.number) {
             let pid = pid.to_string();
             for mount in table.iter().rev().filter(of_disk) {
@@ -280,6 +284,7 @@ impl<'a> Release<'a> {
             }
         }
 
+        // Check that nothing has the disk any more.
         let path = disk.path.clone();
         if let Some((pid, _)) = mounts::other_namespaces(&disk.number).first() {
             let process = mounts::describe(*pid);

@@ -124,7 +124,8 @@ impl Package for Supervised {
         let observed = Observed::load(&state, service);
         let is_watcher = || WatchedService::find(&self.paths, Some(&self.parameters.package), service).is_ok();
         // A watcher exits by itself when its service has failed. If it was killed instead, that says nothing about the service.
-        let restart = if was_killed && (observed.failure.is_none() || observed.in_maintenance) && is_watcher() {
+        let has_failure_to_count = observed.failure.is_some() && !observed.in_maintenance;
+        let restart = if was_killed && !has_failure_to_count && is_watcher() {
             Restart::Uncounted
         } else if super::maintenance::is_in_maintenance(&self.parameters.package) {
             Restart::Suspended

@@ -53,6 +53,7 @@ pub fn mounted(paths: &Paths) -> Vec<PackageMount> {
         let has_started = matches!(state.read(), Ok(Some(record)) if record.phase != Phase::Starting);
         let is_ready = has_started && !state.file(UNMOUNTING).exists();
         let record = StartRecord::recorded(&state).unwrap_or_default();
+        // `settled` adds the mounts of a script that is still running. They are not in the saved record, and so not ready.
         for (mount, _) in record.clone().settled(paths).mounts {
             if mount.point != "/" && table.contains(&mount) {
                 found.push(PackageMount {
@@ -65,7 +66,7 @@ pub fn mounted(paths: &Paths) -> Vec<PackageMount> {
         }
     }
 
-    // Packages can share a bind mount or a network file system.
+    // Packages can share a bind mount or a network file system. One entry is kept for each mount point, a ready one if possible.
     found.sort_by_key(|mount| (mount.point.clone(), !mount.is_ready));
     found.dedup_by(|one, other| one.point == other.point);
     found

@@ -96,8 +96,8 @@ fn add_drop_ins(
     parts: &[Part],
 ) -> Result<Vec<String>, SystemctlError> {
     let starter = format!("the cluster package {package}");
-    // systemd would mount a disk that fstab(5) has for any unit that needs the directory, even if it then skips that unit. The package
-    // calls mount(8), so there is never a permit.
+    // If fstab(5) lists a disk of the package, systemd mounts it for any unit that needs the directory, even one that it then skips. So
+    // its mount units get a guard whose permit never exists. The package itself calls mount(8), and needs none.
     for fs in file_systems(parts).filter(|fs| fs.is_disk()) {
         let point = fs::canonicalize(&fs.directory).unwrap_or_else(|_| fs.directory.clone().into());
         for kind in ["mount", "automount"] {
@@ -106,6 +106,7 @@ fn add_drop_ins(
         }
     }
 
+    // Each unit needs its permit, and the file systems that the package mounts before it.
     let mut units = Vec::new();
     for (index, part) in parts.iter().enumerate() {
         let Some(name) = names(std::slice::from_ref(part)).pop() else {
@@ -139,7 +140,9 @@ pub fn guard_units(
     let packages = configuration.map_or_else(Vec::new, |configuration| of_node(configuration, node));
     let current = stamp(paths, &packages);
     let is_in_force = !force && fs::read_to_string(paths.at(STAMP)).is_ok_and(|text| text == current);
-    if current.is_empty() || is_in_force || (!unit::has_systemd() && !packages.is_empty()) {
+    // An empty stamp means that no package needs a guard, and that no guard is left to remove.
+    let cannot_guard = || !unit::has_systemd() && !packages.is_empty();
+    if current.is_empty() || is_in_force || cannot_guard() {
         return Ok(());
     }
 
@@ -216,6 +219,7 @@ pub(super) fn start(state: &StateDir, name: &str, parts: &[Part]) -> Result<(), 
         .into_iter()
         .map(Unit::show)
         .collect::<Result<Vec<Unit>, _>>()?;
+    // Stop the strays, but spare a member that is itself a permitted unit.
     for other in &new {
         for member in Unit::show(other)?.family()? {
             if permitted.iter().all(|unit| unit.id() != member.id()) {

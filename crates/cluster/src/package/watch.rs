@@ -91,14 +91,18 @@ impl WatchedService {
             let state = StateDir::new(paths, &package);
             let _record = state.read().ok().flatten()?;
             let parts = Running::load(&state)?.parts;
-            let health = parts.iter().find_map(|part| match part {
-                Part::Service { name, command, .. } if name == service => match command {
-                    ServiceCommand::Unit => Some(None),
-                    ServiceCommand::Health(check) => Some(Some(check.clone())),
-                    ServiceCommand::Line(_) => None,
-                },
+            let command = parts.iter().find_map(|part| match part {
+                Part::Service {
+                    command: ServiceCommand::Line(_),
+                    ..
+                } => None,
+                Part::Service { name, command, .. } if name == service => Some(command),
                 _ => None,
             })?;
+            let health = match command {
+                ServiceCommand::Health(check) => Some(check.clone()),
+                _ => None,
+            };
             Some(WatchedService {
                 package,
                 name: service.to_string(),
@@ -186,6 +190,7 @@ impl WatchedService {
     pub fn watch(&self) -> WatchError {
         let mut observed = Observed::load(&self.state, &self.name);
         let previous_failure = observed.failure.take();
+        // A health check has nothing to restart, and what went down in maintenance mode is left to the administrator.
         if previous_failure.is_some() && self.health.is_none() && !observed.in_maintenance {
             let _ = systemctl(&["reset-failed", "--", &self.name]);
             // If it fails, a later look says why.
@@ -209,6 +214,8 @@ impl WatchedService {
                 observed.failure = None;
             }
 
+            // In maintenance mode, a failure is only recorded. The record says so until the service is up again, so that the
+            // supervisor does not restart a service that is still down when the mode ends.
             let is_excused = observed.failure.is_some() && (was_suspended || is_in_maintenance(&self.package));
             observed.in_maintenance = observed.failure.is_some() && (observed.in_maintenance || is_excused);
             observed.save(&self.state, &self.name);
@@ -222,6 +229,7 @@ impl WatchedService {
                 return self.down(why);
             }
 
+            // The watch goes on. Keep the warning in cmviewcl up to date.
             if !observed.is_changing {
                 settled = Instant::now();
             }
@@ -302,6 +310,7 @@ impl WatchedService {
         let line = crate::files::expand(&check.command, &self.package);
         let mut begun = Instant::now();
         loop {
+            // One run may take the time that is left, but at least half of the timeout.
             let limit = check.timeout.saturating_sub(begun.elapsed()).max(check.timeout / 2);
             let why = tool::run_within(limit, &["/bin/sh", "-c", &line]).err()?;
             let why: String = why.to_string().chars().take(MAX_REASON).collect();

@@ -150,6 +150,7 @@ impl Agent {
         let lock = self.state.lock()?;
         match self.state.read()? {
             Some(record) if record.phase == Phase::Up && self.check_services().is_ok() => return Ok(()),
+            // A failed package, or the rest of an interrupted start or halt, is cleared away first.
             Some(_) => self.halt(&lock, HaltReason::Failure)?,
             None => {}
         }
@@ -175,9 +176,12 @@ impl Agent {
             return refuse(Status::Generic, why);
         }
 
+        // The node is observed before and after the run script. What appears in between is what the package holds.
         let mut holdings = StartRecord::new();
         holdings.observe(&self.parameters.run_script, &self.parameters.log);
         holdings.save(&self.state)?;
+
+        // Withdraw the reason for an earlier failure.
         if self.state.file(report::REPORTED).exists() {
             report::failure_reason(&self.parameters, None);
             self.state.remove(report::REPORTED)?;
@@ -307,6 +311,7 @@ impl Agent {
             return true;
         }
         let Parameters { node, package, .. } = &self.parameters;
+        // The commands leave their marks in the CIB: a node in standby or shutdown, a package disabled here, or all resources stopped.
         let node_attributes = format!("//node_state[@uname='{node}']//nvpair");
         let xpath = format!(
             "{node_attributes}[(@name='standby' and @value!='off') or (@name='shutdown' and @value!='0') or @name='sg-off-{package}'] \
@@ -359,7 +364,8 @@ impl Agent {
 
         // Without room for the record, the package must halt all the same.
         let _ = holdings.save(&self.state);
-        // A generated script releases the logs just before its own unmounts, when the services have written their last lines.
+        // clog_tail(8) must close its files before any unmount. A generated script asks for that itself, after the services have written
+        // their last lines. So it is done here only for a legacy script, or if there is a mount that the script has not logged.
         if !self.parameters.modular || holdings.mounts.iter().any(|(_, claim)| *claim != Claim::Logged) {
             text_logs::release(&self.paths, &self.parameters.package);
         }
@@ -369,6 +375,8 @@ impl Agent {
         let verb = Verb::Stop(reason);
         let begun = Instant::now();
         let mut end = self.run(script, verb, &log, &mut record)?;
+
+        // A script that has failed gets a second run if something was in its way, and less than half of its time is used up.
         let has_time = || limit.is_none_or(|limit| begun.elapsed() < limit / 2);
         if matches!(end, ScriptEnd::Exited(1..)) {
             let has_cleared_any = release.clear_obstacles();
@@ -422,7 +430,7 @@ impl Agent {
             Some(why) => refuse(Status::Generic, why),
             None => self.check_services().or_else(|why| refuse(Status::Generic, why)),
         };
-        // The monitor may still run in maintenance mode: Pacemaker suspends it only after its pending actions.
+        // A failure is ignored in maintenance mode. The monitor may still run then: Pacemaker suspends it only after its pending actions.
         if let Err(refusal) = checked.and_then(|()| self.restore_addresses())
             && !super::maintenance::is_in_maintenance(&self.parameters.package)
         {

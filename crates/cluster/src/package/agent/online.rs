@@ -75,6 +75,7 @@ impl Agent {
             Ok(()) => change.reach(&wanted),
             Err(error) => Err(io::Error::other(error).into()),
         };
+        // After a failure, go back to the earlier parts. If that fails too, the package as a whole has failed.
         let mut is_consistent = true;
         if let Err(error) = &result {
             change
@@ -112,6 +113,7 @@ impl Agent {
 impl OnlineChange<'_> {
     /// Halts and starts parts until exactly those of `wanted` are up.
     fn reach(&mut self, wanted: &Running) -> Result<(), ChangeError> {
+        // Halt the parts that are not wanted, in the reverse order of their start.
         let is_wanted = |part: &Part| wanted.parts.iter().any(|other| part.continues_as(other));
         let gone: Vec<Part> = self
             .running
@@ -127,6 +129,7 @@ impl OnlineChange<'_> {
             self.forget(&part)?;
         }
 
+        // The parts that stay up take their new settings.
         let is_up = |part: &Part| self.running.parts.iter().any(|other| other.continues_as(part));
         let (kept, new): (Vec<Part>, Vec<Part>) = wanted.parts.iter().cloned().partition(is_up);
         self.running = Running {
@@ -137,6 +140,8 @@ impl OnlineChange<'_> {
         self.save()?;
 
         let _ = self.agent.configure_services(&self.running.parts);
+
+        // Start the new parts.
         for part in new {
             if let Some(why) = self.obstacle(&part) {
                 return Err(ChangeError::InUse(why));

@@ -77,6 +77,7 @@ impl Volume {
     pub fn differs_from(&self, other: &Volume) -> bool {
         let has_same_id = equal(&self.identity.fixed, &other.identity.fixed);
         let has_same_content = self.identity.has_content_of(&other.identity);
+        // Equal identifiers mean the same disk. Otherwise the content decides, and if that is unknown, the identifiers do.
         has_same_id != Some(true) && has_same_content.or(has_same_id) == Some(false)
     }
 }

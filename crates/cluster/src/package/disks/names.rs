@@ -166,6 +166,7 @@ impl<'a> Reader<'a> {
             while let Some(word) = words.next() {
                 match word {
                     "if" | "while" | "until" | "{" => depth += 1,
+                    // The rest of this command is a subject or a list of words.
                     "case" | "for" => {
                         depth += 1;
                         break;
@@ -184,6 +185,7 @@ impl<'a> Reader<'a> {
                     _ => {
                         let is_assignment = self.assign(word, depth > 0 || is_chained);
                         // A command may follow the name of a function, or a pattern of `case`.
+                        // Any other word begins an ordinary command, whose arguments assign nothing.
                         let is_label = word.ends_with(')') || words.peek() == Some(&"()");
                         if !is_assignment && !is_declaration && !is_label {
                             break;
@@ -198,6 +200,7 @@ impl<'a> Reader<'a> {
     fn include(&mut self, word: &str) {
         let last = word.rsplit('/').next().unwrap_or_default().trim_matches('"');
         let path = self.expand(word).or_else(|| self.expand(last));
+        // A name that depends on a command or on the node may hide storage, so it is reported.
         if path.is_none() && ["$(", "`", "NODE", "HOST"].iter().any(|mark| last.contains(mark)) {
             self.unread.push(format!("the file name {word}"));
         }
@@ -327,7 +330,9 @@ fn commands(text: &str) -> Vec<Vec<String>> {
         let inner = open.last().copied();
         let is_quoted = matches!(inner, Some('"' | '\'' | '`'));
         match c {
+            // An arm that does not `continue` keeps the character in the word. This one closes the innermost quote or bracket.
             _ if inner == Some(c) => drop(open.pop()),
+            // Nothing is special between single quotes.
             _ if inner == Some('\'') => {}
             '\\' => {
                 if let Some(escaped) = chars.next()
@@ -345,6 +350,7 @@ fn commands(text: &str) -> Vec<Vec<String>> {
             '\'' if !is_quoted => open.push(c),
             '(' if !is_quoted || word.ends_with('$') => open.push(')'),
             '{' if word.ends_with('$') => open.push('}'),
+            // A separator ends the word. All but blanks also end the command, unless that has only just begun with `&&` or `||`.
             _ if inner.is_none() && (c.is_whitespace() || ";&|".contains(c)) => {
                 if !word.is_empty() {
                     words.push(std::mem::take(&mut word));

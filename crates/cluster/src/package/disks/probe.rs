@@ -58,7 +58,8 @@ fn attribute(dir: &Path, name: &str) -> Option<String> {
     Some(fs::read_to_string(dir.join(name)).ok()?.trim().to_string())
 }
 
-/// The group and the volume in a name of the device mapper, which doubles their own hyphens.
+/// Splits a name in /dev/mapper into group and volume: `my--vg-data` is `data` in `my-vg`. A hyphen within either name is doubled, and is
+/// replaced by `/` during the split.
 fn split_mapped(name: &str) -> Option<(String, String)> {
     let name = name.replace("--", "/");
     let (group, volume) = name.split_once('-')?;
@@ -78,6 +79,31 @@ fn content(device: &Path) -> Option<String> {
         .into_iter()
         .find_map(value)
         .map(str::to_lowercase)
+}
+
+/// The WWID that identifies a device on every node. A partition gets that of its disk and its own number: `naa.1#2`.
+///
+/// `dir` is the directory of the device in sysfs, `partition` the number that sysfs gives it, and `lower` the first device below it.
+fn hardware_id(dir: &Path, mapper_uuid: &str, partition: Option<String>, lower: Option<&Volume>) -> Option<String> {
+    let lower_id = lower.and_then(|lower| lower.identity.fixed.clone());
+    if let Some(partition) = partition.as_deref().or_else(|| mapped_partition(mapper_uuid)) {
+        return lower_id.map(|disk| format!("{disk}#{partition}"));
+    }
+    // A multipath device is the same disk as each of its paths.
+    if mapper_uuid.starts_with("mpath-") {
+        return lower_id;
+    }
+    // Only these kinds are unique. Serial numbers and vendors' identifiers repeat among virtual machines.
+    ["wwid", "device/wwid"]
+        .into_iter()
+        .filter_map(|name| attribute(dir, name))
+        .find(|id| ["naa.", "eui.", "uuid."].iter().any(|kind| id.starts_with(kind)))
+}
+
+/// The number of a partition of a multipath device: `1` for the UUID `part1-mpath-...`, as kpartx(8) makes it.
+fn mapped_partition(mapper_uuid: &str) -> Option<&str> {
+    let (number, _disk) = mapper_uuid.strip_prefix("part")?.split_once('-')?;
+    Some(number)
 }
 
 impl<'a> Probe<'a> {
@@ -131,6 +157,7 @@ impl<'a> Probe<'a> {
             return None;
         }
         self.present(path).or_else(|| {
+            // The device file is missing, as that of an inactive logical volume is. LVM or DRBD may know the name all the same.
             let parts: Vec<&str> = name.strip_prefix("/dev/")?.split('/').collect();
             let absent = match parts[..] {
                 ["mapper", mapped] => split_mapped(mapped).map(|(group, volume)| self.logical(&group, &volume)),
@@ -154,52 +181,23 @@ impl<'a> Probe<'a> {
         Some(image)
     }
 
-    /// The block device with this number, and all below it.
+    /// The block device with this number, such as `8:16`, and all that it is built on. `path` is its device file, if the caller knows it.
     fn device(&self, number: &str, path: Option<&Path>) -> Volume {
         if let Some(known) = self.devices.borrow().get(number) {
             return known.clone();
         }
+        // The placeholder ends the recursion if a lower device leads back to this one.
         self.devices.borrow_mut().insert(number.to_string(), Volume::default());
 
         let dir = self.paths.at("/sys/dev/block").join(number);
-        let mapping = attribute(&dir, "dm/uuid").unwrap_or_default();
-        let stacked = if mapping.starts_with("LVM-") {
-            attribute(&dir, "dm/name")
-                .and_then(|name| split_mapped(&name))
-                .map(|(group, volume)| self.logical(&group, &volume))
-        } else if number.starts_with(DRBD) {
-            self.replica(|device| number_of(Path::new(device)).as_deref() == Some(number))
-        } else {
-            None
-        };
-        let mut volume = stacked.unwrap_or_default();
-
-        // A mapped device lies on its slaves, and a partition on the disk in the parent directory.
+        let mapper_uuid = attribute(&dir, "dm/uuid").unwrap_or_default();
+        let mut volume = self.lvm_or_drbd_volume(number, &dir, &mapper_uuid).unwrap_or_default();
         let partition = attribute(&dir, "partition");
-        let lower: Vec<Volume> = fs::read_dir(dir.join("slaves"))
-            .into_iter()
-            .flatten()
-            .flatten()
-            .map(|slave| slave.path())
-            .chain(partition.as_ref().map(|_| dir.join("..")))
-            .filter_map(|dir| Some(self.device(&attribute(&dir, "dev")?, None)))
-            .collect();
-
-        // kpartx(8) maps the partitions of a multipath device as `part1-mpath-...`.
-        let partition = partition.or_else(|| Some(mapping.strip_prefix("part")?.split_once('-')?.0.to_string()));
-        let inherited = lower.first().and_then(|lower| lower.identity.fixed.clone());
-        let fixed = match partition {
-            Some(partition) => inherited.map(|disk| format!("{disk}#{partition}")),
-            None if mapping.starts_with("mpath-") => inherited,
-            // Serial numbers and vendors' identifiers repeat among virtual machines.
-            None => ["wwid", "device/wwid"]
-                .into_iter()
-                .filter_map(|name| attribute(&dir, name))
-                .find(|id| ["naa.", "eui.", "uuid."].iter().any(|kind| id.starts_with(kind))),
-        };
+        let lower = self.lower_devices(&dir, partition.is_some());
+        let hardware_id = hardware_id(&dir, &mapper_uuid, partition, lower.first());
 
         let path = path.map(Path::to_path_buf).or_else(|| self.path_of(number));
-        volume.identity.fixed = volume.identity.fixed.or(fixed);
+        volume.identity.fixed = volume.identity.fixed.or(hardware_id);
         volume.identity.number = Some(format!("{}/{number}", self.node));
         volume.identity.content = path.and_then(|path| content(&path));
         for device in lower {
@@ -209,6 +207,34 @@ impl<'a> Probe<'a> {
         volume
     }
 
+    /// What LVM or DRBD knows of a device, if it is one of theirs. `dir` is its directory in sysfs.
+    fn lvm_or_drbd_volume(&self, number: &str, dir: &Path, mapper_uuid: &str) -> Option<Volume> {
+        if mapper_uuid.starts_with("LVM-") {
+            let (group, volume) = split_mapped(&attribute(dir, "dm/name")?)?;
+            Some(self.logical(&group, &volume))
+        } else if number.starts_with(DRBD) {
+            self.replica(|device| number_of(Path::new(device)).as_deref() == Some(number))
+        } else {
+            None
+        }
+    }
+
+    /// The devices directly below the one whose directory in sysfs is `dir`.
+    fn lower_devices(&self, dir: &Path, is_partition: bool) -> Vec<Volume> {
+        // A mapped device is built on its slaves.
+        let slaves = fs::read_dir(dir.join("slaves")).into_iter().flatten().flatten();
+        let mut lower_dirs: Vec<PathBuf> = slaves.map(|slave| slave.path()).collect();
+        // A partition is built on its disk, which is its parent directory in sysfs.
+        if is_partition {
+            lower_dirs.push(dir.join(".."));
+        }
+        lower_dirs
+            .iter()
+            .filter_map(|dir| Some(self.device(&attribute(dir, "dev")?, None)))
+            .collect()
+    }
+
+    /// The file in /dev that has this device number.
     fn path_of(&self, number: &str) -> Option<PathBuf> {
         fs::read_dir(self.paths.at("/dev"))
             .ok()?
@@ -217,16 +243,18 @@ impl<'a> Probe<'a> {
             .find(|path| number_of(path).as_deref() == Some(number))
     }
 
-    /// The device of a mount, whose source may have been renamed since.
+    /// The disk behind a line of the mount table, which gives its device `number` and its `source`, such as `8:1` and `/dev/sda1`. `None`
+    /// for a file system without a disk, such as tmpfs or NFS.
     pub fn mounted(&self, number: &str, source: &str) -> Option<Volume> {
         let source = Path::new(source);
         let source_number = if source.is_absolute() { number_of(source) } else { None };
-        // A mount of Btrfs has an anonymous device number, so only its source leads to the disk.
+        // The major number 0 belongs to no disk. Btrfs has such a number although it is on one, which only its source names.
         if number.starts_with("0:") {
             return Some(self.device(&source_number?, Some(source)));
         }
-        let is_source_valid = source_number.as_deref() == Some(number);
-        Some(self.device(number, is_source_valid.then_some(source)))
+        // The device may have been renamed since it was mounted, so the source counts as its path only if it still leads there.
+        let path = (source_number.as_deref() == Some(number)).then_some(source);
+        Some(self.device(number, path))
     }
 
     /// The physical volumes, including those of groups that other nodes own. `None` if LVM cannot be asked.
@@ -257,6 +285,7 @@ impl<'a> Probe<'a> {
         self.members.get_or_init(list).as_deref()
     }
 
+    /// A volume group of LVM with its physical volumes.
     fn group(&self, name: &str) -> Volume {
         let mut volume = Volume::default();
         volume.identity.name = Some(format!("/dev/{name}"));
@@ -315,6 +344,7 @@ impl<'a> Probe<'a> {
         Some(volume)
     }
 
+    /// A DRBD resource with all its devices.
     fn resource(&self, name: &str) -> Volume {
         let mut volume = Volume::default();
         volume.identity.fixed = Some(format!("drbd:{name}"));

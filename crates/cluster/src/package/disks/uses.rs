@@ -66,6 +66,7 @@ pub(super) fn of_packages(paths: &Paths, probe: &Probe<'_>) -> Vec<Use> {
     let mut uses = Vec::new();
     for package in StateDir::packages(paths) {
         for point in holdings(paths, &package).mount_points {
+            // `top` is the visible mount at this point. If its device has an earlier mount in the table, it is only a bind mount.
             let top = table.iter().rfind(|mount| point.as_os_str() == mount.point.as_str());
             let is_first = |mount: &&Mount| table.iter().find(|first| first.device == mount.device) == Some(mount);
             if let Some(mount) = top.filter(is_first) {
@@ -81,6 +82,7 @@ pub fn uses(paths: &Paths) -> Vec<Use> {
     let probe = Probe::new(paths);
     let mut uses = of_packages(paths, &probe);
 
+    // Add the other mounts, in this mount namespace and in all others.
     let mut seen = BTreeSet::new();
     let own = mounts::table().into_iter().map(|mount| (None, mount));
     let foreign = mounts::namespaces().flat_map(|(pid, table)| table.into_iter().map(move |mount| (Some(pid), mount)));
@@ -99,6 +101,7 @@ pub fn uses(paths: &Paths) -> Vec<Use> {
         }
     }
 
+    // Add the uses that name their disk: swap space, open devices and fstab(5).
     let read = |file: &str| fs::read_to_string(paths.at(file)).unwrap_or_default();
     let swaps = read("/proc/swaps");
     let swaps = swaps
