@@ -14,8 +14,8 @@ pub struct Reconfiguration {
     pub auth_key: Vec<u8>,
 }
 
-/// Whether a cluster of `size` nodes can change its list of nodes while `count` of them are silent. These must be fewer than half,
-/// because half of the nodes can have a quorum: in a cluster of two, or with a quorum server.
+/// Whether a cluster of `size` nodes can change its list of nodes while `count` of them are silent. That is allowed only for fewer than
+/// half, because exactly half could have a quorum of their own: in a cluster of two, or with a quorum server.
 pub fn may_miss_a_change(count: usize, size: usize) -> bool {
     count * 2 < size
 }
@@ -63,12 +63,15 @@ impl Reconfiguration {
     /// start a second cluster, or fence a removed node.
     pub fn outdated(&self, survey: &Survey, gone: &[String]) -> Vec<&str> {
         let is_changed = !self.added().is_empty() || !self.removed().is_empty();
+        if !is_changed {
+            return Vec::new();
+        }
         let mut silent: Vec<_> = self
             .before
             .iter()
             .flat_map(|(_, before)| Reconfiguration::names(before))
             .collect();
-        silent.retain(|name| is_changed && survey.node(name).is_none());
+        silent.retain(|name| survey.node(name).is_none());
         silent.retain(|name| !gone.iter().any(|other| other == name));
         silent
     }

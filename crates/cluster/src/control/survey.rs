@@ -79,8 +79,8 @@ pub enum Presence {
     Unknown(Option<String>),
 }
 
-/// Whether a fence device serves this node. Its id is `sg-fence-NODE-LEVEL`.
-/// That of the lock device, which fences all nodes, has neither part.
+/// Whether a fence device serves this node. The id of a device is `sg-fence-NODE-LEVEL`. An id without these two parts is that of the
+/// lock device, which fences all nodes.
 fn has_device(state: &EngineState, node: &str) -> bool {
     state
         .resources
@@ -92,10 +92,13 @@ fn has_device(state: &EngineState, node: &str) -> bool {
 /// The nodes that are not in the cluster, and of which it has recorded neither a halt nor a fencing.
 pub fn unrecorded(state: &EngineState) -> impl Iterator<Item = &EngineNode> {
     state.nodes.iter().filter(|node| {
-        // A watchdog resets neither a detached node nor one that has a quorum of its own, but Pacemaker records a fencing.
+        // A fencing counts only if a device has carried it out. Pacemaker also records one for a watchdog, but that resets neither a
+        // detached node nor one that has a quorum of its own.
         let was_cut_off = state.was_fenced(&node.name) && has_device(state, &node.name);
+        // A pending node is a member of Corosync, so it is on again.
         let is_off = !node.pending && (was_cut_off || state.was_confirmed_off(&node.name));
-        !node.online && !is_off && state.attribute(&node.name, attributes::LEFT).is_none()
+        let was_halted = state.attribute(&node.name, attributes::LEFT).is_some();
+        !node.online && !is_off && !was_halted
     })
 }
 

@@ -74,9 +74,11 @@ fn maintain(paths: &Paths, engine: &Engine<'_>, state: &EngineState, is_halting:
     // The attribute ends with the membership, so its absence means that this node has just joined.
     if state.attribute(&here, attributes::FEATURES).is_none() {
         let unknown = formation::account(engine, state, &Absent::Awaited, paths);
+        // The applied files list a node that Pacemaker does not know, so one of the two is out of date.
         if let Err(ControlError::Unaccounted(_)) = unknown {
             current::keep_current(paths, state)?;
         }
+        // Some nodes are not accounted for yet. The attribute stays unset, so the next round tries again.
         if !unknown?.is_empty() {
             return connected.map_err(ControlError::QuorumDevice);
         }

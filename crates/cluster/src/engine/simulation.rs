@@ -198,6 +198,7 @@ impl Runner for Simulation {
         let value = |option: &str| args.iter().skip_while(|arg| **arg != option).nth(1).copied();
         let name = value("--name").unwrap_or_default();
         let node = value("--node");
+        // Attributes that end with the membership are kept by a daemon, so they are written into the copy directly.
         let transient = tool == EngineTool::AttrdUpdater || value("--lifetime") == Some("reboot");
         match tool {
             _ if transient => self.edit(|cib| set_attribute(cib, node.unwrap_or_default(), name, value("--update")))?,
@@ -275,6 +276,7 @@ fn clear_failures(cib: &mut Element, package: &str, node: Option<&str>) {
             remove(child, is_failure);
         }
     }
+    // These are the attributes `fail-count-RESOURCE#...` and `last-failure-RESOURCE#...`, and the operation `RESOURCE_last_failure_0`.
     let is_failure = |element: &Element| {
         let name = element.get("name").unwrap_or_default();
         let counter = name.strip_prefix("fail-count-").or(name.strip_prefix("last-failure-"));

@@ -106,6 +106,7 @@ impl Votes {
     pub fn tolerated_failures(&self, state: &EngineState) -> usize {
         let online = |id: u32| state.nodes.iter().any(|node| node.id == id && node.online);
         let mut running: Vec<_> = self.members.iter().filter(|(id, _)| online(*id)).collect();
+        // In the worst case, the nodes with the most votes fail.
         running.sort_by_key(|(_, votes)| std::cmp::Reverse(*votes));
         let ids: Vec<u32> = running.iter().map(|(id, _)| *id).collect();
         (1..ids.len())
@@ -118,7 +119,9 @@ impl Votes {
         // While Corosync waits for the quorum server after a split, the total is already that of this side, but the list of members
         // and the quorum are the old ones. A node that is cut off would make itself a majority.
         let of_members = self.members.iter().map(|(_, votes)| votes).sum::<u32>();
-        if !self.quorate || self.two_node || of_members > self.total {
+        let is_mid_split = of_members > self.total;
+        // Nothing is changed without a quorum either, and with `two_node` each node has a quorum alone anyway.
+        if !self.quorate || self.two_node || is_mid_split {
             return None;
         }
 
@@ -127,7 +130,8 @@ impl Votes {
         let base = self.base_votes()?;
 
         let present = |id: u32| self.members.iter().any(|(member, _)| *member == id);
-        // A member is not online at first after its boot, or after a short loss of connection. A halted one is in standby.
+        // Whether a member runs, as opposed to being halted. It need not be online for that: it is not at first after its boot, or after
+        // a short loss of connection. A halted member is pending too, but is in standby.
         let runs = |id: u32| {
             state.nodes.iter().find(|node| node.id == id).is_some_and(|node| {
                 let is_joining = node.pending && !node.standby;
@@ -143,11 +147,20 @@ impl Votes {
             .filter(|node| node.unclean || node.online)
             .count() as u32;
         let expected = possible + lost * base;
+        // First lower the expected votes to those of the members and the lost nodes. Then adjust the votes of single nodes.
         if self.expected > expected {
             return Some(VoteChange::Expected(expected));
         }
 
         let running: Vec<u32> = self.members.iter().map(|(id, _)| *id).filter(|id| runs(*id)).collect();
+        self.node_change(&running, possible, base)
+    }
+
+    /// Gives extra votes to the last running node, or takes them from a node that is not the last one any more.
+    ///
+    /// `running` has the ids of the members that are not halted. `possible` is the total if the quorum server votes too, and `base` is
+    /// what a node has without extra votes.
+    fn node_change(&self, running: &[u32], possible: u32, base: u32) -> Option<VoteChange> {
         for (id, votes) in &self.members {
             let others = possible - votes;
             if running == [*id] && self.members.len() > 1 {
@@ -160,7 +173,8 @@ impl Votes {
                 }
             } else if *votes > base && self.members.len() > 1 {
                 // Corosync refuses a change that would leave less than a quorum, so extra votes are taken back in several steps.
-                let spare = self.total.saturating_sub(self.expected.max(self.total) / 2 + 1);
+                let majority = self.expected.max(self.total) / 2 + 1;
+                let spare = self.total.saturating_sub(majority);
                 let less = (votes - base).min(spare);
                 if less > 0 {
                     return Some(VoteChange::Node {

@@ -72,6 +72,7 @@ pub(super) fn outdated_corosync(paths: &Paths) -> Option<String> {
 
 /// Waits until a daemon that was started answers. Returns false if it has ended, or takes too long.
 fn wait_for_answer(daemon: &str, deadline: Instant, answers: impl Fn() -> bool) -> bool {
+    // The daemon has `APPEAR` to show up. From then on, each sighting of its process moves the limit to `GONE` later.
     let mut gone_at = Instant::now() + APPEAR;
     while !answers() {
         let now = Instant::now();

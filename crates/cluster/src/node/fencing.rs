@@ -57,7 +57,9 @@ fn input(metadata: &str, parameters: &[(String, String)], node: &str) -> String 
         input.push_str(&format!("{name}={value}\n"));
     }
 
-    // A device that serves several machines gets the name of one as a parameter.
+    // A device that serves several machines is told which one is meant by a further parameter. `pcmk_host_argument` names that parameter;
+    // the default is `port` or `plug`, whichever the agent knows. Nothing is added if it is `none`, or is set already. Its value is the
+    // node's entry in `pcmk_host_map`, or else the node's name.
     let has_plug = names_plug(parameters.iter().map(|(name, _)| name.as_str()));
     let known = |name: &&str| !has_plug && metadata.contains(&format!("name=\"{name}\""));
     let argument = parameter("pcmk_host_argument").or(["port", "plug"].into_iter().find(known));
@@ -119,7 +121,8 @@ pub(super) fn check_devices(paths: &Paths, cluster: &ClusterConfig, node: &Node)
                 std::thread::sleep(SECOND_TRY);
                 ask(limit.saturating_sub(begun.elapsed()))
             });
-            // The node may have just lost its power. The result does not count once the cluster has noticed that.
+            // The node may really have just lost its power. So the result is held back until the cluster has had time to notice that,
+            // after which it does not count.
             if matches!(power, Ok(Power::Off)) {
                 std::thread::sleep(NOTICE.min(cluster.failure_timeout() + SECOND_TRY * 2));
             }
@@ -173,6 +176,7 @@ pub(crate) fn power_state(paths: &Paths, node: &Node) -> Power {
             &node.name,
             FenceTimes::of(device).query.max(LIMIT),
         );
+        // `On` overrides `Off`, which overrides `Unknown`. An error counts only if no device gives an answer.
         state = match (answer, state) {
             (Ok(Power::On), _) => return Power::On,
             (_, Some(Power::Off)) => Some(Power::Off),
@@ -212,7 +216,7 @@ fn query(program: &Path, parameters: &[(String, String)], node: &str, limit: Dur
 
     let output = run(&[], &input)?;
     match output.status {
-        // The state is that of a registration with a disk.
+        // Such an agent reports whether the node is registered with a disk, which says nothing about its power.
         0 | OFF if unfences => Ok(Power::Unknown),
         0 => Ok(Power::On),
         // Shells and option parsers also exit with 2, but write to standard error.

@@ -1,5 +1,7 @@
 //! The nodes that were halted when this node was last in the running cluster. A start does not wait for them if they are known to be down
 //! now: somebody may be repairing them.
+//!
+//! Each node keeps its list in a file, and publishes it as a node attribute. When a cluster forms, the newest list counts.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
@@ -10,10 +12,10 @@ use crate::engine::EngineState;
 use crate::plan::attributes;
 use dsau_base::sys::{Paths, clock, replace};
 
-/// The names of nodes, and when that was known.
+/// The names of the nodes that were halted at a certain time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HaltedNodes {
-    /// Seconds since 1970. None, which is written as 0: this node never was in a running cluster.
+    /// That time, in seconds since 1970. `None`, which is written as 0, if this node has never been in a running cluster.
     as_of: Option<NonZeroU64>,
     nodes: BTreeSet<String>,
 }
@@ -33,7 +35,7 @@ impl HaltedNodes {
         }
     }
 
-    /// Whether a node was in the cluster when this one last was.
+    /// Whether `node` was running when the list was made. False for all nodes if no list has ever been made.
     pub fn was_running(&self, node: &str) -> bool {
         self.as_of.is_some() && !self.nodes.contains(node)
     }
@@ -54,13 +56,14 @@ impl HaltedNodes {
         HaltedNodes::parse(&fs::read_to_string(HaltedNodes::path(paths)).unwrap_or_default())
     }
 
-    /// The halted nodes of a running cluster; with `all`, because the whole cluster is being halted, all nodes. A node that has just lost
-    /// its connection is not halted: it is still expected to be up.
-    pub fn now(state: &EngineState, all: bool) -> HaltedNodes {
-        let halted = state
-            .nodes
-            .iter()
-            .filter(|node| !node.unclean && (all || !(node.online || node.expected_up)));
+    /// The list for the present state of a running cluster. With `whole_cluster_halts`, the nodes that are still running are listed too.
+    pub fn now(state: &EngineState, whole_cluster_halts: bool) -> HaltedNodes {
+        let halted = state.nodes.iter().filter(|node| {
+            // A node that has only lost its connection is still expected to be up.
+            let has_left = !node.online && !node.expected_up;
+            // An unclean node has failed and is not fenced yet, so it may be running anything.
+            !node.unclean && (whole_cluster_halts || has_left)
+        });
         HaltedNodes {
             as_of: NonZeroU64::new(clock::seconds().max(1).unsigned_abs()),
             nodes: halted.map(|node| node.name.clone()).collect(),
@@ -76,7 +79,8 @@ impl HaltedNodes {
         replace(&path, format!("{self}\n").as_bytes(), 0o644)
     }
 
-    /// The nodes that are not online and were halted, according to the latest list. None: a running node has not published its list yet.
+    /// The nodes that are offline now, and were not running according to the newest of the lists that the online nodes have published.
+    /// `None` as long as an online node has not published its list.
     pub fn known(state: &EngineState) -> Option<BTreeSet<String>> {
         let published: Option<Vec<HaltedNodes>> = state
             .nodes
@@ -88,7 +92,8 @@ impl HaltedNodes {
                     .map(HaltedNodes::parse)
             })
             .collect();
-        let latest = published?.into_iter().max_by_key(|known| known.as_of)?;
+        let latest = published?.into_iter().max_by_key(|list| list.as_of)?;
+
         let absent = state
             .nodes
             .iter()

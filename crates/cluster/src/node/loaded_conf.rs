@@ -21,10 +21,10 @@ fn differs(conf: &str, cmap: &str) -> bool {
     let written = conf.lines().filter_map(|line| line.trim().split_once(": "));
     // A line reads `totem.token (u32) = 3000`.
     let loaded = cmap.lines().filter_map(|line| {
-        let path = line.split_once(" (")?.0;
-        let value = line.split_once(") = ")?.1;
-        let section = path.split_once('.')?.0;
-        let key = path.rsplit_once('.')?.1;
+        let (path, _) = line.split_once(" (")?;
+        let (_, value) = line.split_once(") = ")?;
+        let (section, _) = path.split_once('.')?;
+        let (_, key) = path.rsplit_once('.')?;
         matches!(section, "totem" | "nodelist" | "quorum").then_some((key, value))
     });
     let is_kept = |(key, _): &(&str, &str)| is_compared(key);

@@ -37,6 +37,8 @@ pub(crate) fn follow_quorum_server(paths: &Paths) -> Result<(), String> {
     let has_new_certificate = certificate::install(paths, applied.and_then(|applied| applied.certificate).as_ref())?;
     if runs(DAEMON) {
         let is_wanted = |now: ServerConnection| Some(&now.host) == server.as_ref() && now.requires_tls == requires_tls;
+        // The daemon stays if it has the right server and TLS setting, or is still starting and reports none, and if neither its
+        // certificate nor its timeouts have changed. Otherwise it is stopped, and started again below if there is a server.
         if server.is_some()
             && Engine::new(&LocalRunner).server_connection().is_none_or(is_wanted)
             && !has_new_certificate

@@ -131,10 +131,12 @@ pub(crate) fn keep(
     let scope = Scope::of(cluster, generation, state, &reports, node);
     let mut is_due = false;
     let report = update(paths, cluster, reports.get(node), |stored| {
+        // A check is due if the last one had another scope, or is older than the interval.
         let is_current = stored.check.as_ref().is_some_and(|check| check.scope == scope);
         // The check queries fence devices, which could be in the way of a fencing.
         let is_fencing = state.nodes.iter().any(|node| node.unclean);
         is_due = !is_fencing && (!is_current || now() >= stored.checked_at.saturating_add(interval(paths)));
+        // The time at which the check first became due is kept, so that one that hangs is noticed.
         stored.due_since = is_due.then(|| stored.due_since.unwrap_or_else(now));
     })?;
     reports.insert(node.to_string(), report);

@@ -88,6 +88,7 @@ pub fn apply(
             patch(&engine, change)
         };
 
+        // If the running cluster does not take the change, every step so far is undone.
         if let Err(error) = change_running() {
             let _ = nodes.ask_all(&Request::RollBack);
             // The new nodes are not members any more.

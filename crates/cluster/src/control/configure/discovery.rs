@@ -149,6 +149,8 @@ fn fencing_like(nodes: &[Node], new: &str) -> Vec<FenceDevice> {
         return Vec::new();
     }
 
+    // The first node's devices are the model. Each parameter must be equal on all nodes, or differ only by the node's name:
+    // `n1-ipmi` and `n2-ipmi` give the pattern `%-ipmi`, and so `n3-ipmi` for the new node.
     let mut devices = first.fencing.clone();
     for (index, device) in devices.iter_mut().enumerate() {
         for (position, (name, value)) in device.parameters.iter_mut().enumerate() {

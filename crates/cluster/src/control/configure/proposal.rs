@@ -243,6 +243,7 @@ impl Proposal {
                 None => new_auth_key()?,
             },
         };
+        // The nodes of a new cluster do not count as added.
         let added = match change.before {
             Some(_) => change.added(),
             None => Vec::new(),
@@ -264,6 +265,7 @@ impl Proposal {
             ));
         }
 
+        // A mere check covers everything. A change covers its own packages, and all packages on the nodes that it adds.
         let is_concerned = |package: &PackageConfig, node: &str| {
             texts.is_empty() || texts.packages.contains_key(&*package.name) || added.contains(&node)
         };
@@ -306,6 +308,7 @@ impl Proposal {
             let mut survey = Survey::of(&self.nodes)?;
             let before = self.change.before.as_ref().map(|(applied, _)| applied);
             let now = newest(&survey.nodes, &self.nodes.name).map(|(applied, _)| applied);
+            // No other command has changed the configuration since the checks.
             if now.as_ref() == before {
                 let change = &self.change;
                 let down = &self.texts.down[..];
@@ -334,7 +337,8 @@ impl Proposal {
         Err(ProposalError::ChangedMeanwhile("the configuration".to_string()))
     }
 
-    /// Waits for the changes of running packages. One that fails gets its previous file back: it could not start elsewhere either.
+    /// Waits until the running packages have taken their changes. A package whose change fails gets its previous file back, because it
+    /// could not start elsewhere with the new one either. Returns the members that are down.
     fn finish(self, say: Progress<'_>) -> Result<Vec<String>, ProposalError> {
         let failed = modular::await_online(&self.nodes, &self.change, say);
         if self.texts.is_undo {
@@ -533,8 +537,8 @@ fn reach(
     (nodes, infos, failed)
 }
 
-/// The newest configuration of this node's cluster that any of the nodes has, and the key of the cluster. A node that is to be added
-/// may belong to another one. When this node is in none, the cluster is the one with this name.
+/// The newest configuration of this cluster that any of the nodes has, and the key of the cluster. A node that is to be added may belong
+/// to another cluster, so only nodes with this node's key count. If this node has no configuration, those of the cluster `name` count.
 fn newest(infos: &[NodeInfo], name: &str) -> Option<(Applied, Option<Vec<u8>>)> {
     let here = this_node();
     let local = infos

@@ -94,6 +94,7 @@ impl Survey {
         // Each conflict has a key, by which duplicates are removed.
         let mut found = Vec::new();
         for (index, one) in self.claims.iter().enumerate() {
+            // Compare the claim with each earlier one.
             for other in &self.claims[..index] {
                 let mut names = [one.to_string(), other.to_string()];
                 names.sort();
@@ -101,6 +102,7 @@ impl Survey {
                     found.push((names.join(" "), conflict));
                 }
             }
+            // Compare it with the uses. Such a conflict is new if the node joins, or if the owner did not have that disk before.
             for (node, used) in self.foreign_uses(one).filter(|(_, used)| !self.is_claimed(used)) {
                 let is_known = |old: &Claim| old.volume.overlaps(&used.volume);
                 let is_new = self.added.contains(node) || !self.predecessors(one).any(is_known);
@@ -108,6 +110,7 @@ impl Survey {
             }
         }
 
+        // New conflicts come first, so that they survive the removal of duplicates.
         found.sort_by_key(|(_, conflict)| !conflict.is_new);
         let mut seen = BTreeSet::new();
         found.retain(|(key, _)| seen.insert(key.clone()));
@@ -161,10 +164,12 @@ impl Survey {
                     )
                 },
                 hint: "give each package a disk, partition or volume group of its own".to_string(),
+                // Between two halted legacy packages, the conflict never refuses a change.
                 is_new: !(existed(Volume::overlaps) || (self.is_halted_legacy(one) && self.is_halted_legacy(other))),
             });
         }
 
+        // The owner is the same. The lock LUN must be one disk on all nodes, and so must each name of a failover package.
         let must_agree = match one.owner {
             Owner::Package { moves, .. } => moves && one.name == other.name,
             Owner::Lock => true,
@@ -180,7 +185,8 @@ impl Survey {
         })
     }
 
-    /// The uses of a package's disk, except by the package. Where it is up, it may have raw devices open.
+    /// The uses of the claimed disk by anything but the claiming package. On a node where the package is up, an open raw device is taken
+    /// to be its own.
     fn foreign_uses<'a>(&'a self, claim: &'a Claim) -> impl Iterator<Item = &'a (String, Use)> {
         self.uses.iter().filter(move |(node, used)| {
             let Some(package) = claim.owner.package() else {
@@ -204,6 +210,7 @@ impl Survey {
             .claims
             .iter()
             .filter(|claim| claim.owner.package() == Some(package) && claim.name == *name);
+        // All pairs of nodes on which the name stands for the same storage.
         let shared = claims
             .clone()
             .flat_map(|one| claims.clone().map(move |other| (one, other)))
@@ -226,8 +233,11 @@ impl Survey {
     pub fn start_conflict(&self) -> Option<DiskConflict> {
         self.claims.iter().find_map(|claim| {
             let (node, used) = self.foreign_uses(claim).find(|(node, used)| {
+                // On the node of the start, only a device that another package has mounted is in the way.
                 let is_held_here = used.package.is_some() && matches!(claim.name, Name::Device(_));
-                !matches!(used.purpose, Purpose::Automatic(_)) && (*node != claim.node || is_held_here)
+                // A line in fstab(5) is no present use.
+                let is_present = !matches!(used.purpose, Purpose::Automatic(_));
+                is_present && (*node != claim.node || is_held_here)
             })?;
             Some(in_use(claim, node, used, true))
         })

@@ -44,8 +44,8 @@ fn published(state: &EngineState) -> impl Iterator<Item = (&str, Option<u64>)> {
 pub(crate) fn keep_current(paths: &Paths, state: &EngineState) -> Result<(), ControlError> {
     let engine = Engine::new(&LocalRunner);
     let here = this_node();
-    let running = engine.generation();
-    let fetched = fetch_newer(paths, state, running);
+    let cib_generation = engine.generation();
+    let fetched = fetch_newer(paths, state, cib_generation);
     let own = own_generation(paths);
     let text = own.map(|own| own.to_string());
     if state.attribute(&here, attributes::GENERATION) != text.as_deref() {
@@ -54,31 +54,33 @@ pub(crate) fn keep_current(paths: &Paths, state: &EngineState) -> Result<(), Con
 
     // Corosync reloads before the CIB is updated, because a longer list of nodes may end the quorum.
     let loaded = load_corosync_conf(paths, &engine, &here);
-    let is_behind = running.is_some() && running < own && published(state).all(|(_, generation)| generation == own);
+    // The CIB is updated only if it is older than this node's files, and all running nodes have the same files.
+    let is_behind =
+        cib_generation.is_some() && cib_generation < own && published(state).all(|(_, generation)| generation == own);
     if is_behind && state.dc.as_ref() == Some(&here) {
         update_cib(paths, &engine, &here)?;
     }
     fetched.and(loaded)
 }
 
-/// Has a cluster that has just formed forget removed nodes. A node with an old list makes it wait for the fencing of a removed one,
-/// and until then nothing runs [`keep_current`].
+/// Makes Pacemaker forget the unclean nodes that the applied files do not list. A node that starts with an old list of nodes brings a
+/// removed one back, and the cluster then waits to fence it. Nothing else runs [`keep_current`] during that wait.
 pub(crate) fn forget_removed(paths: &Paths, state: &EngineState) -> Result<(), ControlError> {
     let engine = Engine::new(&LocalRunner);
     if !state.nodes.iter().any(|node| node.unclean) {
         return Ok(());
     }
-    let Some(running) = engine.generation() else {
+    let Some(cib_generation) = engine.generation() else {
         return Ok(());
     };
-    if Some(running) > own_generation(paths) {
+    if Some(cib_generation) > own_generation(paths) {
         keep_current(paths, state)?;
     }
 
     let Some(configuration) = Configuration::load(paths) else {
         return Ok(());
     };
-    if Some(running) != own_generation(paths) {
+    if Some(cib_generation) != own_generation(paths) {
         return Ok(());
     }
 
@@ -134,7 +136,11 @@ fn locked(paths: &Paths, names: &[&str]) -> Result<ClusterNodes, ControlError> {
 
 fn update_cib(paths: &Paths, engine: &Engine<'_>, here: &str) -> Result<(), ControlError> {
     let _lock = locked(paths, &[here])?;
-    let is_newer = |applied: &Applied| engine.generation().is_some_and(|running| running < applied.generation);
+    let is_newer = |applied: &Applied| {
+        engine
+            .generation()
+            .is_some_and(|cib_generation| cib_generation < applied.generation)
+    };
     let Some(applied) = applied(paths).filter(is_newer) else {
         return Ok(());
     };
@@ -148,20 +154,23 @@ fn update_cib(paths: &Paths, engine: &Engine<'_>, here: &str) -> Result<(), Cont
     Ok(engine.patch(&patch.map_err(ControlError::Cib)?)?)
 }
 
-/// Fetches the files of the running nodes if they are newer. `running` is the generation of the CIB.
-fn fetch_newer(paths: &Paths, state: &EngineState, running: Option<u64>) -> Result<(), ControlError> {
+/// Fetches the files of the running nodes if they are newer.
+fn fetch_newer(paths: &Paths, state: &EngineState, cib_generation: Option<u64>) -> Result<(), ControlError> {
     let own = own_generation(paths);
     let here = this_node();
-    let others = published(state).filter(|(node, generation)| *node != here && (*generation > own || running > own));
+    // The sources are the nodes that have published a newer generation. If the CIB is newer, any running node may have the files.
+    let others =
+        published(state).filter(|(node, generation)| *node != here && (*generation > own || cib_generation > own));
     let sources: Vec<&str> = others.map(|(node, _)| node).collect();
-    if own.is_none() || (sources.is_empty() && running <= own) {
+    if own.is_none() || (sources.is_empty() && cib_generation <= own) {
         return Ok(());
     }
 
     let nodes = locked(paths, &[&[here.as_str()], &sources[..]].concat())?;
     let infos: Vec<_> = probe::probe(&nodes).into_iter().collect::<Result<_, _>>()?;
     distribution::catch_up(&nodes, &infos, &[&here])?;
-    if nodes.members.len() < 2 || running > own_generation(paths) {
+    // Either no source has answered, or none had files as new as the CIB.
+    if nodes.members.len() < 2 || cib_generation > own_generation(paths) {
         return Err(ControlError::Outdated);
     }
     Ok(())
@@ -188,9 +197,10 @@ pub(crate) fn fetch_from_halted(paths: &Paths, name: &str, info: &NodeInfo) -> R
 pub(crate) fn ensure_current(paths: &Paths, package: &str, recent: &RecentState) -> Result<(), ControlError> {
     let engine = Engine::new(&LocalRunner);
     let Ok(state) = recent.get() else { return Ok(()) };
-    let running = engine.generation();
-    fetch_newer(paths, &state, running)?;
-    // Corosync refuses the whole file if a link has another address.
+    let cib_generation = engine.generation();
+    fetch_newer(paths, &state, cib_generation)?;
+    // With a longer timeout than its file says, this node would keep packages that the others have taken over. A reload may not
+    // help: Corosync refuses the whole file if a link has another address.
     if loaded_conf::has_longer_timeout(paths) {
         let _ = load_corosync_conf(paths, &engine, &this_node());
         if loaded_conf::has_longer_timeout(paths) {
@@ -198,8 +208,10 @@ pub(crate) fn ensure_current(paths: &Paths, package: &str, recent: &RecentState)
         }
     }
 
+    // Pacemaker may still start a package that this node's newer files have deleted.
     let is_deleted = |applied: Applied| {
-        running.is_some_and(|running| running < applied.generation) && !applied.packages.contains_key(package)
+        cib_generation.is_some_and(|cib_generation| cib_generation < applied.generation)
+            && !applied.packages.contains_key(package)
     };
     if applied(paths).is_some_and(is_deleted) {
         return Err(ControlError::PackageDeleted(package.to_string()));

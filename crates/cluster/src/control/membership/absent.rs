@@ -55,12 +55,14 @@ pub(super) fn decide(
             .iter()
             .all(|node| node.online || halted.contains(&node.name))
     });
+    // An automatic start needs a quorum. It also waits half of the time, unless all missing nodes were halted on purpose.
     let may_stop_waiting = votes.total >= votes.quorum && (waited || are_missing_halted);
     if is_awaited && !may_stop_waiting {
         return None;
     }
 
-    // Without fencing, Pacemaker calls no node unclean.
+    // The silent nodes are those that may be running packages elsewhere. Without fencing, Pacemaker calls no node unclean, so a node of
+    // which it has recorded neither a halt nor a fencing is in doubt too.
     let is_in_doubt = |node: &EngineNode| node.unclean || unrecorded(state).any(|other| other.id == node.id);
     let silent: Vec<&Node> = state
         .nodes
@@ -69,21 +71,22 @@ pub(super) fn decide(
         .filter_map(|node| configuration.cluster.node(&node.name))
         .collect();
 
-    // One of two nodes has quorum alone. If it fenced the other, each would do so after its boot for as long as they are split.
+    // An automatic start fences only after the wait, and with a strict majority. One of two nodes has quorum alone: if it could fence the
+    // other, each would do so after its boot for as long as they are split. An administrator's start may always fence.
     let may_fence = !is_awaited || (waited && votes.total * 2 > votes.expected);
 
     // A node that is found to be down is spared the fencing. An automatic start does not ask about one that was running before and
     // can be fenced: after a power failure, the fencing powers it on again.
     let is_spared = |node: &&Node| {
-        !is_awaited
-            || !may_fence
-            || !can_be_fenced(node)
-            || halted.as_ref().is_some_and(|halted| halted.contains(&*node.name))
+        let was_halted = halted.as_ref().is_some_and(|halted| halted.contains(&*node.name));
+        let is_fenced_unasked = is_awaited && may_fence && can_be_fenced(node) && !was_halted;
+        !is_fenced_unasked
     };
     let mut down = is_down(&silent.iter().copied().filter(is_spared).collect::<Vec<_>>());
 
     let is_confirmed = |node: &Node| absent.is_confirmed(&node.name);
-    // For a node with a watchdog, Pacemaker still waits until it would have reset itself.
+    // The administrator's word makes a node count as down only if it has no fence device. For a node with a watchdog, Pacemaker still
+    // waits until it would have reset itself.
     down.extend(
         silent
             .iter()

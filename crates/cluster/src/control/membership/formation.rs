@@ -39,8 +39,10 @@ pub(crate) fn account<'a>(
         // Without fencing, Pacemaker shows a voter as offline, not as pending.
         let is_voter = node.pending || engine.reachable_nodes().contains(&node.id);
         let is_known = if !is_voter && absent.is_confirmed(&node.name) {
+            // The administrator has confirmed that it runs nothing.
             true
-        } else if is_voter || !(is_formed || node.unclean) {
+        } else if is_voter || (!is_formed && !node.unclean) {
+            // A voter is always asked. Another node is asked only while the cluster forms, and not if Pacemaker is going to fence it.
             account_for_node(engine, state, &node.name, is_voter, paths)?
         } else {
             false
@@ -83,7 +85,9 @@ fn account_for_node(
     };
 
     match probe_node(node, paths) {
+        // The node runs a cluster, or is about to. That is harmless only if it is joining this one, without packages.
         Some(info) if may_start_packages(&info, paths) => Ok(is_voter && info.packages.is_empty()),
+        // The node is halted.
         Some(info) => {
             current::fetch_from_halted(paths, name, &info)?;
             refuse_unknown(state, &info)?;
@@ -94,6 +98,7 @@ fn account_for_node(
             engine.set_left(name, true)?;
             Ok(true)
         }
+        // The node does not answer. A voter is certainly on; any other node must be shown to be down.
         None => Ok(!is_voter && presence(&[node], paths)[name] == Presence::Down),
     }
 }
@@ -116,6 +121,7 @@ pub(super) fn require_accounted(
 pub(crate) fn ensure_accounted(paths: &Paths, package: &str, recent: &RecentState) -> Result<(), ControlError> {
     let engine = Engine::new(&LocalRunner);
     let end = Instant::now() + JOINING;
+    // Wait until the cluster has accounted for all nodes. `doubted` collects those that were unrecorded at any time meanwhile.
     let mut doubted = BTreeSet::new();
     let state = loop {
         let state = match recent.get() {
@@ -142,6 +148,7 @@ pub(crate) fn ensure_accounted(paths: &Paths, package: &str, recent: &RecentStat
         return Ok(());
     }
 
+    // A doubted node that has joined since may have brought the package with it, so it is asked.
     let configuration = Configuration::load(paths);
     let has_joined = |name: &&String| state.node(name).is_some_and(|node| node.online);
     for name in doubted.iter().filter(has_joined) {

@@ -56,10 +56,12 @@ fn go_on_without_absent(
             .filter(|(_, presence)| *presence == Presence::Down)
             .map(|(name, _)| name.to_string())
             .collect();
-        patience.asked.set((down.len() < missing.len()).then(Instant::now));
+        let is_any_in_doubt = down.len() < missing.len();
+        patience.asked.set(is_any_in_doubt.then(Instant::now));
         down
     };
 
+    // Decide whether the wait is over, and which of the missing nodes are down.
     let waited = patience.begun.elapsed() >= patience.limit / 2;
     let votes = engine.votes()?;
     let voting = engine.reachable_nodes();
@@ -67,6 +69,7 @@ fn go_on_without_absent(
         return Ok(());
     };
 
+    // The present nodes must agree on the configuration. If they did not, the next call decides anew with the newest one.
     if !patience.is_aligned.get() {
         let voting = engine.reachable_nodes();
         let present: Vec<_> = state
@@ -94,13 +97,16 @@ fn go_on_without_absent(
 
     // If a node is just starting, its Pacemaker would take the confirmation for a fencing, and stop.
     let alive = engine.reachable_nodes();
+    // Confirm the nodes that are down, so that they are not fenced. One whose Corosync answers by now is just starting, and is left out:
+    // its Pacemaker would take the confirmation for a fencing, and stop.
     for node in state.nodes.iter().filter(|node| !node.online) {
         if down.contains(&node.name) && !alive.contains(&node.id) {
             engine.confirm_off(&node.name)?;
         }
     }
 
-    // Pacemaker learns of a quorum later than Corosync, and a second attempt would undo the first.
+    // End the wait for all nodes, unless an earlier call has done so. Pacemaker learns of a quorum later than Corosync, so this function
+    // may be called again, and a second attempt would undo the first.
     if engine.votes()?.quorate {
         return Ok(());
     }
@@ -108,14 +114,15 @@ fn go_on_without_absent(
         // Where Corosync does not run there is nothing to do.
         let _ = Engine::new(member).stop_waiting_for_all();
     }
+    // An administrator's start goes on even without a majority.
     if *absent != Absent::Awaited {
         engine.force_quorum()?;
     }
     Ok(())
 }
 
-/// The Corosync of a halted node keeps its quorum when it is cut off, and Pacemaker would then fence the running nodes. After a
-/// restart it waits for them.
+/// Stops the Corosync of a halted node that has a quorum without seeing all nodes. The node may have been cut off from a running cluster,
+/// whose nodes its new Pacemaker would fence. A Corosync that starts anew waits for them instead.
 fn drop_old_quorum(member: &Member) -> Result<(), ControlError> {
     let engine = Engine::new(member);
     let size = Configuration::load(&Paths::from_env()).map_or(0, |configuration| configuration.cluster.nodes.len());
@@ -223,7 +230,9 @@ fn form(
         let why = match &running {
             None => "Pacemaker is not responding".to_string(),
             Some((_, state)) if state.dc.is_none() => "no DC has been elected".to_string(),
-            // A halted node that still votes keeps all packages from starting, and without it there is no quorum yet.
+            // The cluster must learn of the detached packages before it gets a quorum, or it would start them a second time.
+            // There is time for that: a halted node that still votes keeps all packages from starting, and without its vote there is no
+            // quorum yet.
             Some((member, state)) if !detached.is_empty() => {
                 match detach::restore(&Engine::new(*member), state, &detached) {
                     Ok(()) => {
@@ -336,6 +345,7 @@ pub fn run_node(
     };
     say(&format!("Starting node {}.", member.name));
 
+    // Without a running cluster, the `next` nodes start together with this one.
     let is_starting =
         |other: &Member| other.name == member.name || (!is_running && next.contains(&other.name.as_str()));
     let starting: Vec<&Member> = nodes.members.iter().filter(|other| is_starting(other)).collect();
@@ -389,14 +399,14 @@ pub fn preview_start(simulation: &Simulation, nodes: &[&str]) -> Result<(), Cont
     let mut events = Vec::new();
     for node in &state.nodes {
         let name = node.name.as_str();
-        match (nodes.contains(&name), node.online) {
-            (true, true) => engine.set_standby(name, false)?,
-            (true, false) => {
-                engine.set_left(name, false)?;
-                events.push((name, NodeEvent::Up));
-            }
-            (false, false) if state.dc.is_none() => events.push((name, NodeEvent::Down)),
-            (false, _) => {}
+        let joins = nodes.contains(&name);
+        if joins && node.online {
+            engine.set_standby(name, false)?;
+        } else if joins {
+            engine.set_left(name, false)?;
+            events.push((name, NodeEvent::Up));
+        } else if !node.online && state.dc.is_none() {
+            events.push((name, NodeEvent::Down));
         }
     }
     Ok(simulation.change_nodes(&events, true)?)

@@ -98,7 +98,8 @@ impl Caller {
     /// How the caller depends on these mount points and addresses, if it does.
     pub fn dependency(&self, mount_points: &[PathBuf], addresses: &[IpAddr]) -> Option<CallerDependency> {
         let device = |path: &Path| fs::metadata(path).ok().map(|metadata| metadata.dev());
-        // A bind mount of a directory shares its device with files that the halt does not affect.
+        // Any open file on a disk of the package counts, whatever its path. But a bind mount shares its device with files that the halt
+        // does not affect, so the devices of the parent directory and of `/` are left out.
         let own_device = |point: &PathBuf| device(point).filter(|own| point.parent().and_then(device) != Some(*own));
         let root = device(Path::new("/"));
         let devices: Vec<u64> = mount_points

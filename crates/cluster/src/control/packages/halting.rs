@@ -31,13 +31,16 @@ pub(crate) fn await_halt(
             .iter()
             .any(|node| node.unclean && state.has_fencing_failed(&node.name));
         let is_halting = state.resources.iter().any(|resource| resource.is_stopping());
+        // A busy Pacemaker counts as progress, unless all that it does is to retry a fencing that fails.
         if !settled && (is_halting || !is_fencing_stuck) {
             last_activity = Instant::now();
         }
 
-        // During an election, or a change of the membership, Pacemaker looks idle before it has planned the halt.
+        // An idle Pacemaker ends the wait at once only if a halt has failed. During an election, or a change of the membership, it looks
+        // idle before it has planned the halt.
         let has_failed = left.iter().any(|package| halt_failed_on(&state, package).is_some());
-        if left.is_empty() || (settled && has_failed) || last_activity.elapsed() >= IDLE || begun.elapsed() >= limit {
+        let is_out_of_time = last_activity.elapsed() >= IDLE || begun.elapsed() >= limit;
+        if left.is_empty() || (settled && has_failed) || is_out_of_time {
             return Ok(state);
         }
         if last_report.elapsed() >= REPORT {

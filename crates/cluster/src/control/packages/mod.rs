@@ -261,6 +261,7 @@ impl Packages<'_> {
                     .iter()
                     .any(|other| other.name != package.name && needs_up(other, &package.name))
             };
+            // If the remaining packages all need each other, the first one is taken.
             let next = packages
                 .iter()
                 .position(|package| !is_needed(package))
@@ -311,6 +312,7 @@ impl Packages<'_> {
         let running = Running::of(engine)?;
         self.permit(&running, package, PackageAction::Switch { nodes, enabled })?;
         let state = running.state;
+        // Enabling the node on which a halt has failed, or the whole package, makes Pacemaker try that halt again.
         let named = |node: &String| nodes.is_empty() || nodes.contains(node);
         let retries_halt = enabled && halt_failed_on(&state, name).is_some_and(|node| named(&node));
         for node in nodes {

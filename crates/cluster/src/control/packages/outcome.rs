@@ -58,10 +58,10 @@ pub fn outcome(packages: &Packages<'_>, running: &Running, package: &PackageConf
     }
 
     let owners = running_on(state, name);
-    if state
+    let is_going_down = state
         .instances(name)
-        .any(|instance| instance.is_stopping() || (instance.failed && !instance.nodes.is_empty()))
-    {
+        .any(|instance| instance.is_stopping() || (instance.failed && !instance.nodes.is_empty()));
+    if is_going_down {
         return Outcome::Pending;
     } else if !owners.is_empty() {
         return Outcome::Running(owners);
@@ -79,6 +79,7 @@ pub fn outcome(packages: &Packages<'_>, running: &Running, package: &PackageConf
         )),
     };
 
+    // The package stays down only if there is a reason for every one of its nodes.
     let nodes = package.nodes_in(view.cluster);
     match nodes.iter().map(|node| reason(node)).collect::<Option<Vec<_>>>() {
         Some(reasons) if nodes.iter().any(|node| state.failure(name, node).is_some()) => {
@@ -114,6 +115,7 @@ impl Packages<'_> {
             }
 
             let steady = last_change.elapsed();
+            // The outcomes are final once the cluster is idle or they have stopped changing, unless a package objects below.
             let mut is_final = is_idle || steady >= PROBATION;
             for (package, outcome) in packages.iter().zip(&mut outcomes) {
                 match outcome.clone() {
@@ -127,6 +129,7 @@ impl Packages<'_> {
                             .iter()
                             .find_map(|node| self.unstable_service(&package.name, node))
                         {
+                            // The package is about to fail. Give it time to do so, because it may then run on another node.
                             is_final &= steady >= FAILING;
                             *outcome = Outcome::Failed(format!("{why} on {}", nodes.join(", ")));
                         }

@@ -17,6 +17,7 @@ pub(super) fn propose(survey: &Survey, change: &Reconfiguration) -> Result<(), C
     };
     let after = &change.after.1;
 
+    // A detached package must stay as it is, because no cluster is there to change it.
     let is_changed = |package: &str| before.package(package) != after.package(package);
     let affects_all_packages = !change.removed().is_empty() || before.cluster.name != after.cluster.name;
     refuse_detached(survey, |package, _| affects_all_packages || is_changed(package))?;
@@ -146,6 +147,7 @@ fn while_running(state: &EngineState, change: &Reconfiguration, before: &Configu
 fn changed_heartbeat(before: &ClusterConfig, after: &ClusterConfig) -> Option<IpAddr> {
     let old_links = heartbeat_links(before).ok()?;
     let new_links = heartbeat_links(after).ok()?;
+    // Each link has one address for each node, in the order of its cluster file. That order may have changed.
     old_links.iter().zip(&new_links).find_map(|(old_link, new_link)| {
         before.nodes.iter().zip(old_link).find_map(|(node, old)| {
             let position = after.nodes.iter().position(|other| other.name == node.name)?;
@@ -161,6 +163,7 @@ fn restarts(old: &PackageConfig, new: &PackageConfig, state: &EngineState) -> bo
     if old.is_modular() && new.is_modular() && reloads {
         return old.kind != new.kind || old.log != new.log;
     }
+    // Changed services need a restart only if the agent cannot reload.
     if !reloads && old.services != new.services {
         return true;
     }

@@ -1,4 +1,6 @@
 //! When nodes and the whole cluster may be started, halted, detached and deleted.
+//!
+//! To detach a node is to halt the cluster software on it while its packages keep running. Those packages are then "detached".
 
 use super::{refuse_detached, require_connected};
 use crate::control::{ControlError, Running, Survey, detached_packages};
@@ -15,14 +17,14 @@ pub(super) fn start_cluster(survey: &Survey, chosen: &[&str]) -> Result<(), Cont
             online.map(|node| node.name.clone()).collect(),
         ));
     }
-    // The cluster would start them a second time.
+    // A package that is detached on a node that is not being started would be started a second time.
     refuse_detached(survey, |_, node| !chosen.contains(&node))
 }
 
 pub(super) fn start_node(survey: &Survey, node: &str) -> Result<(), ControlError> {
-    match survey.state().filter(|state| state.quorate).zip(survey.node(node)) {
-        Some((state, info)) => refuse_unknown(state, info),
-        None => Ok(()),
+    match (survey.state(), survey.node(node)) {
+        (Some(state), Some(info)) if state.quorate => refuse_unknown(state, info),
+        _ => Ok(()),
     }
 }
 
@@ -50,7 +52,8 @@ pub(super) fn require_empty(running: &Running, node: Option<&str>, place: String
     }
 }
 
-/// The halt of the packages on a node; without one, of all packages.
+/// Permits the halt of the packages on `node`, or of all packages if it is `None`. Running packages need `force`, and a detached package
+/// is never halted. `place` names the node or the cluster in the error.
 pub(super) fn halt(running: &Running, node: Option<&str>, place: String, force: bool) -> Result<(), ControlError> {
     if !force {
         require_empty(running, node, place)?;
@@ -59,8 +62,12 @@ pub(super) fn halt(running: &Running, node: Option<&str>, place: String, force: 
     let packages = running.state.packages_on(node);
     for (package, mode) in &running.flags.modes {
         let Mode::Detached(nodes) = mode else { continue };
-        // Other instances of a multi-node package may be detached.
-        if node.is_none_or(|node| packages.contains(package) && nodes.iter().any(|other| other == node)) {
+        let is_affected = match node {
+            None => true,
+            // A multi-node package may be detached on other nodes only, which does not keep this one from halting.
+            Some(node) => packages.contains(package) && nodes.iter().any(|detached_on| detached_on == node),
+        };
+        if is_affected {
             let packages = package.clone();
             let node = nodes.join(" ");
             return Err(ControlError::Detached { packages, node });
@@ -71,7 +78,7 @@ pub(super) fn halt(running: &Running, node: Option<&str>, place: String, force: 
 
 pub(super) fn halt_cluster(survey: &Survey, name: &str, force: bool) -> Result<(), ControlError> {
     require_connected(survey, |_| true)?;
-    // Nodes that wait for a quorum do not know of detached packages.
+    // Nodes that wait for a quorum do not know of detached packages, so this goes by what each node has reported.
     refuse_detached(survey, |_, _| true)?;
     let halt = |running| halt(running, None, format!("cluster {name}"), force);
     survey.running.as_ref().map_or(Ok(()), halt)
@@ -79,19 +86,20 @@ pub(super) fn halt_cluster(survey: &Survey, name: &str, force: bool) -> Result<(
 
 /// Checks that these packages are up and that no node has a version that would take a detached package for a halted one.
 fn require_detachable(Running { state, flags, .. }: &Running, packages: &[String]) -> Result<(), ControlError> {
-    let old = state
+    let outdated_node = state
         .nodes
         .iter()
         .find(|node| node.online && state.attribute(&node.name, attributes::FEATURES).is_none());
     for package in packages {
-        let mut active = state.instances(package).filter(|instance| !instance.nodes.is_empty());
-        let why = if let Some(node) = old {
+        let is_unsettled = state
+            .instances(package)
+            .filter(|instance| !instance.nodes.is_empty())
+            .any(|instance| instance.failed || instance.role != "Started");
+        let why = if let Some(node) = outdated_node {
             format!("node {} has an older version of dsau", node.name)
         } else if matches!(flags.modes.get(package), Some(Mode::Maintenance { .. })) {
             "it is in maintenance mode".to_string()
-        } else if active.any(|one| one.failed || one.role != "Started")
-            || state.starting_in_background(package).count() > 0
-        {
+        } else if is_unsettled || state.starting_in_background(package).count() > 0 {
             "it is starting or halting, or has failed".to_string()
         } else {
             continue;
@@ -105,7 +113,7 @@ fn require_detachable(Running { state, flags, .. }: &Running, packages: &[String
 pub(super) fn detach_node(running: &Running, node: &str, packages: &[PackageConfig]) -> Result<(), ControlError> {
     let here = running.state.packages_on(Some(node));
     require_detachable(running, &here)?;
-    // To Pacemaker, a detached package is down.
+    // To Pacemaker, a detached package is down, so it would halt the packages on other nodes that depend on it.
     for other in packages.iter().filter(|other| !here.contains(&other.name)) {
         let need = other
             .dependencies

@@ -52,6 +52,7 @@ pub(super) fn permit(
                     packages,
                     state: &state,
                 };
+                // A failover package must not be running anywhere, and any other kind not on this node.
                 match owners.iter().find(|owner| is_failover || *owner == node) {
                     Some(owner) => Some(runs_on(owner)),
                     None => view.obstacle(package, node).map(|why| not_eligible(node, why)),
@@ -73,6 +74,7 @@ pub(super) fn permit(
                 None
             }
         }
+        // In maintenance mode, switching can be enabled for single nodes, but not for the whole cluster.
         PackageAction::Switch { nodes, enabled: true } => match maintenance {
             Some((node, _)) if nodes.is_empty() => Some(in_maintenance(node)),
             _ => None,

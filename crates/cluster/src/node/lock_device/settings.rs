@@ -94,6 +94,7 @@ impl Settings {
             devices: devices.filter(|device| !device.is_empty()).map(String::from).collect(),
             watchdog: value('w', "SBD_WATCHDOG_DEV").unwrap_or("/dev/watchdog").to_string(),
             timeout: value('1', "SBD_WATCHDOG_TIMEOUT").map_or(Some(DEFAULT_TIMEOUT), |value| value.parse().ok()),
+            // An option that is given twice has another meaning: `-W -W` switches the watchdog off, for example.
             disarmed: first([
                 (is_off("SBD_WATCHDOG"), "SBD_WATCHDOG=no"),
                 (values('W').count() > 1, "-W -W in SBD_OPTS"),

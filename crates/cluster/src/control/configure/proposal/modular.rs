@@ -78,6 +78,7 @@ fn check_feature(
     }
     for member in &nodes.members {
         match ask(member, request.clone()) {
+            // The version of a node that is being removed does not matter.
             _ if after.cluster.node(&member.name).is_none() => {}
             Err(error) if error.is_unknown_request() => {
                 let node = member.name.clone();
@@ -141,6 +142,7 @@ pub(super) fn check_readiness(
             .iter()
             .filter(|package| package.nodes_in(&after.cluster).contains(&&*node))
             .filter(|package| nodes.members.iter().any(|other| is_concerned(package, &other.name)));
+        // Without a list of files, the node checks its applied configuration.
         let packages = (!is_applied).then(|| to_check.clone().map(file).collect());
         let fence_time = plan::fence_query_time(&after.cluster);
 
@@ -266,7 +268,8 @@ fn needs_halt(old: &PackageConfig, new: &PackageConfig) -> Option<String> {
         one.iter().filter(missing).cloned().collect()
     };
 
-    // A file system cannot come or go at or above the mount point of one that is needed before and after.
+    // A mount at `/srv` cannot be added or removed while `/srv/data` stays in use. `needed` collects the directories that stay in use:
+    // first the mount points that the package has both before and after the change.
     let directories = |parts: &[Part]| -> Vec<String> {
         let directory = |part: &Part| match part {
             Part::FileSystem(fs) => Some(fs.directory.clone()),
@@ -277,7 +280,7 @@ fn needs_halt(old: &PackageConfig, new: &PackageConfig) -> Option<String> {
     let mut needed = directories(&before);
     needed.retain(|directory| directories(&after).contains(directory));
 
-    // Nor at or above the source of a bind mount that stays.
+    // The source of a bind mount that stays is in use, too.
     needed.extend(before.iter().filter_map(|part| match part {
         Part::FileSystem(fs) if after.iter().any(|other| other.continues_as(part)) => {
             fs.bind_source().map(String::from)

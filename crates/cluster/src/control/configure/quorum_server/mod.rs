@@ -77,8 +77,9 @@ pub(super) fn prepare(nodes: &ClusterNodes, survey: &Survey, change: &mut Reconf
     };
 
     let cluster = after.cluster.name.to_string();
-    let known = applied.certificate.as_ref().map_or("", |old| &old.authority);
-    let (output, failure) = ask_server(&server, &cluster, known);
+    let known_authority = applied.certificate.as_ref().map_or("", |old| &old.authority);
+    let (output, failure) = ask_server(&server, &cluster, known_authority);
+    // The server already has a client with this cluster name. If none of our nodes runs Corosync, that must be another cluster.
     if is_new && output.lines().any(|line| line == "taken") && survey.nodes.iter().all(|info| !info.corosync) {
         return Err(ControlError::NameTaken { server, cluster });
     }
@@ -102,6 +103,7 @@ pub(super) fn prepare(nodes: &ClusterNodes, survey: &Survey, change: &mut Reconf
             "the quorum server {server} is used without TLS, because no certificate could be obtained over ssh: {why}; \
              run 'csshsetup {server}', and apply the cluster file again"
         ),
+        // For a known server, a failure of ssh matters only if the server does not vote: its certificate may be the cause.
         (Some(why), ..) if applied.certificate.is_some() && !nodes.members.iter().any(has_vote) => log::warn!(
             "cannot check the certificate of the quorum server {server} over ssh: {why}; \
              if it was reinstalled, run 'csshsetup --new-host-key {server}', and apply the cluster file again"
@@ -151,6 +153,7 @@ pub(super) fn await_vote(
     };
 
     say(&format!("Waiting for the vote of the quorum server {server}."));
+    // The vote must come from the new server, over a connection with the new TLS setting.
     let lacks_vote = |member: &&Member| {
         let connection = || Engine::new(*member).server_connection();
         state.node(&member.name).is_some_and(|node| node.online)
