@@ -187,6 +187,7 @@ fn action_in_progress(state: &EngineState) -> Option<String> {
 pub fn unmanaged(state: &EngineState, flags: &PackageFlags, packages: &[&str]) -> Vec<Trouble> {
     // Maintenance mode makes packages unmanaged too, and has a warning of its own.
     let is_maintenance = state.maintenance || state.nodes.iter().any(|node| node.maintenance);
+    // The same holds for a package in a mode of its own, and for a blocked one, whose halt has failed.
     let unmanaged = |package: &&&str| {
         !is_maintenance
             && !flags.modes.contains_key(**package)

@@ -217,6 +217,7 @@ impl<'a> Start<'a> {
 
     fn await_previous_worker(&self) {
         while let Some(progress) = self.read().filter(|progress| is_running(progress.worker)) {
+            // The earlier worker has reported success and is still at work, so this one only repeats that answer.
             if progress.background {
                 send(&Ok(()));
                 std::process::exit(0);
@@ -232,6 +233,7 @@ impl<'a> Start<'a> {
             (Phase::Background, Err(refusal)) => {
                 let Parameters { package, node, .. } = self.parameters;
                 let engine = Engine::new(&LocalRunner);
+                // Pacemaker takes the package for started, so the failure has to be reported to it.
                 let _ = self.write(true, Some(refusal.why.clone()));
                 // A start that a halt has cancelled has not failed. If the report is lost, the next monitor repeats it.
                 if !engine.state().is_ok_and(|state| state.is_stopping(package, node)) {
@@ -327,6 +329,7 @@ impl<'a> Start<'a> {
         if needs.is_empty() || !state().is_ok_and(|state| is_any_starting(&state)) {
             return;
         }
+        // The wait must not hold up the cluster, so this start goes to the background too.
         loop {
             self.continue_in_background();
             std::thread::sleep(DEPENDENCY_POLL);

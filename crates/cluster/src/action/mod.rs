@@ -46,12 +46,14 @@ pub fn run(
             (observation.join().unwrap_or_default(), result)
         });
         start.clear();
+        // A package whose start was cancelled has never been up, so its halt is recorded only if it fails.
         if !cancelled || result.is_err() {
             recorder.halted(package, &observation, reason(&result));
         }
         return result;
     }
 
+    // The action is `start`. The agent runs this program again, and that worker gets here a second time.
     if !background::is_worker() {
         return start.spawn_worker();
     }

@@ -82,6 +82,7 @@ pub(super) fn entries(file: &str, bytes: &[u8]) -> (Vec<Entry>, Vec<Problem>) {
             continue;
         }
 
+        // The line is `KEYWORD value`. `start` and `value_at` are the columns of the two.
         let word = content[start..].split(char::is_whitespace).next().unwrap_or_default();
         let rest = &content[start + word.len()..];
         let value = rest.trim_start();
@@ -100,6 +101,7 @@ pub(super) fn entries(file: &str, bytes: &[u8]) -> (Vec<Entry>, Vec<Problem>) {
                 word: word.to_string(),
                 pos: pos(index, start),
                 value: Spanned::new(value.to_string(), pos(index, value_at)),
+                // There is a comment, and no blank was trimmed before it.
                 glued_comment: end < text.len() && content.len() == end,
             });
         }

@@ -148,6 +148,7 @@ impl Notes {
 
         let message = format!("{} is already specified on line {}", entry.keyword, first.line);
         let twice = problem(&entry.pos, message);
+        // A repetition within a group is only a mistake, so that a file that was applied with one stays readable.
         if GROUPS
             .iter()
             .any(|(_, members)| members.contains(&entry.keyword.as_str()))
@@ -250,6 +251,7 @@ fn look_up(entry: &mut Entry, table: &'static [Keyword]) -> Result<&'static Keyw
         return Ok(keyword);
     }
 
+    // The keyword is unknown. It may belong in the other kind of file, lack the space before its value, or be misspelled.
     let (other, kind, option) = if std::ptr::eq(table, CLUSTER) {
         (PACKAGE, "package", "-P")
     } else {

@@ -361,6 +361,7 @@ pub(super) fn check_together(cluster: &ClusterConfig, packages: &[&PackageConfig
 
         for resource in package.resources() {
             let (first, other) = *resources.entry(&resource.name).or_insert((resource, &package.name));
+            // All packages must agree on when the resource is evaluated, and on whether it is a number.
             if (first.before_start, first.criteria.is_some()) != (resource.before_start, resource.criteria.is_some()) {
                 let wrong = format!(
                     "the generic resource '{}' is of a different type in the package '{other}'",

@@ -25,39 +25,43 @@ pub fn heartbeat_links(config: &ClusterConfig) -> Result<Vec<Vec<IpAddr>>, Probl
         return Ok(Vec::new());
     };
 
-    let own: Vec<&Spanned<IpAddr>> = first.heartbeats().collect();
-    let none = |node: &Node| problem(&node.name.pos, format!("the node '{}' has no HEARTBEAT_IP", node.name));
-    if own.is_empty() {
-        return Err(none(first));
+    let of_first: Vec<&Spanned<IpAddr>> = first.heartbeats().collect();
+    let no_heartbeat = |node: &Node| problem(&node.name.pos, format!("the node '{}' has no HEARTBEAT_IP", node.name));
+    if of_first.is_empty() {
+        return Err(no_heartbeat(first));
     }
-    if let Some(ip) = own.get(LINKS_MAX) {
+    if let Some(ip) = of_first.get(LINKS_MAX) {
         return Err(problem(
             &ip.pos,
             format!("at most {LINKS_MAX} heartbeat networks are supported"),
         ));
     }
 
-    let mut links: Vec<Vec<IpAddr>> = own.iter().map(|ip| vec![ip.value]).collect();
+    let mut links: Vec<Vec<IpAddr>> = of_first.iter().map(|ip| vec![ip.value]).collect();
     for node in others {
-        let theirs: Vec<&Spanned<IpAddr>> = node.heartbeats().collect();
-        if theirs.is_empty() {
-            return Err(none(node));
+        let of_node: Vec<&Spanned<IpAddr>> = node.heartbeats().collect();
+        if of_node.is_empty() {
+            return Err(no_heartbeat(node));
         }
 
-        let chosen = pair_addresses(&own, &theirs);
-        for (i, j) in chosen.iter().enumerate() {
-            let Some(j) = j else {
+        let chosen = pair_addresses(&of_first, &of_node);
+        for (link, index) in chosen.iter().enumerate() {
+            let Some(index) = index else {
                 let wrong = format!(
                     "the node '{}' has no HEARTBEAT_IP on the same network as {}",
-                    node.name, own[i]
+                    node.name, of_first[link]
                 );
-                let hint = format!("{} is the heartbeat address of node '{}'", own[i], first.name);
+                let hint = format!("{} is the heartbeat address of node '{}'", of_first[link], first.name);
                 return Err(problem(&node.name.pos, wrong).with_hint(Some(hint)));
             };
-            links[i].push(theirs[*j].value);
+            links[link].push(of_node[*index].value);
         }
 
-        if let Some((_, ip)) = theirs.iter().enumerate().find(|(j, _)| !chosen.contains(&Some(*j))) {
+        if let Some((_, ip)) = of_node
+            .iter()
+            .enumerate()
+            .find(|(index, _)| !chosen.contains(&Some(*index)))
+        {
             let wrong = format!("{ip} is not in any heartbeat network of node '{}'", first.name);
             let hint = "use STATIONARY_IP for a network that only some nodes are on".to_string();
             return Err(problem(&ip.pos, wrong).with_hint(Some(hint)));
@@ -66,29 +70,31 @@ pub fn heartbeat_links(config: &ClusterConfig) -> Result<Vec<Vec<IpAddr>>, Probl
     Ok(links)
 }
 
-/// For each address in `own`, the index of the address in `theirs` that is in the same network. The closest pairs are chosen first.
-fn pair_addresses(own: &[&Spanned<IpAddr>], theirs: &[&Spanned<IpAddr>]) -> Vec<Option<usize>> {
+/// Pairs the heartbeat addresses of the first node with those of another node. For each address in `of_first`, the result has the index
+/// of the one in `of_node` that is in the same network, if there is one.
+fn pair_addresses(of_first: &[&Spanned<IpAddr>], of_node: &[&Spanned<IpAddr>]) -> Vec<Option<usize>> {
     let mut pairs = Vec::new();
-    for (i, ip) in own.iter().enumerate() {
-        // Addresses of one network have more in common than the networks have.
-        let least = own
+    for (link, ip) in of_first.iter().enumerate() {
+        // A partner must share more bits with this address than the first node's other addresses do, which are in other networks.
+        let min_bits = of_first
             .iter()
             .filter(|other| ip.value != other.value)
             .map(|other| common_bits(ip.value, other.value) + 1)
             .fold(MIN_PREFIX, u32::max);
-        for (j, other) in theirs.iter().enumerate() {
+        for (index, other) in of_node.iter().enumerate() {
             let bits = common_bits(ip.value, other.value);
-            if bits >= least {
-                pairs.push((std::cmp::Reverse(bits), i, j));
+            if bits >= min_bits {
+                pairs.push((std::cmp::Reverse(bits), link, index));
             }
         }
     }
     pairs.sort();
 
-    let mut chosen = vec![None; own.len()];
-    for (_, i, j) in pairs {
-        if chosen[i].is_none() && !chosen.contains(&Some(j)) {
-            chosen[i] = Some(j);
+    // The pairs with the most bits in common are taken first, and each address is used once.
+    let mut chosen = vec![None; of_first.len()];
+    for (_, link, index) in pairs {
+        if chosen[link].is_none() && !chosen.contains(&Some(index)) {
+            chosen[link] = Some(index);
         }
     }
     chosen
@@ -125,6 +131,7 @@ pub fn check_networks(
                 continue;
             };
 
+            // The first node must not be in the network of an earlier link, and the others must be in the same one as the first.
             match common {
                 None if seen.contains(&network) => {
                     let wrong = format!(
@@ -151,6 +158,7 @@ pub fn check_networks(
 
     for package in packages {
         for subnet in &package.subnets {
+            // A node is judged only if the netmasks of all its addresses are known.
             let lacks = |node: &Node| {
                 let networks: Option<Vec<IpNetwork>> = node
                     .addresses()

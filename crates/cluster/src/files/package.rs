@@ -32,6 +32,7 @@ pub fn read_package(file: &str, bytes: &[u8]) -> Result<Checked<PackageConfig>, 
         },
     };
 
+    // Some lines depend on others that may come later, so those values are looked up first.
     let value_of = |keyword: &'static str| {
         entries
             .iter()
@@ -40,7 +41,7 @@ pub fn read_package(file: &str, bytes: &[u8]) -> Result<Checked<PackageConfig>, 
     };
     let name = value_of("PACKAGE_NAME").next().unwrap_or_default();
     let has_toolkit = value_of("MODULE_NAME").any(|module| !module.starts_with("sg/") && !module.starts_with("dsau/"));
-    let named: Vec<Spanned<String>> = entries
+    let module_names: Vec<Spanned<String>> = entries
         .iter()
         .filter(|entry| entry.keyword == "MODULE_NAME")
         .map(|entry| entry.spanned(entry.string()))
@@ -69,7 +70,7 @@ pub fn read_package(file: &str, bytes: &[u8]) -> Result<Checked<PackageConfig>, 
     if let Some(modules) = modules {
         config.make_modular(modules);
     }
-    notes.warnings.extend(idle_modules(&config, &named));
+    notes.warnings.extend(idle_modules(&config, &module_names));
 
     if config.kind == PackageType::SystemMultiNode {
         if let PackageNodes::Named(nodes) = &config.nodes
@@ -92,7 +93,7 @@ pub fn read_package(file: &str, bytes: &[u8]) -> Result<Checked<PackageConfig>, 
 }
 
 /// One warning for the modules that are not built in and have no script in OPERATION_SEQUENCE.
-fn idle_modules(config: &PackageConfig, named: &[Spanned<String>]) -> Option<Problem> {
+fn idle_modules(config: &PackageConfig, module_names: &[Spanned<String>]) -> Option<Problem> {
     let scripts: Vec<_> = config.modules.iter().flat_map(Modules::toolkit_scripts).collect();
     let is_run = |module: &str| {
         // The script of `tkit/nfs/nfs` is in a directory `tkit/nfs`, or has the name of the module.
@@ -107,7 +108,7 @@ fn idle_modules(config: &PackageConfig, named: &[Spanned<String>]) -> Option<Pro
             .any(|known| known.name == module);
         is_built_in || scripts.iter().any(is_own)
     };
-    let idle: Vec<_> = named
+    let idle: Vec<_> = module_names
         .iter()
         .filter(|module| !module.is_empty() && !is_run(module))
         .collect();
@@ -191,7 +192,7 @@ impl Reader {
             Some(keyword) => modular::take(modules, &mut self.config.services, entry, keyword, &mut self.notes),
             None => match look_up(entry, PACKAGE) {
                 Ok(keyword) => self.take(entry, keyword),
-                // With a hint, it is a misspelling of a known keyword.
+                // An unknown keyword is taken for a parameter of the toolkit, unless the error has a hint, as for a misspelling.
                 Err(unknown) if has_toolkit && unknown.hint.is_none() => {
                     modular::take_variable(modules, entry, &mut self.notes)
                 }

@@ -121,6 +121,7 @@ pub enum TemplateError {
 pub fn toolkit_parameters(module: &str, text: &str) -> Result<Vec<(String, String)>, TemplateError> {
     let parameter = |(index, line): (usize, &str)| {
         let (name, value) = line.split_once('=').ok_or(TemplateError::ToolkitLine(index + 1))?;
+        // `export NAME[1]="a b" # comment` has the name `NAME` and the value `a b`.
         let name = name.trim_start_matches("export ").split('[').next().unwrap_or_default();
         let value = match value.chars().next() {
             Some(quote @ ('"' | '\'')) => value[1..].split(quote).next(),

@@ -93,6 +93,7 @@ impl Entry {
     pub fn micros(&self, least: u64, most: u64) -> Result<Duration, Problem> {
         let word = self.word()?;
         let digits = word.trim_end_matches(|c: char| !c.is_ascii_digit());
+        // A wrong value, such as `14` or `14s`, may have been meant in seconds.
         let hint = |seconds: u64| {
             let micros = seconds.checked_mul(1_000_000)?;
             let fits = seconds > 0 && (least..=most).contains(&micros);
@@ -210,6 +211,7 @@ impl Entry {
         let (whole, rest) = word.split_once('.').unwrap_or((word, ""));
         let digits = |text: &str| text.bytes().all(|c| c.is_ascii_digit());
         let number = if digits(whole) && digits(rest) && rest.len() <= 3 {
+            // `1.5` is read as the digits `1500`.
             format!("{whole}{rest:0<3}").parse::<u32>().ok()
         } else {
             None

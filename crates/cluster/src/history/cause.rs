@@ -53,7 +53,8 @@ impl Facts<'_> {
         claims.all(|other| Cause::of(&other.command) == cause).then_some(cause)
     }
 
-    /// Whether a change of the package `other` can start or halt this one, through dependencies or capacities.
+    /// Whether a change of the package `other` can start or halt `package`. That is so if dependencies link the two, or if the nodes have
+    /// capacities, for which all packages compete.
     fn is_affected(&self, package: &PackageConfig, other: &str) -> bool {
         // Collect the packages that are connected to this one by dependencies, in either direction.
         let mut linked = vec![package.name.as_str()];
@@ -99,6 +100,7 @@ impl Facts<'_> {
             return Some(event(EventKind::StartFailed, None, Cause::automatic(why)));
         }
 
+        // A start that no command explains may be the second half of a failover.
         let last = self.latest(package, node);
         let command = self.starting_command(package, node, last);
         if command.is_none()
@@ -117,6 +119,7 @@ impl Facts<'_> {
             });
         }
 
+        // Otherwise it is a plain start. If the package was down, `from` keeps the node that it has left.
         let cause = command.or_else(|| self.dependency_started(package, node, last));
         let from = last.filter(|last| !last.is_up()).and_then(|last| last.from.as_deref());
         Some(event(EventKind::Started, from, cause.unwrap_or_else(Cause::unknown)))
@@ -129,6 +132,7 @@ impl Facts<'_> {
         let permitted = self.state.attribute(node, &attributes::permit(name)).is_some();
         // A command that starts nodes while there are no members forms the cluster.
         let forms = |program, claim: &Claim| program == Program::RunNodes && claim.members == 0;
+        // The command names this package. `cmrunpkg` and `cmdeploypkg` also give the node a permit to start it.
         let direct = by(&|program, claim| match program {
             Program::RunPackage | Program::Deploy => claim.command.names(name) && permitted,
             Program::Modify | Program::Configure => claim.command.names(name),
@@ -143,11 +147,13 @@ impl Facts<'_> {
 
         // A command that was waiting when the node of a running package failed has not caused the failover.
         let was_lost = last.is_some_and(|last| last.is_up() || last.kind == EventKind::Lost);
+        // The command has started this node.
         let joined = || {
             by(&|program, claim| {
                 program == Program::RunNodes && claim.command.names(node) && (!was_lost || forms(program, claim))
             })
         };
+        // The command has formed the cluster, or was about another package that affects this one.
         let indirect = || {
             by(&|program, claim| {
                 forms(program, claim)
@@ -183,14 +189,19 @@ impl Facts<'_> {
             EventKind::Lost => Some(Cause::of(last)),
             EventKind::StartFailed if previous != node => Some(Cause::automatic(format!("start failed on {previous}"))),
             EventKind::Halted => {
-                let failed = failure.is_some() && last.program().is_none() && previous != node;
-                (!last.cause.keeps_down && (failed || self.follows_at_once(package, last))).then(|| Cause::of(last))
+                // After a halt that keeps the package down, such as by `cmhaltpkg`, a start must have a cause of its own.
+                if last.cause.keeps_down {
+                    return None;
+                }
+                let has_failed_elsewhere = failure.is_some() && last.program().is_none() && previous != node;
+                (has_failed_elsewhere || self.follows_at_once(package, last)).then(|| Cause::of(last))
             }
             _ => None,
         }
     }
 
-    /// Whether the cluster has done nothing but work on the same change since a halt.
+    /// Whether a start belongs to the same change as the earlier `halt`. That is so if, since the halt, there has been a very recent
+    /// event of a package that has the same cause or affects this package. The halt itself may be that event.
     fn follows_at_once(&self, package: &PackageConfig, halt: &Event) -> bool {
         let same_change = |event: &&Event| {
             let other = event.package.as_deref();
@@ -271,6 +282,7 @@ impl Facts<'_> {
             return Some(command.unwrap_or(Cause::automatic(format!("node {node} is {what}"))));
         }
 
+        // The package itself has been told to stop.
         let is_disabled_here =
             package.kind != PackageType::Failover && state.attribute(node, &attributes::disabled(name)).is_some();
         if is_disabled_here || here.is_some_and(|instance| instance.is_halted()) {
@@ -281,6 +293,7 @@ impl Facts<'_> {
             return Some(command.unwrap_or(Cause::automatic(STOPPED)));
         }
 
+        // It has lost something that it needs, or a package that needs it has failed.
         let view = ClusterView {
             cluster: &self.configuration.cluster,
             packages: &self.configuration.packages,
@@ -294,6 +307,7 @@ impl Facts<'_> {
             return Some(cause);
         }
 
+        // `failback` is the primary node, if the package is due to return there. A command may have made that possible.
         let primary = package.nodes_in(&self.configuration.cluster).first().copied();
         let failback = primary.filter(|primary| {
             package.failback_policy == FailbackPolicy::Automatic
@@ -327,6 +341,7 @@ impl Facts<'_> {
                 return Some(Cause::automatic(format!("dependency {name} failed")));
             }
 
+            // The needed package still runs, preferably on this node. If it is about to halt, its cause is passed on.
             let Some(owner) = owners.iter().find(|owner| *owner == node).or(owners.first()) else {
                 return Some(Cause::automatic(format!("dependency {name} is down")));
             };
@@ -346,13 +361,17 @@ impl Facts<'_> {
             let ended_here = |last: &Event| {
                 last.node() == Some(node) && last.order > since && self.now.saturating_sub(last.time) < IMMEDIATE
             };
-            other
+            let needs_this = other
                 .dependencies
                 .iter()
-                .any(|need| need.up && need.package == package.name)
-                && self.state.failure(&other.name, node).is_some()
-                && (self.state.instances(&other.name).any(|one| one.failed)
-                    || self.latest(other, node).is_some_and(ended_here))
+                .any(|need| need.up && need.package == package.name);
+            let has_failed_here = self.state.failure(&other.name, node).is_some();
+            // Pacemaker remembers old failures too. This one counts if it still lasts, or the last event is recent and was here.
+            let is_recent = || {
+                self.state.instances(&other.name).any(|instance| instance.failed)
+                    || self.latest(other, node).is_some_and(ended_here)
+            };
+            needs_this && has_failed_here && is_recent()
         };
         let other = self.configuration.packages.iter().find(is_failed_dependent)?;
         Some(Cause::automatic(format!("dependent {} failed", *other.name)))

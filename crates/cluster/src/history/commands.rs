@@ -45,6 +45,7 @@ impl Recorder<'_> {
     }
 
     fn end(&self, succeeded: bool) {
+        // After a success, the command keeps its claim on what Pacemaker has planned because of it.
         let mut plan = Plan::new();
         let mut is_halted = false;
         if succeeded {
@@ -91,6 +92,7 @@ impl Recorder<'_> {
             return;
         }
 
+        // Only a command that had ended before the plan was read can be compared with that plan.
         let ended = |claim: &Claim| claim.outstanding.is_some() && before.contains(claim);
         let plan = if before.iter().any(ended) {
             claim::planned(self.paths).map(|(_, plan)| plan).unwrap_or_default()

@@ -42,13 +42,15 @@ impl Facts<'_> {
         }
     }
 
-    /// The latest command that starts or halts a node since its last event, unless it has failed. Such a command succeeds only when
-    /// the node has joined or left.
+    /// The command that has made a node join, if `starts`, or else leave. That is the latest command on the node since its last event,
+    /// provided that it is of that kind. Failed commands are skipped: such a command succeeds only when the node has joined or left.
     fn node_command(&self, name: &str, starts: bool) -> Option<Cause> {
-        // A new DC may record a halt after the next start has begun.
+        // A new DC may record a halt after the next start has begun. So the search for a start goes back beyond an event that a command
+        // has caused.
         let late_halt = |last: &&Event| starts && last.program().is_some();
         let last = self.latest_of_node(name).filter(|last| !late_halt(last));
         let since = last.map_or(0, |last| last.order);
+        // The search for a halt skips a start that is still under way.
         let still_starting = |command: &Event| {
             let runs = |claim: &Claim| claim.command == *command && claim.outstanding.is_none();
             !starts && command.program() == Some(Program::RunNodes) && self.claims.iter().any(runs)
@@ -62,7 +64,8 @@ impl Facts<'_> {
                 && !failed(event)
                 && !still_starting(event)
         })?;
-        ((command.program() == Some(Program::RunNodes)) == starts).then(|| Cause::of(command))
+        let is_start = command.program() == Some(Program::RunNodes);
+        (is_start == starts).then(|| Cause::of(command))
     }
 
     /// The event for a node whose state differs from its latest event.
@@ -99,6 +102,7 @@ impl Facts<'_> {
         for node in &self.state.nodes {
             let name = node.name.as_str();
             changes.extend(self.node_change(node));
+            // Packages are lost only with a node that is known to be down, and that has not given them up by going into standby.
             if node.online || node.unclean || node.standby {
                 continue;
             }
@@ -106,6 +110,7 @@ impl Facts<'_> {
                 let moved = package.kind == PackageType::Failover && !running_on(self.state, &package.name).is_empty();
                 // The node may have failed before it could pass on the halt.
                 let is_halted = self.state.instances(&package.name).any(|one| one.is_halted());
+                // The history still has the package as up on this node, so it went down with the node.
                 if !moved
                     && !is_halted
                     && let Some(last) = self.latest(package, name)

@@ -90,6 +90,8 @@ impl PlannedHalts {
 
     /// Replays the history `events`, oldest first. `now` is when the query of the cluster began, in milliseconds since 1970.
     pub fn at(events: &[Event], now: u64) -> PlannedHalts {
+        // The replay tracks four kinds of absence: of nodes, of packages, of the switching that `cmhaltpkg` disables, and of the
+        // packages that `cmrunpkg --move` is moving. `owners` has the node on which each package runs.
         let mut nodes = Absences::default();
         let mut packages = Absences::default();
         let mut switching = Absences::default();
@@ -104,6 +106,7 @@ impl PlannedHalts {
             let node = event.node().unwrap_or_default();
             let package = event.package.as_deref().unwrap_or_default();
             match event.kind {
+                // A command that has failed excuses nothing.
                 EventKind::Command if failures.iter().any(|failure| failure.is_failure_of(event)) => {}
                 EventKind::Command => {
                     for target in &event.targets {
@@ -119,6 +122,7 @@ impl PlannedHalts {
                                     moves.begin(target, event.time);
                                 }
                             }
+                            // `cmmodpkg -e` enables the switching again, unless `-n` limits it to a node.
                             Some(Program::Modify) if has_option(event, 'e') && !has_option(event, 'n') => {
                                 switching.end(target, event.time);
                             }
@@ -135,6 +139,7 @@ impl PlannedHalts {
                 }
                 EventKind::Halted => {
                     owners.remove(package);
+                    // An unplanned halt ends the grace of a package that had come back, but not of one that a command is halting.
                     if event.is_planned() {
                         packages.begin(package, event.time);
                     } else if !packages.is_away(package) {
@@ -158,7 +163,7 @@ impl PlannedHalts {
         // A move enables the switching after the start, without a command of its own.
         halts.switching.extend(moves.current(now, SETTLING));
 
-        // The halt of a package is recorded only when it has ended.
+        // The packages of a node that is being halted count too, although their halts are recorded only when they have ended.
         let leaving = owners
             .into_iter()
             .filter(|(_, node)| nodes.is_away(node) && halts.nodes.contains(*node))

@@ -215,6 +215,7 @@ impl<'a> Recorder<'a> {
     pub(super) fn import(&self, published: BTreeMap<String, Event>) -> Vec<Event> {
         let known = self.events();
         let has = |origin: &str, order: u64| {
+            // An event that is older than all of a full history has been dropped from it, and so is not missing.
             let expired = known.len() >= store::KEPT && order < known[0].order;
             expired || known.iter().any(|event| event.order == order && event.origin == origin)
         };

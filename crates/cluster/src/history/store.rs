@@ -121,6 +121,7 @@ impl History {
             .append(true)
             .mode(0o600)
             .open(&self.file)?;
+        // Read the last byte. An empty file counts as ending in a line break.
         let mut last = [b'\n'];
         if let Some(offset) = file.metadata()?.len().checked_sub(1) {
             std::os::unix::fs::FileExt::read_exact_at(&file, &mut last, offset)?;

@@ -350,13 +350,14 @@ impl Modules {
     pub fn order(&self) -> Vec<String> {
         const USUAL: [&str; 6] = [EXTERNAL_PRE, VOLUME_GROUP, FILESYSTEM, PACKAGE_IP, EXTERNAL, SERVICE];
         let mut order: Vec<String> = Vec::new();
+        // Begin with operation_sequence, without the modules of Serviceguard that start nothing here.
         for module in self.sequence.iter().map(|script| module_of(script)) {
             if (USUAL.contains(&&*module) || !module.starts_with("sg/")) && !order.contains(&module) {
                 order.push(module);
             }
         }
 
-        // `next` is the position after the usual modules that have been placed so far.
+        // Insert the usual modules that it omits. `next` is the position after those that have been placed so far.
         let mut next = 0;
         for module in USUAL {
             // Toolkits come between the addresses and the external scripts.

@@ -40,6 +40,7 @@ pub fn cib_with_detached(
         .set("num_updates", 0);
     let mut configuration = configuration(cluster, packages, applied);
 
+    // Detached packages begin unmanaged.
     let resources = configuration
         .children
         .iter_mut()
@@ -54,6 +55,7 @@ pub fn cib_with_detached(
         }
     }
 
+    // Packages without AUTO_RUN begin with their switching disabled.
     let constraints = configuration
         .children
         .iter_mut()
@@ -146,6 +148,7 @@ fn options(cluster: &ClusterConfig, packages: &[PackageConfig]) -> Vec<(&'static
 fn nodes(cluster: &ClusterConfig, applied: &Applied) -> Vec<Element> {
     let mut ids = applied.clone();
     ids.number_nodes(cluster.nodes.iter().map(|node| node.name.as_str()));
+    // The capacities that any node has, apart from `package_limit`. The values of the files are in thousandths.
     let names: BTreeSet<&str> = cluster
         .nodes
         .iter()
@@ -204,8 +207,9 @@ fn no_probes_on_halted_nodes() -> Element {
         let expression = Element::with_id("expression", format!("{id}-{attribute}"));
         expression.set("attribute", attribute).set("operation", operation)
     };
-    // An older version does not delete the first attribute when it starts the node, and the second one can be missing for some
-    // seconds. So the score must neither stop a resource nor admit one.
+    // A halted node has `LEFT`, and lacks `HALTED_NODES`, which ends with its membership. A running node can match for some
+    // seconds too, because an older version does not delete `LEFT` when it starts the node. So the score is -1, which neither stops
+    // a resource nor admits one.
     let rule = Element::with_id("rule", format!("{id}-rule"))
         .set("score", -1)
         .set("boolean-op", "and")

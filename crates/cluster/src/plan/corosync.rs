@@ -122,8 +122,8 @@ struct Times {
 }
 
 impl Times {
-    /// A silent node is declared dead after token and consensus, which is 1.2 times the token: together the timeout of
-    /// the cluster file.
+    /// Corosync declares a silent node dead after `token` and `consensus`, which is 1.2 times the token. For that sum to be the timeout
+    /// of the cluster file, the token is that timeout divided by 2.2.
     fn of(cluster: &ClusterConfig) -> Times {
         let timeout: Duration = cluster.failure_timeout();
         Times {

@@ -1,11 +1,11 @@
 //! The constraints between packages, and which of two packages may move the other.
 //!
-//! Pacemaker adds the scores of a dependent to those of the package that it needs, unless no node would be left. So a dependent
-//! that must not drag gets a negative score on all nodes but the one where that package runs: once it has failed there, it has no node
-//! left and no say. Unlike the `influence` of a colocation, this works with Pacemaker 2.0.
+//! Suppose that `web` needs `db` on the same node, and fails there. If `web` can then make `db` move to another node, it "drags" `db`.
+//! Otherwise it "follows" `db`, which is its "leader". The PRIORITY of the two decides.
 //!
-//! A dependent "drags" the package that it needs if it can make that package move to another node. Otherwise it "follows" that package,
-//! which is then its "leader". The PRIORITY of the two decides.
+//! By default Pacemaker lets `web` drag, because it adds the scores of `web` to those of `db`, unless no node would be left. So a `web`
+//! that must follow gets a negative score on all nodes but that of `db`. Once it has failed there, it has no node left, and its scores
+//! are ignored. Unlike the `influence` of a colocation, this works with Pacemaker 2.0.
 
 use super::attributes;
 use super::ban::ban;
@@ -58,6 +58,7 @@ impl<'a> Relations<'a> {
             }
             next += 1;
         }
+        // The first entry is this package itself.
         found.split_off(1)
     }
 
@@ -122,6 +123,7 @@ impl<'a> Relations<'a> {
         // Lowers the score of `then`: with the value "1" on the node that runs `first`, and with `None` on all other nodes.
         let yields = |first: &str, then: &str, value: Option<&str>| {
             let condition = [("own", attributes::owner(first), value)];
+            // The id always has the name of this package, although the constraint may be for the other one.
             let direction = if first == name { "hold" } else { "yield" };
             let mut location = ban(name, &format!("{part}-{direction}"), &format!("-{YIELD}"), condition);
             location.attributes.retain(|(attribute, _)| attribute != "rsc");
@@ -131,6 +133,7 @@ impl<'a> Relations<'a> {
         let after = order(format!("{id}-order"), other, name);
         let movable = self.movable(need);
         match (need.up, need.location) {
+            // The other package must be down on this node. The stronger of the two is placed first, and the weaker one yields.
             (false, _) => {
                 let outranks = movable.is_some_and(|other| rank(self.package) > rank(other));
                 let (first, then) = if outranks { (name, other) } else { (other, name) };

@@ -32,6 +32,7 @@ pub fn difference(
     };
     let mut changes = vec![version_change(&running, applied.generation)];
     let mut deletions = Vec::new();
+    // Compare each section, such as `resources`, after the wanted one has taken over what commands have set in the running one.
     for mut wanted in configuration(cluster, packages, applied).children {
         let empty = Element::new(&wanted.name);
         let section = current.child(&wanted.name);
@@ -51,7 +52,9 @@ pub fn difference(
     }
 
     // The header of the patch has the counters before and after it. The latter are in `<change-result><cib>` of the version change.
-    let new_root = &changes[0].children[1].children[0];
+    let version_change = &changes[0];
+    let change_result = &version_change.children[1];
+    let new_root = &change_result.children[0];
     let mut from = Element::new("source");
     let mut to = Element::new("target");
     for counter in ["admin_epoch", "epoch", "num_updates"] {
@@ -117,6 +120,7 @@ fn is_ours(element: &Element) -> bool {
 
 /// Replaces what differs in place, drops what is not wanted any more and appends what is new.
 fn compare(path: &str, current: &Element, wanted: &Element, deletions: &mut Vec<Element>, changes: &mut Vec<Element>) {
+    // The index that the next element will have among the children, once the deleted ones are gone.
     let mut position = 0;
     let find = |element: &Element, among: &Element| {
         let same = |other: &&Element| other.name == element.name && other.id() == element.id();
@@ -124,6 +128,7 @@ fn compare(path: &str, current: &Element, wanted: &Element, deletions: &mut Vec<
     };
     for element in &current.children {
         let kept = match find(element, wanted) {
+            // The administrator's own elements are left alone.
             _ if !is_ours(element) => true,
             Some(new) if new == *element => true,
             Some(new) => {
@@ -213,6 +218,7 @@ fn keep_switching(configuration: &Element, current: &Element, packages: &[Packag
             .any(|other| is_package(other) && other.id() == *package.name);
         match running {
             Some(running) => wanted.children.push(running.clone()),
+            // The package exists and has no such constraint, so its switching is enabled.
             None if is_known => {}
             None => wanted.children.push(constraint),
         }

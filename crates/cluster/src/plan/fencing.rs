@@ -41,6 +41,7 @@ pub(super) fn timeouts(cluster: &ClusterConfig) -> Vec<(&'static str, String)> {
     let Ok(Some(timeouts)) = watchdog_timeouts(cluster) else {
         return Vec::new();
     };
+    // The others wait until a node that is cut off has lost its quorum, and then for twice its longest watchdog timeout.
     let wait = watchdog::quorum_delay(cluster) + 2 * timeouts.end();
     vec![
         ("stonith-watchdog-timeout", format!("{wait}s")),
@@ -87,6 +88,7 @@ fn node_device(node: &Node, level: usize, device: &FenceDevice, has_advantage: b
     let id = format!("sg-fence-{}-{level}", node.name);
     let names = || device.parameters.iter().map(|(name, _)| name.as_str());
     let mut parameters: Vec<(&str, &str)> = Vec::new();
+    // The device serves only this node.
     if !names().any(|name| matches!(name, "pcmk_host_list" | "pcmk_host_map" | "pcmk_host_check")) {
         parameters.extend([
             ("pcmk_host_list", node.name.as_str()),
@@ -112,6 +114,7 @@ fn node_device(node: &Node, level: usize, device: &FenceDevice, has_advantage: b
 
     let times = FenceTimes::of(device);
     let action = format!("{}s", times.action.as_secs());
+    // A slow device needs longer than Pacemaker's default timeouts.
     if times.action > times::ACTION {
         parameters.extend(
             times::ACTION_TIMEOUTS

@@ -103,6 +103,7 @@ fn interface<'n>(node: &'n Node, subnet: &Subnet) -> Option<&'n str> {
     let inside = node
         .addresses()
         .filter(|(_, address)| subnet.may_contain(address.ip.value));
+    // The more leading bits two addresses share, the smaller their XOR.
     let distance = |ip: std::net::IpAddr| match (ip, subnet.address) {
         (std::net::IpAddr::V4(a), std::net::IpAddr::V4(b)) => u128::from(u32::from(a) ^ u32::from(b)),
         (std::net::IpAddr::V6(a), std::net::IpAddr::V6(b)) => u128::from(a) ^ u128::from(b),

@@ -152,7 +152,8 @@ fn meta(relations: Relations<'_>) -> Vec<(&'static str, String)> {
         ("multiple-active", "stop_start".to_string()),
     ];
 
-    // With automatic failback, the package would retry a broken primary after each timeout, and be down meanwhile.
+    // With manual failback, a failure expires by default. With automatic failback it does not: the package would retry a broken primary
+    // node after each timeout, and be down meanwhile.
     let retry = (package.failback_policy == FailbackPolicy::Manual).then_some(RETRY);
     if let Some(timeout) = package.failure_timeout.or(retry) {
         meta.push(("failure-timeout", format!("{}s", timeout.as_secs())));
@@ -160,7 +161,8 @@ fn meta(relations: Relations<'_>) -> Vec<(&'static str, String)> {
     if package.kind == PackageType::Failover {
         let stickiness = match package.failback_policy {
             FailbackPolicy::Manual => "INFINITY".to_string(),
-            // More than the difference between the scores of alternate nodes, less than the lead of the primary.
+            // 50 is more than the scores of two alternate nodes differ, and less than the primary is ahead of them. So the package
+            // moves only to its primary node. Each package that it follows may lower its score by `YIELD`, which is made up for.
             FailbackPolicy::Automatic => (YIELD * relations.leaders() + 50).to_string(),
         };
         meta.push(("resource-stickiness", stickiness));
@@ -218,13 +220,21 @@ fn scores<'a>(cluster: &'a ClusterConfig, relations: Relations<'a>) -> Vec<(&'a 
 
     let balanced = package.failover_policy == FailoverPolicy::MinPackageNode;
     let returns = package.failback_policy == FailbackPolicy::Automatic;
-    let score = |(index, node): (usize, &'a str)| match (index, balanced) {
-        (0, _) if relations.leads_failback() => (node, LEAD),
-        (0, true) if returns => (node, 1000),
-        // Any difference between the scores would outweigh the number of packages.
-        (_, true) => (node, 0),
-        (0, false) => (node, 1000),
-        (_, false) => (node, 901 - index as u32),
+    let score = |(index, node): (usize, &'a str)| {
+        let is_primary = index == 0;
+        let score = if is_primary && relations.leads_failback() {
+            LEAD
+        } else if is_primary && (returns || !balanced) {
+            // The primary node is preferred. A balanced package prefers it only in order to fail back.
+            1000
+        } else if balanced {
+            // Any difference between the scores would outweigh the number of packages on the nodes.
+            0
+        } else {
+            // The alternate nodes get 900, 899 and so on, in the order of the list.
+            901 - index as u32
+        };
+        (node, score)
     };
     nodes.into_iter().enumerate().map(score).collect()
 }
@@ -313,8 +323,9 @@ fn resource_bans(name: &str, resource: &GenericResource) -> [Element; 2] {
     [down, ban(name, &format!("{id}-unset"), NOT_CHOSEN, unset)]
 }
 
-/// Keeps a package from starting by itself. It spares the node that runs it, and one that has a permit. Pacemaker can lack the
-/// attributes for some seconds; what keeps the package where it is counts more than this.
+/// The constraint that keeps a package from starting by itself. It spares the node that runs the package, and one that has a permit from
+/// `cmrunpkg`. Pacemaker can lack those attributes for some seconds; a running package stays all the same, because its stickiness
+/// outweighs [`NOT_CHOSEN`].
 pub(super) fn no_auto(name: &str) -> Element {
     let spared = [
         ("own", format!("sg-own-{name}"), None),

@@ -15,8 +15,9 @@ use crate::troubles::Trouble;
 
 const RECHECK: &str = "fix the cause; 'cmcheckconf' checks again at once";
 
-/// Why nodes could not run a package: each node with a sentence. Of values that differ, that of a node in `owners` is right, or else
-/// that of the first node.
+/// Why nodes could not run a package, as pairs of a node and a sentence. These are the problems that each node has found itself, and the
+/// values that differ between nodes, such as the ID of a user. The value of a node in `owners` counts as right, or else that of the first
+/// node that has one.
 pub fn package_problems<'a>(
     cluster: &'a ClusterConfig,
     package: &'a PackageConfig,
@@ -28,6 +29,7 @@ pub fn package_problems<'a>(
         .into_iter()
         .filter_map(|node| Some((node, checks.get(node)?.packages.get(&*package.name)?)))
         .collect();
+    // The owners come first, so that the others are compared with them.
     found.sort_by_key(|(node, _)| !owners.iter().any(|owner| owner == node));
 
     let mut problems = Vec::new();
@@ -36,7 +38,7 @@ pub fn package_problems<'a>(
         let differences = inspection.values.iter().filter_map(|(what, value)| {
             let (first, right) = found
                 .iter()
-                .find_map(|(other, its)| Some((other, its.values.get(what)?)))?;
+                .find_map(|(node, inspection)| Some((node, inspection.values.get(what)?)))?;
             (value != right).then(|| (*node, format!("{what} is {value}, but {right} on {first}")))
         });
         problems.extend(differences);
@@ -200,7 +202,7 @@ impl Readiness<'_> {
         troubles
     }
 
-    /// A node that has lost a link to all others is named once; otherwise each pair of nodes is.
+    /// The heartbeat links that are down between running nodes. Each warning names one node and all nodes that it does not reach.
     fn lost_links(&self) -> Vec<Trouble> {
         let online = self.online().collect::<Vec<_>>();
         let mut troubles = Vec::new();
@@ -209,6 +211,7 @@ impl Readiness<'_> {
                 (Some(report), Some(other)) => report.connections.lost_links.contains(&(other.id, link)),
                 _ => false,
             };
+            // The pairs of nodes of which at least one misses the other on this link.
             let mut pairs: Vec<(&str, &str)> = Vec::new();
             for (index, one) in online.iter().enumerate() {
                 pairs.extend(

@@ -55,6 +55,7 @@ pub struct Scope {
 /// The next running node in the order of the cluster file.
 pub(super) fn neighbour(cluster: &ClusterConfig, state: &EngineState, node: &str) -> Option<String> {
     let names = cluster.nodes.iter().map(|node| node.name.as_str());
+    // The search begins at `node`, and wraps around at the end of the list.
     names
         .clone()
         .skip_while(|name| *name != node)

@@ -232,16 +232,18 @@ fn package(name: &str, state: &EngineState) -> (&'static str, &'static str, Vec<
     let lost = |node: &String| state.node(node).is_some_and(|node| node.unclean && !node.online);
 
     // A node that is missing and not known to be down may be running the package in a cluster of its own.
-    let is_unaccounted = |node: &EngineNode| match (node.online, node.expected_up) {
-        (true, _) => false,
-        (false, true) => !state.quorate,
-        (false, false) => node.unclean,
+    let is_unaccounted = |node: &EngineNode| {
+        let is_cut_off = node.expected_up && !state.quorate;
+        let was_never_seen = !node.expected_up && node.unclean;
+        !node.online && (is_cut_off || was_never_seen)
     };
 
     // Pacemaker remembers an unmanaged package as started on a node that has left.
     let has_left = |node: &String| state.node(node).is_some_and(|node| !node.online && !node.unclean);
     let is_unobserved = !nodes.is_empty() && nodes.iter().all(has_left);
-    let (status, state) = if is_unobserved || (nodes.is_empty() && state.nodes.iter().any(is_unaccounted)) {
+    let may_run_elsewhere = nodes.is_empty() && state.nodes.iter().any(is_unaccounted);
+
+    let (status, state) = if is_unobserved || may_run_elsewhere {
         ("unknown", "unknown")
     } else if !nodes.is_empty() && nodes.iter().all(lost) {
         // Perhaps it still runs there: it starts elsewhere when the node has been fenced.

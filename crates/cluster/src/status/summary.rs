@@ -85,6 +85,7 @@ impl Summary {
 
         if cluster.status != "up" {
             let what = format!("the status of the cluster is {}", cluster.status);
+            // If no node is up, this one reason stands for all nodes and packages.
             if cluster.nodes.iter().all(|node| node.status != "up") {
                 reasons.push(Degradation {
                     nodes: cluster.nodes.iter().map(|node| node.name.clone()).collect(),
@@ -182,6 +183,7 @@ fn of_node(node: &NodeStatus, details: &Details) -> Vec<Degradation> {
 
 /// The warning about a package with `auto_run no` that is down, unless it has never run or an administrator has halted it.
 pub fn lost(package: &str, events: &[Event]) -> Option<Trouble> {
+    // The latest start or halt decides. A package whose last event is a start has gone down without a recorded halt.
     let is_lost = events
         .iter()
         .rev()
@@ -207,6 +209,7 @@ fn of_package(package: &PackageStatus, details: &Details, troubles: &[Trouble]) 
     let reason = |what: String, hint: String| Degradation::of_state(Trouble::new(what, hint).of_package(name));
     let is_halted = package.state == "halted" && !package.auto_run;
     if is_halted && detail.is_some_and(|detail| !detail.starts_with_cluster) {
+        // A warning about the package as a whole, such as that of `lost`, takes the place of this reason.
         if troubles
             .iter()
             .any(|known| known.package.as_ref() == Some(name) && known.node.is_none())

@@ -87,7 +87,8 @@ pub(crate) fn needs_mount(directory: &str) -> String {
     format!("ConditionPathIsMountPoint={}\n", directory.replace('%', "%%"))
 }
 
-/// What a service needs in addition: at shutdown it runs until the cluster halts it, and the cluster counts its restarts.
+/// Further lines for the drop-in of a service. `Before=` keeps it running at shutdown until the cluster halts it. If the package watches
+/// it, `Restart=no` leaves its restarts to the cluster, which counts them.
 pub(crate) fn supervision(unit: &Unit, is_watched: bool) -> String {
     let mut text = String::new();
     if unit.is_service() && !unit.follows_node() {

@@ -143,10 +143,12 @@ impl Unit {
     pub fn failure(&self, had_process: bool) -> Option<String> {
         let code = self.get("ExecMainCode");
         let status = self.get("ExecMainStatus");
-        // With `RemainAfterExit=`, a program that exits with 0 has done its work. A start script has left a daemon.
+        // With `RemainAfterExit=`, a unit stays active after its processes have exited. Normally a program that exits with 0 has then
+        // done its work. But the start script of a forking unit always does, so such a unit has died if it had a process before.
         let is_daemon = had_process && self.get("Type") == "forking";
         let has_died = self.has_exited() && !self.is_wrapper() && (is_daemon || !matches!(status, "" | "0"));
-        if !(self.is_stopped() || has_died || self.get("SubState").starts_with("auto-restart")) {
+        let is_down = self.is_stopped() || has_died || self.get("SubState").starts_with("auto-restart");
+        if !is_down {
             return None;
         }
 
@@ -181,11 +183,12 @@ impl Unit {
             .any(|property| self.has(property, other.id()))
     }
 
-    /// The services that it starts and does not stop, if it does nothing else.
+    /// The services that a target starts but does not stop. Empty for any other kind of unit.
     pub fn loose_services(&self) -> Vec<&str> {
         let wanted = ["Wants", "Requires"]
             .into_iter()
             .flat_map(|property| self.get(property).split_whitespace());
+        // A oneshot service that only runs /bin/true is a target in all but name.
         let is_target =
             self.id().ends_with(".target") || (self.is_wrapper() && self.get("ExecStart").contains("bin/true ;"));
         wanted

@@ -57,6 +57,7 @@ impl Needs {
                 .filter(|value| !value.is_empty())
         };
 
+        // The programs. A command reads `{ path=/usr/sbin/nginx ; argv[]=... ; ignore_errors=no ; ... }`. One that may fail is not needed.
         let program = |command: &str| Some(command.strip_prefix("{ path=")?.split_once(" ; argv[]=")?.0.to_string());
         let preparations = values("ExecStartPre").filter(|command| command.contains(" ; ignore_errors=no ;"));
         let has_own_root = values("RootDirectory").chain(values("RootImage")).next().is_some();
@@ -67,10 +68,12 @@ impl Needs {
             preparations.chain(values("ExecStart")).filter_map(program).collect()
         };
 
-        // An earlier command of the unit, or another unit, may write an environment file.
+        // The environment files that must exist beforehand. An `ExecStartPre=` of the unit may write any of them, and another unit may
+        // write one below /run.
         let is_lasting = |path: &&str| values("ExecStartPre").next().is_none() && !Path::new(path).starts_with("/run");
         let environment = values("EnvironmentFiles").filter_map(|file| file.strip_suffix(" (ignore_errors=no)"));
 
+        // The directories, except those that systemd or a command of the unit creates, and those below /run, which a boot empties.
         let words = |name| values(name).flat_map(|value| value.split(' '));
         let is_created = |path: &Path| {
             let is_managed = MANAGED
@@ -86,6 +89,7 @@ impl Needs {
             .chain(words("ReadOnlyPaths"))
             .filter(|path| !has_own_root && path.starts_with('/') && !is_created(Path::new(path)));
 
+        // The required units and the accounts. With `DynamicUser=`, systemd creates the accounts itself.
         let units = ["Requires", "Requisite", "BindsTo"].into_iter().flat_map(words);
         let has_dynamic_user = values("DynamicUser").any(|value| value == "yes");
         let account = |name| if has_dynamic_user { None } else { values(name).next() };
@@ -111,6 +115,7 @@ impl Needs {
 }
 
 fn checked_paths(text: &str, unit: &str) -> Vec<String> {
+    // `main` for `postgresql@main.service`. It replaces `%i` and `%I` in the paths.
     let instance = unit
         .split_once('@')
         .and_then(|(_, rest)| Some(rest.rsplit_once('.')?.0))
@@ -131,6 +136,7 @@ fn checked_paths(text: &str, unit: &str) -> Vec<String> {
                 .map(|(_, value)| value.replace("%i", instance).replace("%I", &instance.replace('-', "/"))),
         );
     }
+    // Negated checks, paths below /run, and paths with other specifiers or with escapes cannot be judged here.
     paths.retain(|path| path.starts_with('/') && !path.starts_with("/run/") && !path.contains(['%', '\\']));
     paths
 }

@@ -24,6 +24,7 @@ pub(crate) fn stop(name: &str) -> Result<bool, SystemctlError> {
             // The unit's drop-in orders this stop after that of the node's unit, which in turn is waiting for this one.
             systemctl(&["stop", "--no-block", "--job-mode=ignore-dependencies", "--", name])?;
         } else if !is_queued || !unit.has_job() {
+            // The stop is requested once, and again if its job has gone without stopping the unit.
             systemctl(&["stop", "--no-block", "--", name])?;
         }
         is_queued = true;
@@ -34,6 +35,7 @@ pub(crate) fn stop(name: &str) -> Result<bool, SystemctlError> {
     // With `KillMode=process`, which all start scripts have, systemd leaves the other processes running.
     let group = unit.get("ControlGroup");
     let left = || {
+        // Only the unit's own control group is emptied. The property is empty if the group is gone.
         if !group.ends_with(unit.id()) {
             return Vec::new();
         }
