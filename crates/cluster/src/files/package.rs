@@ -32,6 +32,7 @@ pub fn read_package(file: &str, bytes: &[u8]) -> Result<Checked<PackageConfig>, 
         },
     };
 
+    // Some lines depend on others that may come later, so those values are looked up first.
     let value_of = |keyword: &'static str| {
         entries
             .iter()
@@ -40,7 +41,7 @@ pub fn read_package(file: &str, bytes: &[u8]) -> Result<Checked<PackageConfig>, 
     };
     let name = value_of("PACKAGE_NAME").next().unwrap_or_default();
     let has_toolkit = value_of("MODULE_NAME").any(|module| !module.starts_with("sg/") && !module.starts_with("dsau/"));
-    let named: Vec<Spanned<String>> = entries
+    let module_names: Vec<Spanned<String>> = entries
         .iter()
         .filter(|entry| entry.keyword == "MODULE_NAME")
         .map(|entry| entry.spanned(entry.string()))
@@ -51,8 +52,9 @@ pub fn read_package(file: &str, bytes: &[u8]) -> Result<Checked<PackageConfig>, 
         reader.notes.errors.extend(refuse_modular(&modular));
     }
     for mut entry in entries {
-        let taken = reader.line(&mut entry, &name, has_toolkit);
-        reader.notes.errors.extend(taken.err());
+        if let Err(error) = reader.line(&mut entry, &name, has_toolkit) {
+            reader.notes.errors.push(error);
+        }
     }
     reader.finish_dependencies();
     reader.notes.check_value();
@@ -68,7 +70,7 @@ pub fn read_package(file: &str, bytes: &[u8]) -> Result<Checked<PackageConfig>, 
     if let Some(modules) = modules {
         config.make_modular(modules);
     }
-    notes.warnings.extend(idle_modules(&config, &named));
+    notes.warnings.extend(idle_modules(&config, &module_names));
 
     if config.kind == PackageType::SystemMultiNode {
         if let PackageNodes::Named(nodes) = &config.nodes
@@ -91,7 +93,7 @@ pub fn read_package(file: &str, bytes: &[u8]) -> Result<Checked<PackageConfig>, 
 }
 
 /// One warning for the modules that are not built in and have no script in OPERATION_SEQUENCE.
-fn idle_modules(config: &PackageConfig, named: &[Spanned<String>]) -> Option<Problem> {
+fn idle_modules(config: &PackageConfig, module_names: &[Spanned<String>]) -> Option<Problem> {
     let scripts: Vec<_> = config.modules.iter().flat_map(Modules::toolkit_scripts).collect();
     let is_run = |module: &str| {
         // The script of `tkit/nfs/nfs` is in a directory `tkit/nfs`, or has the name of the module.
@@ -100,10 +102,13 @@ fn idle_modules(config: &PackageConfig, named: &[Spanned<String>]) -> Option<Pro
             script.to_string_lossy().contains(&format!("/{directory}/"))
                 || script.file_stem().is_some_and(|stem| stem == name)
         };
-        let mut known = modules::BASE_MODULES.iter().chain(modules::MODULES);
-        known.any(|known| known.name == module) || scripts.iter().any(is_own)
+        let is_built_in = modules::BASE_MODULES
+            .iter()
+            .chain(modules::MODULES)
+            .any(|known| known.name == module);
+        is_built_in || scripts.iter().any(is_own)
     };
-    let idle: Vec<_> = named
+    let idle: Vec<_> = module_names
         .iter()
         .filter(|module| !module.is_empty() && !is_run(module))
         .collect();
@@ -126,8 +131,8 @@ fn is_modular_only(entry: &Entry) -> bool {
     modular::is_variable(entry) || (modular::parameter(entry).is_some() && !shared)
 }
 
-/// A modular file names no script. Without a parameter that only such files have, the lower case of their keywords tells them from a
-/// legacy file that lacks its scripts.
+/// Whether a file is that of a modular package. Such a file names no control script. To tell it from a legacy file that lacks its
+/// scripts, it must also have a parameter of modular packages, or spell `package_name` in lower case.
 fn is_modular(entries: &[Entry]) -> bool {
     let script = |entry: &Entry| ["RUN_SCRIPT", "HALT_SCRIPT"].contains(&entry.keyword.as_str());
     let modular = |entry: &Entry| {
@@ -158,12 +163,13 @@ struct Reader {
 
 struct UnfinishedDependency {
     name: Spanned<String>,
+    /// The other package, and whether it must be up.
     condition: Option<(Spanned<String>, bool)>,
     location: Option<DependencyLocation>,
 }
 
 impl Reader {
-    /// `has_toolkit`: the file names a module that is not ours, so it may have any parameter.
+    /// Reads one line. `has_toolkit` says that the file names a module that is not ours, so it may have any parameter.
     fn line(&mut self, entry: &mut Entry, package: &str, has_toolkit: bool) -> Result<(), Problem> {
         let Some(modules) = &mut self.modules else {
             return look_up(entry, PACKAGE).and_then(|keyword| self.take(entry, keyword));
@@ -171,14 +177,13 @@ impl Reader {
         if modular::is_variable(entry) {
             return modular::take_variable(modules, entry, &mut self.notes);
         }
-        if [
+        let paths = [
             "SCRIPT_LOG_FILE",
             "OPERATION_SEQUENCE",
             "EXTERNAL_SCRIPT",
             "EXTERNAL_PRE_SCRIPT",
-        ]
-        .contains(&entry.keyword.as_str())
-        {
+        ];
+        if paths.contains(&entry.keyword.as_str()) {
             entry.value.value = modules::expand(&entry.value, package);
         }
 
@@ -187,7 +192,7 @@ impl Reader {
             Some(keyword) => modular::take(modules, &mut self.config.services, entry, keyword, &mut self.notes),
             None => match look_up(entry, PACKAGE) {
                 Ok(keyword) => self.take(entry, keyword),
-                // With a hint, it is a misspelling of a known keyword.
+                // An unknown keyword is taken for a parameter of the toolkit, unless the error has a hint, as for a misspelling.
                 Err(unknown) if has_toolkit && unknown.hint.is_none() => {
                     modular::take_variable(modules, entry, &mut self.notes)
                 }
@@ -244,7 +249,9 @@ impl Reader {
                     _ => Some(entry.spanned(entry.number(1, 3000)? as u16)),
                 };
             }
-            "SERVICE_NAME" => _ = add_service(&mut config.services, entry)?,
+            "SERVICE_NAME" => {
+                add_service(&mut config.services, entry)?;
+            }
             "SERVICE_FAIL_FAST_ENABLED" => {
                 let fail_fast = entry.yes_no()?;
                 needs(config.services.last_mut(), entry, "SERVICE_NAME")?.fail_fast = fail_fast;

@@ -15,13 +15,13 @@ const SETTLING: u64 = 30 * 1000;
 /// In milliseconds: how long after its entry in the history cmmodpkg(8) may take effect.
 const ENABLING: u64 = 2 * 1000;
 
-/// The halts that deserve no alert yet. A failure ends the grace of its node or package.
+/// The halts that deserve no alert yet. Each has a grace period, which a failure of its node or package ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PlannedHalts {
-    /// Those that are halting, halted, or only just back.
+    /// The nodes that are halting, halted, or only just back.
     pub nodes: BTreeSet<String>,
-    /// The same for packages.
+    /// The packages that are halting, halted, or only just back.
     pub packages: BTreeSet<String>,
     /// The packages whose switching a halt has disabled, and nobody has enabled since, even if they are running again.
     #[serde(skip)]
@@ -65,7 +65,8 @@ impl<'a> Absences<'a> {
         self.0.remove(name);
     }
 
-    /// Those within their grace, unless they have been back for `settling`. The clock of another node may be ahead.
+    /// The names that are within their grace period, unless they have been back for `settling` milliseconds. Times may lie in the
+    /// future, because the clock of another node may be ahead.
     fn current(&self, now: u64, settling: u64) -> BTreeSet<String> {
         self.0
             .iter()
@@ -87,8 +88,10 @@ impl PlannedHalts {
     /// How long maintenance may take, from the halt on.
     pub const GRACE: Duration = Duration::from_secs(15 * 60);
 
-    /// `events`: the history, oldest first. `now`: when the look at the cluster began, in milliseconds since 1970.
+    /// Replays the history `events`, oldest first. `now` is when the query of the cluster began, in milliseconds since 1970.
     pub fn at(events: &[Event], now: u64) -> PlannedHalts {
+        // The replay tracks four kinds of absence: of nodes, of packages, of the switching that `cmhaltpkg` disables, and of the
+        // packages that `cmrunpkg --move` is moving. `owners` has the node on which each package runs.
         let mut nodes = Absences::default();
         let mut packages = Absences::default();
         let mut switching = Absences::default();
@@ -103,6 +106,7 @@ impl PlannedHalts {
             let node = event.node().unwrap_or_default();
             let package = event.package.as_deref().unwrap_or_default();
             match event.kind {
+                // A command that has failed excuses nothing.
                 EventKind::Command if failures.iter().any(|failure| failure.is_failure_of(event)) => {}
                 EventKind::Command => {
                     for target in &event.targets {
@@ -118,6 +122,7 @@ impl PlannedHalts {
                                     moves.begin(target, event.time);
                                 }
                             }
+                            // `cmmodpkg -e` enables the switching again, unless `-n` limits it to a node.
                             Some(Program::Modify) if has_option(event, 'e') && !has_option(event, 'n') => {
                                 switching.end(target, event.time);
                             }
@@ -134,6 +139,7 @@ impl PlannedHalts {
                 }
                 EventKind::Halted => {
                     owners.remove(package);
+                    // An unplanned halt ends the grace of a package that had come back, but not of one that a command is halting.
                     if event.is_planned() {
                         packages.begin(package, event.time);
                     } else if !packages.is_away(package) {
@@ -157,7 +163,7 @@ impl PlannedHalts {
         // A move enables the switching after the start, without a command of its own.
         halts.switching.extend(moves.current(now, SETTLING));
 
-        // The halt of a package is recorded only when it has ended.
+        // The packages of a node that is being halted count too, although their halts are recorded only when they have ended.
         let leaving = owners
             .into_iter()
             .filter(|(_, node)| nodes.is_away(node) && halts.nodes.contains(*node))

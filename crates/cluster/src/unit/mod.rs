@@ -1,4 +1,7 @@
 //! systemd units as the cluster sees them, through systemctl(1).
+//!
+//! A wrapper is a target or a oneshot service, whose state says nothing about any process. Its members are the services that are part
+//! of it.
 
 pub(crate) mod guard;
 mod needs;
@@ -20,6 +23,7 @@ const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,UnitFileS
 const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// A job is limited by the timeouts of its unit and of the package.
 const JOB_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+/// The pause before a failed query is repeated.
 const REEXECUTION: Duration = Duration::from_secs(3);
 
 /// systemctl has failed: its first message.
@@ -69,7 +73,7 @@ impl Unit {
         Unit(UnitProperties::parse(text.lines()))
     }
 
-    /// The last value.
+    /// The last value of a property; empty if it has none.
     fn get(&self, property: &str) -> &str {
         self.0.values(property).last().map_or("", String::as_str)
     }
@@ -139,14 +143,16 @@ impl Unit {
     pub fn failure(&self, had_process: bool) -> Option<String> {
         let code = self.get("ExecMainCode");
         let status = self.get("ExecMainStatus");
-        // With `RemainAfterExit=`, a program that exits with 0 has done its work. A start script has left a daemon.
+        // With `RemainAfterExit=`, a unit stays active after its processes have exited. Normally a program that exits with 0 has then
+        // done its work. But the start script of a forking unit always does, so such a unit has died if it had a process before.
         let is_daemon = had_process && self.get("Type") == "forking";
         let has_died = self.has_exited() && !self.is_wrapper() && (is_daemon || !matches!(status, "" | "0"));
-        if !(self.is_stopped() || has_died || self.get("SubState").starts_with("auto-restart")) {
+        let is_down = self.is_stopped() || has_died || self.get("SubState").starts_with("auto-restart");
+        if !is_down {
             return None;
         }
 
-        // The codes are those of waitid(2).
+        // The codes are those of waitid(2): 1 is CLD_EXITED, 2 is CLD_KILLED and 3 is CLD_DUMPED.
         Some(match (self.get("Result"), code) {
             ("success", _) if has_died => "has no process left".to_string(),
             ("success", _) => "has stopped".to_string(),
@@ -177,11 +183,12 @@ impl Unit {
             .any(|property| self.has(property, other.id()))
     }
 
-    /// The services that it starts and does not stop, if it does nothing else.
+    /// The services that a target starts but does not stop. Empty for any other kind of unit.
     pub fn loose_services(&self) -> Vec<&str> {
         let wanted = ["Wants", "Requires"]
             .into_iter()
             .flat_map(|property| self.get(property).split_whitespace());
+        // A oneshot service that only runs /bin/true is a target in all but name.
         let is_target =
             self.id().ends_with(".target") || (self.is_wrapper() && self.get("ExecStart").contains("bin/true ;"));
         wanted

@@ -18,11 +18,13 @@ use dsau_base::sys::Paths;
 const TAGS: [&str; 4] = ["UUID=", "LABEL=", "PARTUUID=", "PARTLABEL="];
 /// The major number of DRBD's devices.
 const DRBD: &str = "147:";
+/// A device counts as blank if this many bytes at its start are zero.
+const BLANK_BYTES: usize = 128 << 10;
 
 /// A physical volume of LVM.
 struct Member {
     group: String,
-    /// That of the group.
+    /// The UUID of the volume group.
     uuid: String,
     device: String,
 }
@@ -35,7 +37,7 @@ struct Replica {
     backing: String,
 }
 
-/// One look at the node. Each tool is asked once.
+/// Examines the storage of this node, and caches the answers of the tools.
 pub(super) struct Probe<'a> {
     paths: &'a Paths,
     node: String,
@@ -56,7 +58,8 @@ fn attribute(dir: &Path, name: &str) -> Option<String> {
     Some(fs::read_to_string(dir.join(name)).ok()?.trim().to_string())
 }
 
-/// The group and the volume in a name of the device mapper, which doubles their own hyphens.
+/// Splits a name in /dev/mapper into group and volume: `my--vg-data` is `data` in `my-vg`. A hyphen within either name is doubled, and is
+/// replaced by `/` during the split.
 fn split_mapped(name: &str) -> Option<(String, String)> {
     let name = name.replace("--", "/");
     let (group, volume) = name.split_once('-')?;
@@ -67,7 +70,7 @@ fn split_mapped(name: &str) -> Option<(String, String)> {
 fn content(device: &Path) -> Option<String> {
     let Ok(output) = tool::run(&["blkid", "-p", "-o", "export", "--", device.to_str()?]) else {
         // blkid has one status for a blank device and for one that it cannot read.
-        let mut start = vec![0; 128 << 10];
+        let mut start = vec![0; BLANK_BYTES];
         fs::File::open(device).ok()?.read_exact(&mut start).ok()?;
         return start.iter().all(|byte| *byte == 0).then(String::new);
     };
@@ -76,6 +79,31 @@ fn content(device: &Path) -> Option<String> {
         .into_iter()
         .find_map(value)
         .map(str::to_lowercase)
+}
+
+/// The WWID that identifies a device on every node. A partition gets that of its disk and its own number: `naa.1#2`.
+///
+/// `dir` is the directory of the device in sysfs, `partition` the number that sysfs gives it, and `lower` the first device below it.
+fn hardware_id(dir: &Path, mapper_uuid: &str, partition: Option<String>, lower: Option<&Volume>) -> Option<String> {
+    let lower_id = lower.and_then(|lower| lower.identity.fixed.clone());
+    if let Some(partition) = partition.as_deref().or_else(|| mapped_partition(mapper_uuid)) {
+        return lower_id.map(|disk| format!("{disk}#{partition}"));
+    }
+    // A multipath device is the same disk as each of its paths.
+    if mapper_uuid.starts_with("mpath-") {
+        return lower_id;
+    }
+    // Only these kinds are unique. Serial numbers and vendors' identifiers repeat among virtual machines.
+    ["wwid", "device/wwid"]
+        .into_iter()
+        .filter_map(|name| attribute(dir, name))
+        .find(|id| ["naa.", "eui.", "uuid."].iter().any(|kind| id.starts_with(kind)))
+}
+
+/// The number of a partition of a multipath device: `1` for the UUID `part1-mpath-...`, as kpartx(8) makes it.
+fn mapped_partition(mapper_uuid: &str) -> Option<&str> {
+    let (number, _disk) = mapper_uuid.strip_prefix("part")?.split_once('-')?;
+    Some(number)
 }
 
 impl<'a> Probe<'a> {
@@ -108,18 +136,20 @@ impl<'a> Probe<'a> {
         storage.names.iter().filter_map(volume).collect()
     }
 
-    /// The first argument of mount(8); none if it is not a disk. Of one that is absent, only its name is known.
+    /// The disk that `name`, the first argument of mount(8), stands for; `None` if it is not a disk. For a disk that is absent, the
+    /// result has only what follows from the name.
     pub fn named(&self, name: &str) -> Option<Volume> {
         if let Some(tag) = TAGS.iter().find(|tag| name.starts_with(**tag)) {
-            return tool::run(&["findfs", name])
-                .ok()
-                .and_then(|path| self.present(Path::new(&path)))
-                .or_else(|| {
-                    let mut absent = Volume::default();
-                    absent.identity.content =
-                        (*tag == "UUID=").then(|| name[tag.len()..].trim_matches('"').to_lowercase());
-                    Some(absent)
-                });
+            if let Ok(path) = tool::run(&["findfs", name])
+                && let Some(volume) = self.present(Path::new(&path))
+            {
+                return Some(volume);
+            }
+            let mut absent = Volume::default();
+            if *tag == "UUID=" {
+                absent.identity.content = Some(name[tag.len()..].trim_matches('"').to_lowercase());
+            }
+            return Some(absent);
         }
 
         let path = Path::new(name);
@@ -127,6 +157,7 @@ impl<'a> Probe<'a> {
             return None;
         }
         self.present(path).or_else(|| {
+            // The device file is missing, as that of an inactive logical volume is. LVM or DRBD may know the name all the same.
             let parts: Vec<&str> = name.strip_prefix("/dev/")?.split('/').collect();
             let absent = match parts[..] {
                 ["mapper", mapped] => split_mapped(mapped).map(|(group, volume)| self.logical(&group, &volume)),
@@ -150,56 +181,60 @@ impl<'a> Probe<'a> {
         Some(image)
     }
 
-    /// The block device with this number, and all below it.
+    /// The block device with this number, such as `8:16`, and all that it is built on. `path` is its device file, if the caller knows it.
     fn device(&self, number: &str, path: Option<&Path>) -> Volume {
         if let Some(known) = self.devices.borrow().get(number) {
             return known.clone();
         }
+        // The placeholder ends the recursion if a lower device leads back to this one.
         self.devices.borrow_mut().insert(number.to_string(), Volume::default());
-        let dir = self.paths.at("/sys/dev/block").join(number);
-        let mapping = attribute(&dir, "dm/uuid").unwrap_or_default();
-        let stacked = if mapping.starts_with("LVM-") {
-            attribute(&dir, "dm/name")
-                .and_then(|name| split_mapped(&name))
-                .map(|(group, volume)| self.logical(&group, &volume))
-        } else if number.starts_with(DRBD) {
-            self.replica(|device| number_of(Path::new(device)).as_deref() == Some(number))
-        } else {
-            None
-        };
-        let mut volume = stacked.unwrap_or_default();
-        let partition = attribute(&dir, "partition");
-        let lower: Vec<Volume> = fs::read_dir(dir.join("slaves"))
-            .into_iter()
-            .flatten()
-            .flatten()
-            .map(|slave| slave.path())
-            .chain(partition.as_ref().map(|_| dir.join("..")))
-            .filter_map(|dir| Some(self.device(&attribute(&dir, "dev")?, None)))
-            .collect();
 
-        // kpartx(8) maps the partitions of a multipath device as `part1-mpath-...`.
-        let partition = partition.or_else(|| Some(mapping.strip_prefix("part")?.split_once('-')?.0.to_string()));
-        let inherited = lower.first().and_then(|lower| lower.identity.fixed.clone());
-        let fixed = match partition {
-            Some(partition) => inherited.map(|disk| format!("{disk}#{partition}")),
-            None if mapping.starts_with("mpath-") => inherited,
-            // Serial numbers and vendors' identifiers repeat among virtual machines.
-            None => ["wwid", "device/wwid"]
-                .into_iter()
-                .filter_map(|name| attribute(&dir, name))
-                .find(|id| ["naa.", "eui.", "uuid."].iter().any(|kind| id.starts_with(kind))),
-        };
+        let dir = self.paths.at("/sys/dev/block").join(number);
+        let mapper_uuid = attribute(&dir, "dm/uuid").unwrap_or_default();
+        let mut volume = self.lvm_or_drbd_volume(number, &dir, &mapper_uuid).unwrap_or_default();
+        let partition = attribute(&dir, "partition");
+        let lower = self.lower_devices(&dir, partition.is_some());
+        let hardware_id = hardware_id(&dir, &mapper_uuid, partition, lower.first());
 
         let path = path.map(Path::to_path_buf).or_else(|| self.path_of(number));
-        volume.identity.fixed = volume.identity.fixed.or(fixed);
+        volume.identity.fixed = volume.identity.fixed.or(hardware_id);
         volume.identity.number = Some(format!("{}/{number}", self.node));
         volume.identity.content = path.and_then(|path| content(&path));
-        lower.into_iter().for_each(|lower| volume.rest_on(lower));
+        for device in lower {
+            volume.rest_on(device);
+        }
         self.devices.borrow_mut().insert(number.to_string(), volume.clone());
         volume
     }
 
+    /// What LVM or DRBD knows of a device, if it is one of theirs. `dir` is its directory in sysfs.
+    fn lvm_or_drbd_volume(&self, number: &str, dir: &Path, mapper_uuid: &str) -> Option<Volume> {
+        if mapper_uuid.starts_with("LVM-") {
+            let (group, volume) = split_mapped(&attribute(dir, "dm/name")?)?;
+            Some(self.logical(&group, &volume))
+        } else if number.starts_with(DRBD) {
+            self.replica(|device| number_of(Path::new(device)).as_deref() == Some(number))
+        } else {
+            None
+        }
+    }
+
+    /// The devices directly below the one whose directory in sysfs is `dir`.
+    fn lower_devices(&self, dir: &Path, is_partition: bool) -> Vec<Volume> {
+        // A mapped device is built on its slaves.
+        let slaves = fs::read_dir(dir.join("slaves")).into_iter().flatten().flatten();
+        let mut lower_dirs: Vec<PathBuf> = slaves.map(|slave| slave.path()).collect();
+        // A partition is built on its disk, which is its parent directory in sysfs.
+        if is_partition {
+            lower_dirs.push(dir.join(".."));
+        }
+        lower_dirs
+            .iter()
+            .filter_map(|dir| Some(self.device(&attribute(dir, "dev")?, None)))
+            .collect()
+    }
+
+    /// The file in /dev that has this device number.
     fn path_of(&self, number: &str) -> Option<PathBuf> {
         fs::read_dir(self.paths.at("/dev"))
             .ok()?
@@ -208,18 +243,21 @@ impl<'a> Probe<'a> {
             .find(|path| number_of(path).as_deref() == Some(number))
     }
 
-    /// The device of a mount, whose source may have been renamed since. Btrfs has numbers of its own.
+    /// The disk behind a line of the mount table, which gives its device `number` and its `source`, such as `8:1` and `/dev/sda1`. `None`
+    /// for a file system without a disk, such as tmpfs or NFS.
     pub fn mounted(&self, number: &str, source: &str) -> Option<Volume> {
         let source = Path::new(source);
-        let own = source.is_absolute().then(|| number_of(source)).flatten();
+        let source_number = if source.is_absolute() { number_of(source) } else { None };
+        // The major number 0 belongs to no disk. Btrfs has such a number although it is on one, which only its source names.
         if number.starts_with("0:") {
-            own.map(|own| self.device(&own, Some(source)))
-        } else {
-            Some(self.device(number, (own.as_deref() == Some(number)).then_some(source)))
+            return Some(self.device(&source_number?, Some(source)));
         }
+        // The device may have been renamed since it was mounted, so the source counts as its path only if it still leads there.
+        let path = (source_number.as_deref() == Some(number)).then_some(source);
+        Some(self.device(number, path))
     }
 
-    /// None if LVM cannot be asked. Groups that other nodes own are included.
+    /// The physical volumes, including those of groups that other nodes own. `None` if LVM cannot be asked.
     fn members(&self) -> Option<&[Member]> {
         let list = || {
             let columns = "vg_name,vg_uuid,pv_name";
@@ -234,15 +272,20 @@ impl<'a> Probe<'a> {
                 columns,
             ];
 
-            let member = |line: &str| match line.trim().split('|').map(String::from).collect::<Vec<_>>().try_into() {
-                Ok::<[String; 3], _>([group, uuid, device]) => Some(Member { group, uuid, device }),
-                Err(_) => None,
+            let member = |line: &str| match line.trim().split('|').collect::<Vec<_>>()[..] {
+                [group, uuid, device] => Some(Member {
+                    group: group.to_string(),
+                    uuid: uuid.to_string(),
+                    device: device.to_string(),
+                }),
+                _ => None,
             };
             Some(tool::run(&args).ok()?.lines().filter_map(member).collect())
         };
         self.members.get_or_init(list).as_deref()
     }
 
+    /// A volume group of LVM with its physical volumes.
     fn group(&self, name: &str) -> Volume {
         let mut volume = Volume::default();
         volume.identity.name = Some(format!("/dev/{name}"));
@@ -274,41 +317,41 @@ impl<'a> Probe<'a> {
                 let devices = ask(&["sh-dev", resource]);
                 let backing = ask(&["sh-ll-dev", resource]);
                 let is_path = |line: &&str| line.starts_with('/') || *line == "none";
-                replicas.extend(
-                    devices
-                        .lines()
-                        .filter(is_path)
-                        .zip(backing.lines().filter(is_path))
-                        .enumerate()
-                        .map(|(index, (device, backing))| Replica {
-                            resource: resource.to_string(),
-                            index,
-                            device: device.to_string(),
-                            backing: backing.to_string(),
-                        }),
-                );
+                let pairs = devices.lines().filter(is_path).zip(backing.lines().filter(is_path));
+                for (index, (device, backing)) in pairs.enumerate() {
+                    replicas.push(Replica {
+                        resource: resource.to_string(),
+                        index,
+                        device: device.to_string(),
+                        backing: backing.to_string(),
+                    });
+                }
             }
             replicas
         })
     }
 
-    /// The DRBD device for whose path this holds, primary or not.
+    /// The DRBD device whose path `is_wanted` accepts, whether or not it is primary.
     fn replica(&self, is_wanted: impl Fn(&str) -> bool) -> Option<Volume> {
         let replica = self.replicas().iter().find(|replica| is_wanted(&replica.device))?;
         let mut volume = Volume::default();
         volume.identity.fixed = Some(format!("drbd:{}/{}", replica.resource, replica.index));
-        let backing = Some(&replica.backing).filter(|backing| !backing.starts_with("/dev/drbd"));
-        if let Some(backing) = backing.and_then(|backing| self.named(backing)) {
+        if !replica.backing.starts_with("/dev/drbd")
+            && let Some(backing) = self.named(&replica.backing)
+        {
             volume.rest_on(backing);
         }
         Some(volume)
     }
 
+    /// A DRBD resource with all its devices.
     fn resource(&self, name: &str) -> Volume {
         let mut volume = Volume::default();
         volume.identity.fixed = Some(format!("drbd:{name}"));
-        let own = self.replicas().iter().filter(|replica| replica.resource == name);
-        for device in own.filter_map(|replica| self.named(&replica.device)) {
+        for replica in self.replicas().iter().filter(|replica| replica.resource == name) {
+            let Some(device) = self.named(&replica.device) else {
+                continue;
+            };
             volume.parts.push(device.identity);
             volume.below.extend(device.below);
         }
