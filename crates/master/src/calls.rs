@@ -93,7 +93,7 @@ pub struct CallResult {
     pub ran: Option<RunCounts>,
     /// What the run did, from a cfservd that sends reports.
     pub report: Option<RunReport>,
-    /// Its dsau is too old to revert a revision exactly, and to prove one.
+    /// The host's dsau is too old to revert a revision exactly, or to check that a revision works before it keeps it.
     pub lacks_generations: bool,
 }
 
@@ -132,20 +132,23 @@ impl CallResult {
 
     /// The pause that has kept the host from running its policy.
     pub fn pause(&self) -> Option<&Pause> {
-        let report = self
-            .report
-            .as_ref()
-            .filter(|report| !report.dry && self.failure.is_none());
-        report?.pause.as_ref()
+        let report = self.report.as_ref()?;
+        if report.dry || self.failure.is_some() {
+            return None;
+        }
+        report.pause.as_ref()
     }
 
     /// Makes it a failure if the host reports another revision than the one that was pushed to it.
     pub fn expecting(mut self, host: &CfrunHost, pushed: &Revision) -> Self {
         let reported = self.report.as_ref().and_then(|report| report.revision.as_ref());
-        if let Some(other) = reported.filter(|reported| reported.id != pushed.id && self.failure.is_none()) {
+        if let Some(reported) = reported
+            && reported.id != pushed.id
+            && self.failure.is_none()
+        {
             let text = format!(
                 "{} ran revision {}, not {}: it has a different master, or connects with a key that is not trusted for its name",
-                host.name, other.number, pushed.number
+                host.name, reported.number, pushed.number
             );
             self.failure = Some((FailureKind::Failed, text));
         }
@@ -300,6 +303,7 @@ impl Run<'_> {
         }
     }
 
+    /// Runs the agent with `options`. `keeps_newer` means the same as the field of [`Run`], and takes its place.
     fn call_with(
         &self,
         number: usize,
@@ -313,7 +317,9 @@ impl Run<'_> {
         // The exit status of the agent, or `None` if the host is too old for a preview.
         let status = self.connect(number).and_then(|mut remote| {
             self.note_stale_name(host, remote.address());
-            if (self.preview && !remote.reports()) || (self.offers_revisions && !remote.supports_revisions()) {
+            let is_too_old_for_preview =
+                (self.preview && !remote.reports()) || (self.offers_revisions && !remote.supports_revisions());
+            if is_too_old_for_preview {
                 return Ok(None);
             }
             if !remote.supports_revisions() {
@@ -332,8 +338,8 @@ impl Run<'_> {
                 args.extend(["--candidate", &revision.id].map(BString::from));
             }
 
-            // The withdrawn generations are passed in the call, because a host that can no longer fetch would not learn them from the
-            // server.
+            // A generation is a revision as one push gave it to a host. The call names those that the host must revert, because a host
+            // that can no longer fetch would not learn them from the server.
             if let Some(revision) = revision
                 && !revision.withdrawn.is_empty()
                 && !result.lacks_generations
@@ -444,7 +450,8 @@ impl Run<'_> {
         args.insert(0, format!("{RUN_ID}{id}").into());
         let status = collect(remote, &args, classes, result);
 
-        // The agent may have restarted cfservd, and restarts it again if it reverts the change.
+        // The connection breaks if the agent restarts cfservd, and again if it then reverts the change. The run goes on meanwhile, so
+        // connect again and ask for its output. Only the time spent waiting for cfservd counts towards the deadline.
         args[0] = format!("{RESUME}{id}").into();
         let mut deadline = Instant::now() + RESTART_TIMEOUT;
         let mut is_interrupted = status.is_err() && remote.was_disconnected();

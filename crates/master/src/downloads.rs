@@ -104,6 +104,7 @@ pub(crate) fn of_tree(
     }
     for (key, object) in tree.objects.iter().filter(|(key, _)| key.ends_with(DOWNLOAD_SUFFIX)) {
         let path = path_of(key);
+        // A download in a role counts only if the policy uses that role. One outside the roles always counts.
         let is_used = |RolePath { role, .. }| outline.roles().contains(role) && outline.uses_role(role);
         if object.kind == ObjectKind::File
             && RolePath::of(&path).is_none_or(is_used)
@@ -219,7 +220,9 @@ impl DownloadStore {
             // A content that is shared with a download that is kept already takes no further space.
             let added = Vec::from_iter(contents_of(&index).filter(|(digest, _)| !kept.contains(*digest)));
             let bytes: u64 = added.iter().map(|(_, size)| size).sum();
-            if is_spare && (index.is_empty() || spare.downloads == 0 || bytes > spare.bytes) {
+            let exceeds_limits = spare.downloads == 0 || bytes > spare.bytes;
+            // The index is empty if it could not be read.
+            if is_spare && (index.is_empty() || exceeds_limits) {
                 store.remove(&key)?;
                 store.remove(&format!("{key}.lock"))?;
                 continue;

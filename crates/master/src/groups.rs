@@ -80,6 +80,7 @@ pub fn members_of_groups(
     hosts: &[impl AsRef<str>],
 ) -> Vec<Result<Vec<String>, Undecidable>> {
     let hosts: Vec<_> = hosts.iter().map(AsRef::as_ref).collect();
+    // With staging: the hosts of `cfrun.hosts`, and the registry that has their names and addresses.
     let stored = Master::find(paths).ok().and_then(|master| {
         let registry = Targets::read_stored(&master).ok()??.registry;
         Some((registry.listed_hosts(&master).ok()?, registry))
@@ -93,6 +94,7 @@ pub fn members_of_groups(
         }
     }
 
+    // The hosts are registered as if a push called them, which resolves their names, but only if a group depends on addresses.
     let called = if groups.0.uses_addresses() && is_staged {
         &hosts[..]
     } else {
@@ -101,12 +103,13 @@ pub fn members_of_groups(
     registry.register(paths, &listed, called);
 
     let names = groups.names();
-    let none = Registry::default();
-    let site = Site::new(&groups.0, &names, if is_staged { &registry } else { &none });
+    let empty_registry = Registry::default();
+    let site = Site::new(&groups.0, &names, if is_staged { &registry } else { &empty_registry });
     let mut results: Vec<_> = classes.iter().map(|_| Ok(Vec::new())).collect();
     for host in hosts {
         let name = normalized_host_name(host);
         let mut known = registry.known_host(&name);
+        // Without staging no addresses are recorded, so the name is resolved here if a group depends on addresses.
         let mut current = Vec::new();
         if site.outline.uses_addresses() && !is_staged {
             current = addresses_of(host);

@@ -76,7 +76,8 @@ impl Namesakes {
         self.0.contains_key(&index_key(host))
     }
 
-    /// Whether the name in a record means this host. Another spelling counts only if it fits none of its namesakes.
+    /// Whether the name in a record means this host. Another spelling counts only if it fits no namesake of the host: `web1` means
+    /// `web1.a.org`, but not if `web1.b.org` is listed too.
     pub fn means(&self, recorded: &str, host: &str) -> bool {
         let fits = |name: &str| HostName::new(recorded).is_alike(name);
         let mut namesakes = self.0.get(&index_key(host)).into_iter().flatten();

@@ -53,6 +53,7 @@ impl Master {
         let link_target = fs::read_link(paths.master())
             .ok()
             .map(|target| paths.master().with_file_name(target));
+        // The tree of a package is a link to `MOUNT/dsau/cfengine_master`.
         let mount = link_target
             .as_deref()
             .filter(|target| target.ends_with(PACKAGE_TREE))
@@ -65,7 +66,7 @@ impl Master {
 
         match fs::metadata(master.tree.join("inputs/cfagent.conf")) {
             Ok(_) => Ok(master),
-            // Clients do not depend on the working tree of a master with staging.
+            // A master with staging remains one without a policy in its working tree, because clients are served revisions.
             Err(_) if master.tree.is_dir() && master.records.join(TARGETS).exists() => Ok(master),
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(NotMaster::NoAccess),
             Err(_) if is_member() => Err(NotMaster::Standby),

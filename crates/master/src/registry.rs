@@ -49,7 +49,7 @@ pub(crate) struct Registry {
     pub private: Shared<BTreeSet<String>>,
 }
 
-/// What is kept under the name of a former host passes to another name, or is dropped.
+/// An order to move what the master keeps under the name `from` of a former host to the name `to`. Without `to`, it is dropped.
 #[derive(Debug)]
 pub(crate) struct Handover {
     pub from: String,
@@ -137,6 +137,7 @@ impl Registry {
     fn retire(&mut self, is_gone: impl Fn(&String) -> bool) {
         for name in Vec::from_iter(self.identities.keys().filter(|name| is_gone(name)).cloned()) {
             let mut last = self.identities.remove(&name).unwrap_or_default();
+            // The name becomes an alias, so that the host keeps its directories if it comes back under another name.
             if !last.lacks_short_name && !names::is_address(&name) {
                 last.aliases.get_or_insert_default().push(name.clone());
             }
@@ -146,9 +147,11 @@ impl Registry {
         }
     }
 
-    /// Gives each added host the record of the former host with its key, or else with its name. Returns the others.
+    /// Gives each added host the record of the former host with its key, or else with its name. Returns the added hosts that
+    /// match none, and so are new.
     fn take_up(&mut self, added: &[String], observed: &Observed, handovers: &mut Vec<Handover>) -> Vec<String> {
         let mut returning = BTreeMap::new();
+        // All matches by key are made first, so that a match by name cannot take the record of a host that was renamed.
         for by_key in [true, false] {
             for name in added {
                 let is_same = |host: &FormerHost| {

@@ -83,6 +83,7 @@ impl Run<'_> {
             }
         }
 
+        // A drain that the host has named is an answer, even if its dry run has failed or was cut off afterwards.
         match result.failure {
             _ if !drained.is_empty() => Ok(drained),
             Some((_, why)) => Err(why),

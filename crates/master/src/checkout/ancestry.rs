@@ -43,6 +43,7 @@ pub(crate) fn recorded_ancestry(pushes: &[Push], revision: u64, earlier: u64) ->
         return None;
     }
 
+    // A later push of the same revision, from a deeper clone, may have found the commit after all.
     let hash = pushes
         .iter()
         .find(|push| push.tree == earlier)
@@ -51,6 +52,7 @@ pub(crate) fn recorded_ancestry(pushes: &[Push], revision: u64, earlier: u64) ->
         return Some(Ancestry::Contained);
     }
 
+    // The commit is certainly missing only if a clone that was deep enough has failed to find it.
     let is_certain = pushes_of_revision().any(|push| push.lacks.contains(&earlier) && !push.cut_off.contains(&earlier));
     Some(if is_certain {
         Ancestry::Missing
@@ -75,8 +77,11 @@ impl Repository {
 
         let is_known = |hash: &str| commits.iter().any(|commit| is_same(commit, hash.as_bytes()));
         // An earlier push proves the ancestry if this clone knows its commit, and it has recorded `hash` as an ancestor.
-        let is_proof =
-            |push: &Push| has_ancestor(push, hash) && push.commit.split([' ', '-']).next().is_some_and(is_known);
+        let is_proof = |push: &Push| {
+            // The title of a commit is `HASH Subject` or `HASH-dirty Subject`.
+            let pushed_hash = push.commit.split([' ', '-']).next();
+            has_ancestor(push, hash) && pushed_hash.is_some_and(is_known)
+        };
         if is_known(hash) || pushes.iter().any(is_proof) {
             Ancestry::Contained
         } else {
@@ -90,6 +95,7 @@ impl Repository {
             return Ok(None);
         }
 
+        // Git treats the oldest commits of a shallow clone as roots, but their headers still name their parents.
         let mut commits = Vec::new();
         for oldest in self.ask(&["rev-list", "--max-parents=0", "HEAD", "--"], b"")?.lines() {
             let text = self.ask(&[b"cat-file", &b"commit"[..], oldest], b"")?;

@@ -115,6 +115,7 @@ impl Checkout {
             // A site that its repository ignores as a whole was built there, and is no checkout.
             if top == dir || !repository.ignores_site(dir)? {
                 let work_tree = WorkTree::read(&repository, dir)?;
+                // A repository above the site supplies the commit only if it tracks files of the site.
                 let is_tracked = top == dir || work_tree.is_tracked;
                 checkout.add(b"", work_tree);
                 checkout.repository = is_tracked.then_some(repository);

@@ -53,7 +53,7 @@ impl WorkTree {
             let words = query.split(' ').map(str::as_bytes);
             repository.succeed(&Vec::from_iter(words.chain([&b"--"[..], &pathspec])), b"")
         };
-        let below = |path: &[u8]| {
+        let below_dir = |path: &[u8]| {
             let rest = path.strip_prefix(scope).unwrap_or_default();
             BString::from(rest.trim_with(|c| c == '/'))
         };
@@ -75,6 +75,7 @@ impl WorkTree {
             .lines()
             .find(|line| UNREAD.iter().any(|text| line.contains_str(text)));
 
+        // Find the gaps: what differs from the commit although nobody has edited it.
         let index = ask("ls-files -z -v --stage")?.stdout;
         let index = Option::<Vec<_>>::from_iter(records(&index).map(IndexEntry::parse))
             .ok_or_else(|| repository.failure(b"cannot parse the output of 'git ls-files'"))?;
@@ -84,8 +85,9 @@ impl WorkTree {
             gaps = line_end_gaps(repository, &ask("ls-files -z --eol")?.stdout, &changes)?;
         }
         for gap in &mut gaps {
-            gap.path = below(&gap.path);
+            gap.path = below_dir(&gap.path);
         }
+        // After a clone whose checkout has failed, the index is empty, and git reports the files of the commit as deleted.
         if index.is_empty() && changes.iter().any(|line| line.starts_with(b"D")) {
             gaps.push(Gap {
                 path: BString::default(),
@@ -95,8 +97,8 @@ impl WorkTree {
 
         Ok(WorkTree {
             is_tracked: !index.is_empty(),
-            edits: changes.iter().map(|line| below(status_path(line))).collect(),
-            ignored: ignored.map(below).filter(|path| !path.is_empty()).collect(),
+            edits: changes.iter().map(|line| below_dir(status_path(line))).collect(),
+            ignored: ignored.map(below_dir).filter(|path| !path.is_empty()).collect(),
             unread: unread.map(|line| repository.failure(line.strip_prefix(b"warning: ").unwrap_or(line))),
             gaps,
         })

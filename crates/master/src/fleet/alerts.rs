@@ -47,7 +47,8 @@ impl Failures {
         let mut more = BTreeMap::new();
         for note in &host.failures {
             let count = more.entry(digest(&note.promise)).or_default();
-            *count = note.first_and_more().1.max(*count);
+            let (_, further_objects) = note.first_and_more();
+            *count = further_objects.max(*count);
         }
         Failures {
             described: host.failures.iter().flat_map(identities).chain(why).collect(),
@@ -56,21 +57,26 @@ impl Failures {
         }
     }
 
-    /// Whether a failure is new compared with these, or concerns more objects.
+    /// Whether the failure in `note` concerns more objects than at the last check, or was unknown then.
     fn lacks(&self, note: &PromiseNote) -> bool {
-        note.first_and_more().1 > self.more.get(&digest(&note.promise)).copied().unwrap_or(0)
-            || identities(note).iter().any(|one| !self.described.contains(one))
+        let (_, more) = note.first_and_more();
+        let known_more = self.more.get(&digest(&note.promise)).copied().unwrap_or(0);
+        more > known_more
+            || identities(note)
+                .iter()
+                .any(|identity| !self.described.contains(identity))
     }
 }
 
-/// What makes two failures the same: the promise or its object, and the cause. Line numbers, a program's output, the numbers in a
-/// cause, and the position among the errors of a rule change from run to run.
+/// One digest for each error in a note, by which the same error is recognized in a later run. It covers the promise or its object, and
+/// the cause. It leaves out what changes from run to run: line numbers, a program's output, the numbers in a cause, and the position
+/// among the errors of a rule.
 fn identities(note: &PromiseNote) -> Vec<String> {
     let of_promise = |cause: &u32| digest(&format!("{}\n{cause}", note.promise));
     let mut all: Vec<String> = note.errors.iter().map(of_promise).collect();
     if !note.cause.is_empty() {
         let owner = match note.promise.split(' ').next() {
-            // The object of a command is only its program.
+            // The object of a command is only its program, so it takes the whole promise to tell two commands apart.
             Some("shellcommands" | "processes") | None => &note.promise,
             Some(action) => action,
         };
@@ -80,7 +86,8 @@ fn identities(note: &PromiseNote) -> Vec<String> {
             note.digest_of(&note.cause)
         )));
     } else if all.is_empty() {
-        all.push(of_promise(&note.digest_of(note.first_and_more().0)));
+        let (first_error, _) = note.first_and_more();
+        all.push(of_promise(&note.digest_of(first_error)));
     }
     all
 }
@@ -114,6 +121,7 @@ pub fn alert<E>(
     let store = Store::open(records)?;
     let mut failures_saved = Ok(None);
     let mut others_saved = Ok(());
+    // `update` locks a file, and saves what its closure leaves. The delivery happens within both closures, and so under both locks.
     store.update(FILE, |reported: &mut Reported| {
         let reported_pauses: BTreeSet<String> = Store::peek(&records.join(PAUSES_FILE))
             .ok()
@@ -129,6 +137,7 @@ pub fn alert<E>(
             if let Some(alert) = compose(reported, known, &new_pauses, &outages, overview, fold) {
                 result = deliver(&alert);
             }
+            // Remember the failures of the failing hosts. A host that cannot be judged keeps those that are known.
             if result.is_ok() {
                 let entry = |host: &HostView| match host.state {
                     HostState::Unknown | HostState::Paused => known.remove_entry(&host.name),
@@ -225,6 +234,7 @@ fn compose(
     let mut still = Vec::new();
     let is_judged = |host: &&HostView| !matches!(host.state, HostState::Unknown | HostState::Paused);
     for host in overview.hosts.iter().filter(is_judged) {
+        // Compare the state that was last reported with the present one.
         match (reported.get(&host.name), is_alarming(host.state)) {
             (Some(state), true) if *state == host.state => match new_failures(host, known.get(&host.name)) {
                 Some(host) => worse.push(host),

@@ -78,9 +78,10 @@ impl StoredReport {
 
     /// The pause of its host, unless that has ended by `now`, which is in milliseconds since the epoch.
     pub(super) fn pause(&self, now: i64) -> Option<Pause> {
-        let own_time = self.report.began.saturating_add(now / 1000 - self.received);
+        // A pause ends by the clock of its host, so add the age of the report to the host's time in it.
+        let host_time = self.report.began.saturating_add(now / 1000 - self.received);
         let mut pause = self.report.pause.clone()?;
-        pause.expire(own_time);
+        pause.expire(host_time);
         pause.others.retain(|other| !other.is_over);
         Some(pause).filter(|pause| !pause.is_over)
     }
@@ -90,7 +91,7 @@ impl StoredReport {
         sequence::position(self.sequence, self.arrival(), now)
     }
 
-    /// Whether this record has the run of a report, and a later one.
+    /// Whether this record has the run of `report`, and also a later run. A run is identified by its start and its duration.
     pub(super) fn has_run_since(&self, report: &RunReport) -> bool {
         let is_meant = |run: &PastRun| (run.began, run.millis) == (report.began, report.millis);
         let is_last = (self.report.began, self.report.millis) == (report.began, report.millis);
@@ -366,7 +367,8 @@ impl Archive {
     }
 }
 
-/// Whether the name in a report means this host. `reports` are all that have its short name.
+/// Whether `recorded`, the name in a report, means `host`. `reports` are all that have the short name of that host. Names that differ,
+/// such as `web1` and `web1.example.com`, may be one host or two.
 fn is_name_of(recorded: &str, host: &str, reports: &[&StoredReport]) -> bool {
     if same_host(recorded, host) {
         return !host.is_empty();
@@ -379,12 +381,14 @@ fn is_name_of(recorded: &str, host: &str, reports: &[&StoredReport]) -> bool {
             .map(|stored| stored.address.as_str())
             .collect::<Vec<_>>()
     };
-    let theirs = addresses(recorded);
-    let own = addresses(host);
-    let pairs = || theirs.iter().flat_map(|their| own.iter().map(move |own| (their, own)));
-    let shares_address = pairs().any(|(their, own)| their == own && !own.is_empty());
+    let of_recorded = addresses(recorded);
+    let of_host = addresses(host);
+    let pairs = || of_recorded.iter().flat_map(|a| of_host.iter().map(move |b| (a, b)));
+    let shares_address = pairs().any(|(a, b)| a == b && !b.is_empty());
     // Two names are two hosts if they report from different addresses, or if both answer pushes, which leave no address.
-    let are_two = !shares_address && pairs().any(|(their, own)| their.is_empty() == own.is_empty());
+    let are_two = !shares_address && pairs().any(|(a, b)| a.is_empty() == b.is_empty());
+
+    // Otherwise they are one host if the names fit each other, and the short name is not ambiguous among the full names.
     let full_names = reports
         .iter()
         .map(|stored| &stored.name)

@@ -86,7 +86,8 @@ impl MasterTree {
         } else {
             listing.digest.clone()
         };
-        // `deny` hides objects from a client. Its digest then never equals that of the whole selection, and only the times tell.
+        // `deny` hides objects from a client, whose digest then never equals the master's. So a client that saw fewer objects counts as
+        // up to date if nothing has changed since its run started.
         let is_hidden = source.objects < objects && listing.changed_at < started;
         (digest != source.digest && !is_hidden).then(|| (listing.changed_at, listing.changed_path.clone()))
     }
@@ -115,9 +116,10 @@ impl MasterTree {
     fn summarize(&self, root: &Path, entries: Vec<Entry>) -> Listing {
         let root = root.strip_prefix(&self.root).unwrap_or(root);
         let relevant = || source::relevant(&entries, None);
-        let at = relevant().map(|entry| entry.ctime).max().unwrap_or_default();
-        // Saving a file changes its directory a moment later; the file says more.
-        let is_recent_file = |entry: &&Entry| entry.kind != Kind::Dir && at - entry.ctime < 1_000_000_000;
+        let latest = relevant().map(|entry| entry.ctime).max().unwrap_or_default();
+        // Saving a file changes its directory a moment later. So a file that changed within a second of the latest change is named in
+        // preference to a directory. The times are in nanoseconds.
+        let is_recent_file = |entry: &&Entry| entry.kind != Kind::Dir && latest - entry.ctime < 1_000_000_000;
         let below = relevant()
             .filter(is_recent_file)
             .max_by_key(|entry| entry.ctime)
@@ -127,7 +129,7 @@ impl MasterTree {
         let path: PathBuf = root.join(below).components().collect();
         Listing {
             digest: source::digest(&entries, None),
-            changed_at: i64::try_from(at / 1_000_000).unwrap_or(i64::MAX),
+            changed_at: i64::try_from(latest / 1_000_000).unwrap_or(i64::MAX),
             changed_path: path.to_string_lossy().into_owned(),
             entries,
         }

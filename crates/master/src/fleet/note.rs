@@ -110,7 +110,8 @@ impl PromiseNote {
             .unwrap_or((&self.text, self.more.unwrap_or(0)))
     }
 
-    /// A digest of the words of a cause that stay the same from run to run: those without digits, and paths other than the rule's.
+    /// A digest of the words of a cause that stay the same from run to run: paths, and words without digits. The place of the rule, such
+    /// as `cf.main:12`, is left out.
     pub(super) fn digest_of(&self, cause: &str) -> u32 {
         let is_place = |word: &str| !self.rule.is_empty() && word.trim_end_matches(':').ends_with(&self.rule);
         let kept: String = cause.chars().take(MAX_CHARS).collect();

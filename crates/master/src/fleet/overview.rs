@@ -259,7 +259,7 @@ pub struct Sources {
     pub now: i64,
 }
 
-/// Finds reports and attempts by host.
+/// Finds reports and attempts by host. Names are keyed by [`index_key`], and the numbers are indices into [`Sources::reports`].
 struct Index<'a> {
     namesakes: Namesakes,
     by_name: HashMap<String, Vec<usize>>,
@@ -283,6 +283,7 @@ impl Sources {
             all.push(self.view(host, &found, &index));
         }
 
+        // The reports that no expected host has taken are those of unlisted hosts.
         for (at, stored) in self.reports.iter().enumerate() {
             if taken[at] {
                 continue;
@@ -306,10 +307,11 @@ impl Sources {
             }
 
             let view = self.view(&host, &found, &index);
-            let is_current = |at: &usize| self.reports[*at].arrival() > self.list_changed;
-            // Hosts that only ever pull were never listed, and stay as long as they report.
-            let pulls = index.attempt(name).is_none() && view.state != HostState::Silent;
-            if pulls || found.iter().any(is_current) {
+            // A host that cfrun has never called was never listed and only pulls. It is shown as long as it reports.
+            let only_pulls = index.attempt(name).is_none() && view.state != HostState::Silent;
+            // Any other may have been taken off the list, so it is shown only if it has reported since the list last changed.
+            let is_newer_than_list = |at: &usize| self.reports[*at].arrival() > self.list_changed;
+            if only_pulls || found.iter().any(is_newer_than_list) {
                 all.push(view);
             }
         }
@@ -404,11 +406,10 @@ impl Sources {
             now: self.now,
         };
         let (state, mut why) = evidence.state();
-        // Where a site was set up by hand, a push does not reach the master.
-        if host.role == HostRole::Master
-            && evidence.attempt.is_none()
-            && (state == HostState::Behind || stored.is_none())
-        {
+        // Where a site was set up by hand, a push does not reach the master, so its agent must be run by hand.
+        let is_uncalled_master = host.role == HostRole::Master && evidence.attempt.is_none();
+        let needs_run = state == HostState::Behind || stored.is_none();
+        if is_uncalled_master && needs_run {
             why += "; run 'cfagent' on it";
         }
 
@@ -445,6 +446,7 @@ impl HostView {
         self.own_name.clone_from(&report.host);
         self.version.clone_from(&report.version);
         self.revision = report.revision.as_ref().map(|revision| revision.number);
+        // A paused run applies no revision, so the last run that did counts.
         if report.pause.is_some() {
             self.revision = self.runs.iter().rev().find_map(|run| run.revision);
         }
@@ -493,7 +495,7 @@ impl Index<'_> {
 fn merged_runs(records: &[&StoredReport], now: i64) -> (Vec<PastRun>, Option<LastChange>) {
     let mut runs: Vec<(i64, PastRun)> = Vec::new();
     let mut changes = Vec::new();
-    // cfservd gets a pushed run before cfrun does.
+    // A pushed run is in two records. cfservd gets it before cfrun does, so the records of cfservd, which have an address, come first.
     let (pushed, sent): (Vec<&StoredReport>, Vec<_>) = records.iter().partition(|stored| stored.address.is_empty());
     for stored in sent.into_iter().chain(pushed) {
         // A record of version 0.2 has only its newest report.
@@ -502,13 +504,13 @@ fn merged_runs(records: &[&StoredReport], now: i64) -> (Vec<PastRun>, Option<Las
             .is_empty()
             .then(|| PastRun::of(&stored.report, stored.received));
 
-        // The runs of one record are in order, whatever their times.
+        // `place` is the sort key of a run. It never decreases, because the runs of one record are in order whatever their times.
         let mut place = i64::MIN;
-        let mut changed = None;
+        let mut place_of_last_change = None;
         for run in stored.runs.iter().chain(&newest) {
             place = place.max(position(run.sequence, run.at.saturating_mul(1000), now));
             if stored.last_change.as_ref().is_some_and(|last| last.at == run.at) {
-                changed = Some(place);
+                place_of_last_change = Some(place);
             }
             match runs
                 .iter_mut()
@@ -518,7 +520,7 @@ fn merged_runs(records: &[&StoredReport], now: i64) -> (Vec<PastRun>, Option<Las
                 None => runs.push((place, run.clone())),
             }
         }
-        changes.extend(stored.last_change.as_ref().map(|last| (changed, last)));
+        changes.extend(stored.last_change.as_ref().map(|last| (place_of_last_change, last)));
     }
 
     runs.sort_by_key(|(place, _)| *place);

@@ -54,12 +54,14 @@ fn has_other_source(tree: &dyn PolicyTree, copies: &[PolicyCopy], name: &Path, d
         };
         match in_tree(copy) {
             Some(source) => tree.digest(&PathBuf::from_iter(source.iter().chain(rest))).as_deref() == Some(digest),
-            // Such a source cannot be compared. It may add to the policy of the master, but not take its place.
+            // A source outside the tree cannot be compared. It may add to the policy of the master, but not take its place: if it fills
+            // the whole inputs directory, another rule must fill that from the tree.
             None => {
-                !copy.dest.is_empty()
+                let fills_inputs = |copy: &PolicyCopy| copy.dest.is_empty();
+                !fills_inputs(copy)
                     || copies
                         .iter()
-                        .any(|other| other.dest.is_empty() && in_tree(other).is_some())
+                        .any(|other| fills_inputs(other) && in_tree(other).is_some())
             }
         }
     })

@@ -265,6 +265,7 @@ impl RunReport {
             if bytes.len() <= MAX_REPORT {
                 return bytes;
             }
+            // Once only a few changes are left, the sources are given up before any further note.
             if report.changes.len() <= MIN_CHANGES && report.sources.is_some() {
                 report.sources = None;
                 report.classes.clear();

@@ -41,7 +41,7 @@ pub(super) fn position(sequence: i64, time: i64, now: i64) -> i64 {
 /// above the `highest` record in these directories.
 pub(super) fn next(own: &Path, other: Option<&Path>, now: i64, highest: fn(&Path) -> i64) -> io::Result<i64> {
     // Read before the own lock is taken: the other writer locks the two files in the opposite order.
-    let floor = other.and_then(last_in).unwrap_or_default();
+    let last_of_other = other.and_then(last_in).unwrap_or_default();
     Store::open(own)?;
     let file = Dir::open(own)?.open_or_create(FILE.as_bytes().as_bstr(), 0o600)?;
     lock::exclusive(&file)?;
@@ -49,7 +49,7 @@ pub(super) fn next(own: &Path, other: Option<&Path>, now: i64, highest: fn(&Path
         Some(counter) => counter.floor(),
         None => [own].into_iter().chain(other).map(highest).max().unwrap_or_default(),
     };
-    let number = now.max(last.max(floor).saturating_add(1));
+    let number = now.max(last.max(last_of_other).saturating_add(1));
     // Not synced: after a power cut the clock has passed the numbers that were lost.
     file.write_all_at(format!("{number} {}\n", kernel_host_name()).as_bytes(), 0)?;
     Ok(number)
@@ -90,7 +90,8 @@ fn last_in(dir: &Path) -> Option<i64> {
 fn read(mut file: &File) -> Option<Counter> {
     let mut text = String::new();
     file.read_to_string(&mut text).ok()?;
-    let (number, node) = text.split_once('\n')?.0.split_once(' ')?;
+    let (first_line, _) = text.split_once('\n')?;
+    let (number, node) = first_line.split_once(' ')?;
     Some(Counter {
         number: number.parse().ok()?,
         is_own: node == kernel_host_name(),

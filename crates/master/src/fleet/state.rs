@@ -85,7 +85,7 @@ impl Evidence<'_> {
     pub fn state(&self) -> (HostState, String) {
         let reported = self.stored.map_or(i64::MIN, |stored| stored.position(self.now));
         let is_last = |attempt: &Attempt| position(attempt.sequence, attempt.ended(), self.now) >= reported;
-        // A report that arrived after a call shows that the host is back.
+        // A failed call counts only if its time is known, and no report has arrived since to show that the host is back.
         let attempt = self
             .attempt
             .filter(|attempt| attempt.result != AttemptResult::Done && attempt.at > 0 && is_last(attempt));
@@ -200,7 +200,7 @@ impl Evidence<'_> {
         let report = &stored.report;
         let arrival = stored.arrival();
         let changed = |path| format!("{path} has changed on the master");
-        // What a host copied with staging is named only by its revision.
+        // The last run may date from a time with staging. It then names only its revision, so that is compared with the working tree.
         let staged = report
             .revisions()
             .find_map(|has| match self.revisions.edits_since(has) {
@@ -244,8 +244,9 @@ impl Evidence<'_> {
     fn refusal(&self) -> Option<&str> {
         let contact = self.contact?;
         let stored = self.stored?;
-        let (at, reason) = contact.refused.as_ref()?;
+        let (refused_at, reason) = contact.refused.as_ref()?;
         let place = |seconds: i64| position(0, seconds.saturating_mul(1000), self.now);
-        (place(*at) >= place(stored.received).max(place(contact.at))).then_some(reason)
+        let last_accepted = place(stored.received).max(place(contact.at));
+        (place(*refused_at) >= last_accepted).then_some(reason)
     }
 }

@@ -104,6 +104,7 @@ impl Contents {
         fs::create_dir_all(&self.dir)?;
         let space = nix::sys::statvfs::statvfs(&self.dir)?;
         let free = space.blocks_available().saturating_mul(space.fragment_size());
+        // Some file systems report no blocks at all, so that their free space is unknown.
         if size > 0 && space.blocks() > 0 && free < size.saturating_add(RESERVE) {
             let needed = size.saturating_add(RESERVE) >> 10;
             let free = free >> 10;
@@ -161,6 +162,7 @@ impl Contents {
         let added = locked(&self.added);
         let size = match cached {
             Some((stamp, size)) if Some(stamp) == now => return size,
+            // The cache was right before this process began to add contents.
             Some((stamp, size)) if Some(stamp) == added.stamp => {
                 size + added.contents.iter().map(|(_, size)| size).sum::<u64>()
             }
@@ -213,7 +215,7 @@ pub(crate) struct Batch<'a> {
 /// lock.
 struct Writer {
     dir: Dir,
-    /// Name, digest and size.
+    /// The temporary name, the digest and the size of each written file. The name is its index in this list.
     files: Vec<(BString, String, u64)>,
     buffer: Vec<u8>,
 }

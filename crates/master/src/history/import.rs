@@ -24,9 +24,12 @@ impl PushLog {
         let identity = |push: &Push| (push.at, push.user.clone(), push.outcome.clone());
         let known: BTreeSet<_> = pushes.iter().map(identity).collect();
         let mut imported = old.pushes()?;
-        if !imported.iter().all(|push| known.contains(&identity(push))) {
+        let is_already_imported = imported.iter().all(|push| known.contains(&identity(push)));
+        if !is_already_imported {
+            // The imported pushes and trees are numbered after all known ones.
             let offset = pushes.iter().map(|push| push.number).max().unwrap_or_default();
             let trees: BTreeSet<u64> = imported.iter().map(|push| push.tree).collect();
+            // The tree 0 stands for no tree.
             let mut empty = BTreeSet::from([0]);
             for tree in trees {
                 match old.tree(tree).ok().flatten() {

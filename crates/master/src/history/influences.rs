@@ -85,6 +85,7 @@ impl TreeState {
             if rest.starts_with(b"README") && !rest.contains(&b'/') {
                 return false;
             }
+            // Hosts get the standard directories, the known parts of roles, and whatever else a rule copies from the site.
             matches!(top, b"inputs" | b"master_files" | b"values")
                 || RolePath::of(path).is_some_and(|path| roles.contains(path.role) && path.part != RolePart::Other)
                 || copies_all
@@ -103,12 +104,14 @@ fn below_source<'p>(file: &'p [u8], source: &[u8], is_class_dirs: bool) -> Optio
         let head = &plain[..*end];
         matches(source, head) || source.strip_prefix(b"*/").is_some_and(|rest| matches(rest, head))
     };
-    let rest = &plain[plain.find_iter("/").chain([plain.len()]).find(is_source)?..];
+    // The source is the shortest leading part of the path that the pattern matches: a directory, or the file itself.
+    let source_end = plain.find_iter("/").chain([plain.len()]).find(is_source)?;
+    let rest = &plain[source_end..];
     if !is_class_dirs {
         return Some(rest);
     }
 
-    // The first name below the source is that of the class.
+    // With `classdirs=true`, the first name below the source is that of a class, and is dropped: `/web/etc/motd` becomes `/etc/motd`.
     let class_end = rest.get(1..)?.find_byte(b'/')? + 1;
     Some(installed_name(&rest[class_end..]))
 }
@@ -118,11 +121,12 @@ impl Search<'_> {
     fn add_path(&mut self, path: BString, outlines: &[Arc<Outline>]) -> Vec<BString> {
         let rules: Vec<_> = outlines.iter().flat_map(|outline| outline.rules_for(&path)).collect();
         self.path = path;
+        // The files of the class directories count whether or not a rule for them is found.
         self.add_copy(b"master_files", b"", true);
         let mut read = Vec::new();
         for rule in rules {
             read.extend(rule.inserts.iter().filter_map(|file| fixed_part(file)));
-            // A copy from the site counts only if it has a file for the path.
+            // A rule that copies from the site counts only if the site has a file for the path. Every other rule always counts.
             let mut counts = rule.copies.is_empty();
             for (source, destination) in &rule.copies {
                 match pattern_in_site(source) {
@@ -155,7 +159,10 @@ impl Search<'_> {
                 continue;
             }
             let file = path_of(key);
-            let rest = if is_class_dirs && source == b"master_files" && self.tree.role_path(&file).is_some() {
+            // The rule that copies the class directories of `master_files` also copies the files of roles.
+            let is_copied_role_file =
+                is_class_dirs && source == b"master_files" && self.tree.role_path(&file).is_some();
+            let rest = if is_copied_role_file {
                 place_of(&file)
             } else {
                 below_source(&file, source, is_class_dirs)

@@ -182,7 +182,8 @@ fn resolve(tree: &TreeState, name: &[u8]) -> Option<BString> {
             rest.extend(reversed(inside));
         } else {
             // An absolute link may also lead into the copy of `inputs` that each host has.
-            rest.extend(reversed(target.split_once_str("/cfengine/inputs/")?.1));
+            let (_, inside) = target.split_once_str("/cfengine/inputs/")?;
+            rest.extend(reversed(inside));
             here = vec!["inputs".into()];
         }
     }

@@ -233,7 +233,7 @@ impl PushLog {
         let highest = pushes.iter().map(|push| push.number).chain(self.trees()?).max();
         let number = highest.unwrap_or_default() + 1;
 
-        // The push keeps an earlier revision that has the same tree. `changes_since` also says whether the earlier tree is still kept.
+        // Compares an earlier tree with the frozen one, once for each. Returns whether that tree is still kept, and the changes.
         let mut differences = BTreeMap::new();
         let mut changes_since = |tree: u64| -> (bool, Vec<(BString, TreeChange)>) {
             let compare = || {
@@ -242,6 +242,8 @@ impl PushLog {
             };
             differences.entry(tree).or_insert_with(compare).clone()
         };
+
+        // The push reuses an earlier revision if that has the same tree. Otherwise its own number becomes that of a new revision.
         let is_equal = |tree: &u64| *tree > 0 && changes_since(*tree) == (true, Vec::new());
         push.number = number;
         push.tree = [push.tree, last, restored].into_iter().find(is_equal).unwrap_or(number);
@@ -251,8 +253,9 @@ impl PushLog {
         let has_checkouts = pushes.iter().chain([&push]).any(|push| !push.from.is_empty());
         if let Some(moves) = &mut push.moves {
             moves.retain_mut(|step| {
-                let other = (step.to != 0).then(|| self.tree_or_empty(step.to));
-                let new = other.as_ref().unwrap_or(frozen);
+                // A move to 0 is one to the frozen tree.
+                let stored = (step.to != 0).then(|| self.tree_or_empty(step.to));
+                let new = stored.as_ref().unwrap_or(frozen);
                 let old = self.tree_or_empty(step.from);
                 let paths = old.changes(new);
                 if step.to == 0 {
@@ -269,7 +272,8 @@ impl PushLog {
                 has_changes
             });
         } else {
-            changes.extend(changes_since(last).1);
+            let (_, since_last) = changes_since(last);
+            changes.extend(since_last);
         }
 
         push.left_out = changes.len().saturating_sub(MAX_PATHS);
@@ -345,6 +349,7 @@ impl PushLog {
             return Ok(());
         }
 
+        // Remove the trees and contents that nothing needs. While the rest is too large, give up the older half of the recent trees.
         let mut recent: Vec<u64> = pushes.iter().map(|push| push.tree).collect();
         recent.dedup();
         loop {
@@ -382,8 +387,8 @@ impl PushLog {
             .sum()
     }
 
-    /// Without staging, the push whose tree a rollback restores. The pushes that changed something are a stack, from which each
-    /// rollback has taken one; a saved draft was never on it.
+    /// Without staging, the push whose tree a rollback restores. Repeated rollbacks must go further back, so the history is replayed as a
+    /// stack: a push adds its tree, and a rollback removes all above the push that it restored. Drafts and stopped rollouts do not count.
     pub fn before_last(&self) -> io::Result<Option<u64>> {
         let pushes = self.pushes()?;
         let mut stack = Vec::<&Push>::new();
@@ -399,6 +404,7 @@ impl PushLog {
             stack.push(restored.unwrap_or(push));
         }
 
+        // The top is the present state. The result is the next entry below it whose restoration would change something.
         let Some(now) = stack.pop() else { return Ok(None) };
         let current = self.restorable(now.number)?;
         for push in stack.into_iter().rev() {

@@ -113,7 +113,7 @@ fn narrowed(push: &Push, moves: &[HostMove], mut changes_of: impl FnMut(&HostMov
     (!changes.is_empty()).then(|| Push {
         changes: changes.into_iter().map(|(path, letter)| (letter, path)).collect(),
         left_out: 0,
-        moves: push.moves.as_ref().map(|_| moves),
+        moves: push.moves.is_some().then_some(moves),
         ..push.clone()
     })
 }
@@ -179,11 +179,12 @@ impl Search<'_> {
         }
 
         let (Some(old), Some(new)) = (&self.influences[&step.from], &self.influences[&step.to]) else {
-            // Without the trees, every change may matter, except one of a file in a class directory, which is known to be for another path.
-            // If the list is incomplete, even those are kept.
+            // Without the trees, every change may matter. Only a file in a class directory is known to be for another path. Even that is
+            // kept if the list is incomplete, because it then stands for the changes that are left out.
             let mut changes = push.changes.clone();
             changes.retain(|(_, key)| {
-                push.left_out > 0 || !key.starts_with("master_files/") || place_of(key.as_bytes()).is_none()
+                let is_in_class_directory = key.starts_with("master_files/") && place_of(key.as_bytes()).is_some();
+                push.left_out > 0 || !is_in_class_directory
             });
             return changes;
         };

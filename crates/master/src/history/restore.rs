@@ -30,16 +30,20 @@ pub(super) fn keep_site(
         let current = current(file).constant(variable)?;
         (old != current && !old.is_empty()).then_some((old, current))
     };
-    // A name that does not resolve is the mistake that is being taken back.
+
+    // Keep the current name of the master. If that does not resolve, it is the mistake that is being taken back, and the old name returns.
     if let Some((old, current)) = values(wanted, "update.conf", "policyhost")
         && !addresses_of(&current).is_empty()
-        && !replace_value(wanted, contents, "policyhost", (&old, &current))?
     {
-        return Err(io::Error::other(format!(
-            "it would change the master from {current} to {old}"
-        )));
+        let is_replaced = replace_value(wanted, contents, "policyhost", (&old, &current))?;
+        if !is_replaced {
+            return Err(io::Error::other(format!(
+                "it would change the master from {current} to {old}"
+            )));
+        }
     }
 
+    // If a domain has been added since, the tree gets the domains of both lists.
     if let Some((old, current)) = values(wanted, "cfservd.conf", "domain_list")
         && current
             .split(',')

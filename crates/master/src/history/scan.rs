@@ -44,7 +44,8 @@ impl TreeState {
     /// Looks at the tree. Files that have not changed since `before` are not read again.
     pub fn read(tree: &Path, before: &TreeState) -> io::Result<TreeState> {
         let (mut state, unknown) = TreeState::list(Scan::of(tree)?, before, |_| true);
-        state.fill(tree, unknown, false, &|_, file| hash(file))?;
+        let strict = false;
+        state.fill(tree, unknown, strict, &|_, file| hash(file))?;
         Ok(state)
     }
 
@@ -55,6 +56,7 @@ impl TreeState {
         contents: &Contents,
         retention: Retention,
     ) -> io::Result<Self> {
+        // While the directory is scanned, load the earlier tree and find which of its contents the store lacks. Those are read again.
         let load = || {
             let before = before()?;
             let files = before
@@ -69,7 +71,8 @@ impl TreeState {
         let (mut state, unknown) = TreeState::list(scan?, &before, |object| !missing.contains(&object.digest));
         let sizes = unknown.iter().map(|entry| entry.size);
         let batch = contents.batch(sizes.filter(|size| retention.keeps(*size)).sum())?;
-        state.fill(tree, unknown, retention == Retention::Revision, &|entry, mut file| {
+        let strict = retention == Retention::Revision;
+        state.fill(tree, unknown, strict, &|entry, mut file| {
             if retention.keeps(entry.size) {
                 batch.add(&mut file)
             } else {
@@ -101,11 +104,13 @@ impl TreeState {
         };
         state.objects.retain(|key, _| is_wanted(&path_of(key)));
         files.retain(|file| is_wanted(&file.path));
-        state.fill(tree, files, true, read)?;
+        let strict = true;
+        state.fill(tree, files, strict, read)?;
         Ok(state)
     }
 
-    /// The objects that are known without reading a file, and the other files.
+    /// Returns the objects that are known without reading a file, and the files that must be read. An unchanged file keeps its object
+    /// from `before`, if `reuse` accepts that.
     fn list(
         Scan { entries, began }: Scan,
         before: &TreeState,

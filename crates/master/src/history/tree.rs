@@ -107,8 +107,9 @@ impl TreeObject {
         self.has_content_of(other) && self.permissions() == other.permissions()
     }
 
-    /// Whether hosts see a difference between two unequal objects at this path. The policy does not keep its modes on hosts, and a checkout
-    /// has no owners.
+    /// Whether hosts see a difference between two objects at this path, which must be known to be unequal. Hosts do not get the modes and
+    /// owners of the policy or of `master_files` itself. If content and mode are equal, the owners differ, which counts only if both
+    /// objects have real ones: a file from a checkout may have the placeholder [`PERSON`].
     pub fn differs_on_hosts(&self, other: &TreeObject, path: &[u8]) -> bool {
         let has_owners = self.uid != PERSON && other.uid != PERSON;
         let keeps_permissions = !path.starts_with(b"inputs") && path != b"master_files";
@@ -196,20 +197,23 @@ impl TreeState {
 
     /// Whether a path is a golden file that not everybody may read. The policy is for all hosts, whatever its mode.
     pub(crate) fn is_private(&self, path: &[u8]) -> bool {
-        self.is_private_below(path, 1, true)
+        let has_own_mode = true;
+        self.is_private_below(path, 1, has_own_mode)
     }
 
     /// As [`TreeState::is_private`], but without the modes that no host gets: those of the class directory, and of a file that names a
     /// download.
     pub(crate) fn is_private_on_hosts(&self, path: &[u8]) -> bool {
-        self.is_private_below(path, 2, served_path(path).is_none())
+        let has_own_mode = served_path(path).is_none();
+        self.is_private_below(path, 2, has_own_mode)
     }
 
-    /// Whether a file is private by its own mode, if `has_own_mode`, or by a directory above it. The first `depth` directories do not
-    /// count.
+    /// Whether a file is private, because a directory above it is closed to others, or because its own mode is. The latter counts only
+    /// with `has_own_mode`. The first `depth` directories do not count: 1 skips `master_files`, and 2 also the class directory.
     fn is_private_below(&self, path: &[u8], depth: usize, has_own_mode: bool) -> bool {
         let is_enclosed = || {
             let ends = (0..path.len()).filter(|at| path[*at] == b'/');
+            // The files of a role lie one level deeper, in `roles/NAME/files`.
             let depth = depth + usize::from(self.role_path(path).is_some());
             let mut above = ends.skip(depth).filter_map(|end| self.get(&path[..end]));
             self.is_golden(path) && above.any(|directory| directory.mode & WORLD_SEARCH == 0)
@@ -338,6 +342,7 @@ impl TreeState {
     /// The paths that differ, and how `newer` differs there.
     pub fn changes(&self, newer: &TreeState) -> Vec<(BString, TreeChange)> {
         let mut all = Vec::new();
+        // Both maps are sorted by key, so they are walked side by side.
         let mut older = self.objects.iter().peekable();
         for (key, object) in &newer.objects {
             while let Some((gone, _)) = older.next_if(|(old, _)| *old < key) {

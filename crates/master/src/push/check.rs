@@ -56,7 +56,8 @@ impl Prepared<'_> {
             return Err(PushError::Policy);
         }
 
-        // The working tree is checked in place, where somebody may be editing it.
+        // The working tree is checked in place, where somebody may be editing it. So what the check has read must still equal the frozen
+        // tree: the policy, the roles if there are any, and the values unless the full check was skipped.
         let is_edited = |dir: &str| is_in_place && differs_on_disk(&frozen, source.dir(), dir);
         if is_edited("inputs")
             || (!frozen.roles().is_empty() && is_edited(ROLES))
@@ -70,11 +71,12 @@ impl Prepared<'_> {
             return Ok((frozen, None));
         }
 
-        let is_known = passed.is_some();
+        // Remember the check for the next push, if it has passed before, or has now found nothing in a tree that nobody has edited.
+        let has_passed_before = passed.is_some();
         let closed = passed.or_else(|| operator.closed_by_rules());
         if let Some(input) = input
             && let Some(closed) = &closed
-            && (is_known || (operator.is_check_conclusive() && !is_edited("")))
+            && (has_passed_before || (operator.is_check_conclusive() && !is_edited("")))
         {
             // Without this record, the next push only takes longer.
             let _ = input.remember(self.master, closed);

@@ -83,8 +83,8 @@ impl<'a> Deployed<'a> {
         self.differences(revision).is_none_or(|paths| !paths.is_empty())
     }
 
-    /// The commit that the tree must contain to lose nothing of a revision. Uncommitted edits count unless the tree has them too, or
-    /// no host gets them.
+    /// The title of the commit that the tree must contain to lose nothing of a revision. A revision with uncommitted edits has a title
+    /// with `-dirty`, which no tree contains. That mark is removed if the tree has these edits too, or if no host gets them.
     fn required_commit(&self, revision: u64, title: &str) -> String {
         let edits = self.first_with(revision).map_or(&[][..], |push| &push.edits);
         let is_edit = |path: &BString| {
@@ -113,6 +113,8 @@ impl<'a> Deployed<'a> {
             .collect()
     }
 
+    /// The doubt about pushing the working tree to hosts that have a revision from a checkout. It arises if the working tree is not known
+    /// to contain the commit of that revision, and hosts would see a difference.
     fn doubt_working_tree(&self, source: &Source) -> Option<Doubt> {
         let revisions = self.staging.targets().of_checkouts(self.request.hosts);
         revisions.into_iter().rev().find_map(|revision| {

@@ -73,6 +73,7 @@ impl Causes {
         let is_of_service =
             |path: &[u8]| watched.iter().any(|top| starts_like(top, path)) || is_unit_file(path, service);
 
+        // The changes since the empty tree are all paths of the tree.
         let has_template = TreeState::default()
             .changes(tree)
             .into_iter()
@@ -98,6 +99,7 @@ impl Causes {
         }
     }
 
+    /// Whether `change` is one of these causes.
     fn include(&self, change: &SiteChange) -> bool {
         match &change.evidence {
             Evidence::Object(path) => self.has_unknown_path || is_unit_file(path, &self.service),

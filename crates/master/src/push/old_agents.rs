@@ -58,14 +58,18 @@ pub(super) fn check(
     };
     let reads_drain = |host: &str| {
         let name = normalized_host_name(host);
-        let other = |class: &BStr| {
+        // An old agent lacks the class that stands for the support of roles.
+        let decide_class = |class: &BStr| {
             if class == ROLES_CLASS {
                 Some(Membership::No)
             } else {
                 site.address_class(class)
             }
         };
-        outline.reads_attribute("drain", &outline.classes_with(registry.known_host(&name), &other))
+        outline.reads_attribute(
+            "drain",
+            &outline.classes_with(registry.known_host(&name), &decide_class),
+        )
     };
 
     let (with_roles, mut others): (Vec<_>, Vec<_>) = request

@@ -54,7 +54,7 @@ impl<'a> Replaced<'a> {
         Some(replaced)
     }
 
-    /// Reads the trees of `revisions`. Returns `None` for a rollback to a tree that has been pushed before.
+    /// Reads the trees of `revisions`. Returns `None` for a rollback, unless it goes to a saved draft, which has never been pushed.
     fn read(master: &'a Master, request: &Request<'_>, revisions: impl IntoIterator<Item = u64>) -> Option<Self> {
         let log = master.push_log().ok();
         let pushes = log.as_ref().and_then(|log| log.pushes().ok()).unwrap_or_default();

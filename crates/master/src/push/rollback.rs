@@ -37,6 +37,7 @@ impl Prepared<'_> {
             staging.ignore_others(request.named());
         }
 
+        // A rollback that follows an unfinished one completes that, instead of going further back.
         let is_repeated = to.is_none() && staging.has_unfinished_rollback();
         if to.is_none() && staging.was_refused() && !self.rules.rollback_undoes_last_attempt {
             operator.tell(Notice::AfterRefusal);
@@ -50,7 +51,11 @@ impl Prepared<'_> {
             .is_in_git(staging, &rollback, request)
             .map_err(PushError::History)?;
         let moves = moves(&rollback.plan, request.hosts);
-        if moves.is_empty() && to.is_none() && !is_repeated && is_in_git {
+
+        // If no host moves and git keeps the working tree, the rollback changes nothing. That is an error, unless it names its destination
+        // or completes an unfinished rollback.
+        let changes_nothing = moves.is_empty() && is_in_git;
+        if changes_nothing && to.is_none() && !is_repeated {
             if request.pace != Pace::Preview {
                 staging.commit(&rollback.plan)?;
                 staging.end_rollback()?;
@@ -58,13 +63,14 @@ impl Prepared<'_> {
             return Err(RollbackError::NotPushed.into());
         }
 
+        // `is_new` means that the tree is new to some of the hosts, so that it may bring them a change that was stopped.
         if rollback.is_new {
             request.check_stopped(staging, &rollback.tree, self.rules, operator)?;
         }
         self.is_repeatable = self.rules.rollback_undoes_last_attempt && (is_repeated || !moves.is_empty());
         if moves.is_empty() && is_repeated {
             operator.tell(Notice::Repeated(rollback.further(request.hosts)));
-        } else if !(moves.is_empty() && is_in_git) {
+        } else if !changes_nothing {
             operator.tell(Notice::RollingBack(&moves));
         }
         if rollback.is_beyond_stack {
@@ -81,7 +87,8 @@ impl Prepared<'_> {
         }
         super::fetch::downloads(staging, &returning, operator)?;
 
-        // On a strict site the next push must not take a change from the hosts that keep it.
+        // Restore the working tree, unless git has the site. On a strict site, hosts that are not rolled back may keep the change. The
+        // working tree then gets their revision, so that the next push does not take the change from them.
         let in_use = if self.rules.rollback_spares_others {
             rollback.still_in_use()
         } else {
@@ -124,13 +131,14 @@ impl Prepared<'_> {
         let pushes = self.master.push_log()?.pushes()?;
         let last = pushes.iter().rfind(|push| !push.outcome.is_amendment());
         let restored = pushes.iter().find(|push| push.number == rollback.restores);
-        Ok(last.into_iter().chain(restored).any(|push| !push.from.is_empty())
+        let involves_checkout = last.into_iter().chain(restored).any(|push| !push.from.is_empty());
+        Ok(involves_checkout
             || !staging.targets().of_checkouts(request.hosts).is_empty()
             || (self.rules.rollback_spares_git && git_repository(self.master.tree()).is_some()))
     }
 
-    /// Records the working tree if it `is_restored`, and else the revision that the hosts return to. What hosts have had needs no second
-    /// check, but a tree that is new to some may be a draft.
+    /// Adds the rollback to the history. If the working tree `is_restored`, that tree is recorded, and otherwise the revision that the
+    /// hosts return to. A tree that the hosts have had needs no second check. One that is new to some may be a draft, and is checked.
     fn record_rollback(
         &mut self,
         staging: &mut Staging<'_>,

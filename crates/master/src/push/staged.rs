@@ -29,13 +29,16 @@ impl Request<'_> {
         if self.pace != Pace::Batches {
             causes.extend([StopCause::Failure, StopCause::Interruption]);
         }
-        match staging.stopped_change(tree, self.hosts, &causes)? {
-            Some(found) if found.is_whole && (rules.confirms_repeated_changes || found.cause == StopCause::Failure) => {
-                self.settle(Doubt::Stopped(found), operator)?
-            }
-            Some(found) => operator.tell(Notice::Doubt(&Doubt::Stopped(found))),
-            None => {}
+        let Some(found) = staging.stopped_change(tree, self.hosts, &causes)? else {
+            return Ok(());
+        };
+
+        // A change that has failed always needs consent, and others if the site has that rule. A mere part of a change is only reported.
+        let needs_consent = rules.confirms_repeated_changes || found.cause == StopCause::Failure;
+        if found.is_whole && needs_consent {
+            return self.settle(Doubt::Stopped(found), operator);
         }
+        operator.tell(Notice::Doubt(&Doubt::Stopped(found)));
         Ok(())
     }
 
@@ -69,7 +72,9 @@ impl Prepared<'_> {
         let called = if has_members { request.managed } else { request.hosts };
         for new in staging.register(request.managed, called, request.pace == Pace::Preview)? {
             let is_pushed = |name: &String| request.hosts.iter().any(|host| same_host(host, name));
-            if request.kind != Kind::Push || !new.names.iter().all(is_pushed) {
+            // New hosts need no notice if this push gives all of them a revision.
+            let all_get_revision = request.kind == Kind::Push && new.names.iter().all(is_pushed);
+            if !all_get_revision {
                 operator.tell(Notice::NewHosts(&new));
             }
         }

@@ -63,14 +63,16 @@ impl Registry {
             let class = class_name(&name);
             let name = name.as_bstr();
             let has_private_files = private_files.contains_key(name);
-            // An alias is a weaker claim than a line in `cfrun.hosts`: `home` or `debian` in /etc/hosts does not take that directory.
             let is_public = MACHINE_DIRECTORIES.contains(&class.as_str()) || outline.is_declared_public(name);
             let is_system = Outline::is_hard_class(name) && !is_address_class(name) && !has_private_files;
             if class == "all" {
                 continue;
             }
 
-            if listed.contains(&class) || (spellings.contains(&class) && !is_public && !is_system) {
+            // A listed host or a group always owns the directory of its name. An alias or address is a weaker claim: `home` or `debian` in
+            // /etc/hosts does not take that directory.
+            let is_claimed_by_alias = spellings.contains(&class) && !is_public && !is_system;
+            if listed.contains(&class) || is_claimed_by_alias {
                 self.private.insert(class);
             } else if has_private_files
                 && !is_public
@@ -92,8 +94,9 @@ impl<'a> Site<'a> {
         }
     }
 
-    /// The value of a class such as `ipv4_10_1` for a host without such an address. Where the master knows no host at all, hosts
-    /// may have interfaces that it cannot see.
+    /// Decides a class such as `ipv4_10_1` for a host that has no recorded address in that network. If another host has one, the master
+    /// can see the network, and the answer is no. Otherwise hosts may have interfaces there that the master cannot see, and the result is
+    /// `None`, as for a class that is no address.
     pub fn address_class(&self, class: &BStr) -> Option<Membership> {
         if !is_address_class(class) {
             return None;
@@ -120,12 +123,13 @@ impl<'a> Site<'a> {
     }
 
     pub fn has_class(&self, host: KnownHost<'_>, class: &BStr) -> Membership {
-        let other = |class: &BStr| self.address_class(class);
+        let decide_class = |class: &BStr| self.address_class(class);
         let with = |aliases: &[String]| {
             self.outline
-                .classes_with(KnownHost { aliases, ..host }, &other)
+                .classes_with(KnownHost { aliases, ..host }, &decide_class)
                 .has(class)
         };
+        // A name that the host was refused gives it no class, but can exclude it from one.
         match self.all_aliases(host).map(|aliases| with(&aliases)) {
             Some(Membership::No) => Membership::No,
             _ => with(host.aliases),
@@ -151,25 +155,27 @@ impl<'a> Site<'a> {
             return None;
         }
 
-        let other = |class: &BStr| {
+        let decide_class = |class: &BStr| {
             if class == ROLES_CLASS {
                 Some(Membership::No)
             } else {
                 self.address_class(class)
             }
         };
-        let classes = self.outline.classes_with(host, &other);
+        let classes = self.outline.classes_with(host, &decide_class);
         self.access(host)
             .roles(self.outline)
             .find(|role| classes.has(role.as_str().into()) != Membership::No)
     }
 
+    /// The groups and directories of a host.
     pub fn access(&self, host: KnownHost<'_>) -> Access {
-        let other = |class: &BStr| self.address_class(class);
-        let classes = self.outline.classes_with(host, &other);
+        let decide_class = |class: &BStr| self.address_class(class);
+        let classes = self.outline.classes_with(host, &decide_class);
         let mut groups = classes.memberships();
-        if let Some(certain) = self.outline.classes_without_variable_imports(host, &other) {
-            // A file that the host may never read does not add it to a group that the other files define.
+        if let Some(certain) = self.outline.classes_without_variable_imports(host, &decide_class) {
+            // Whether the host reads a file that is imported by a variable is unknown. Such a file does not make the host a possible member
+            // of a group from which the other files exclude it.
             for (group, membership) in classes.memberships().possible() {
                 if membership == Membership::Unknown && certain.group(group) == Some(Membership::No) {
                     groups.set(group, Membership::No);
@@ -179,7 +185,7 @@ impl<'a> Site<'a> {
 
         // A name that the host was refused gives it no group, but can exclude it from one.
         if let Some(aliases) = &self.all_aliases(host) {
-            let with_all = self.outline.classes_with(KnownHost { aliases, ..host }, &other);
+            let with_all = self.outline.classes_with(KnownHost { aliases, ..host }, &decide_class);
             for (group, _) in classes.memberships().possible() {
                 if with_all.group(group) == Some(Membership::No) {
                     groups.set(group, Membership::No);
@@ -234,10 +240,12 @@ impl Access {
         }
 
         let class = class_name(directory);
+        // The directory of a group is served to its possible members, and to a host that has the name of the group.
         if let Some(membership) = self.groups.get(canonify(directory)) {
             return membership != Membership::No || HostName::new(host.name).own_classes().contains(&class);
         }
 
+        // The directory of a host is served to that host, and a private one of a domain or network to the hosts in it. The rest is for all.
         let is_entitled = if is_of_host(directory, outline, registry) {
             self.own.contains(&class)
         } else {

@@ -1,6 +1,8 @@
 //! Records the other names of a host: those that its line declares, and the forward-confirmed ones of its addresses.
 //!
-//! A host does not get the name of another listed host. Nor does a name server give it a private directory that it has never had.
+//! Each name gives its host a directory of `master_files`, so names decide who gets private files. A host does not get the name of another
+//! listed host. Nor does a name server give it a private directory that it has never had. The names of a host are *due* if they must be
+//! recorded anew ([`Record::needs_names`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
@@ -121,6 +123,7 @@ impl Registry {
         self.check_short_names(added, &mut findings);
         let answers = self.ask_for_names(listed, hosts, resolver);
 
+        // `taken` are the directories of the listed names, and `gained` those that some host gets by this registration.
         let taken = self.listed_classes();
         let mut gained: BTreeSet<_> = added
             .iter()
@@ -153,13 +156,15 @@ impl Registry {
             found.remove(name);
 
             // An alias is refused if it is another listed name, or if a name server would give the host a foreign private directory.
-            let claims = own_directories(record.host(name));
+            let present_directories = own_directories(record.host(name));
             let is_refused = |alias: &String| {
-                let is_foreign = |class: &String| self.private.contains(class) && !claims.contains(class);
+                let is_foreign = |class: &String| self.private.contains(class) && !present_directories.contains(class);
                 is_taken(alias, name, &taken)
                     || (!declared.contains(alias) && HostName::new(alias).own_classes().iter().any(is_foreign))
             };
             let (conflicts, aliases): (Vec<String>, Vec<String>) = found.into_iter().partition(is_refused);
+
+            // A host of the sample keeps its record. A difference is only reported.
             if !record.needs_names(declared) {
                 if record.aliases.as_ref() != Some(&aliases) {
                     findings.changed_names.insert(name.clone(), aliases);
@@ -167,6 +172,7 @@ impl Registry {
                 continue;
             }
 
+            // A declared name that is refused is reported each time, and one from a name server only the first time.
             for alias in conflicts
                 .iter()
                 .filter(|alias| declared.contains(alias) || !record.conflicts.contains(*alias))
@@ -184,7 +190,7 @@ impl Registry {
                 aliases
                     .iter()
                     .flat_map(|alias| HostName::new(alias).own_classes())
-                    .filter(|class| !claims.contains(class)),
+                    .filter(|class| !present_directories.contains(class)),
             );
             record.aliases = Some(aliases);
             record.conflicts = conflicts.into_iter().collect();
@@ -229,6 +235,7 @@ impl Registry {
             return;
         }
 
+        // The private directories that a host has by the short form of an alias, each with that host.
         let mut owners = BTreeMap::new();
         for host in self.known_hosts() {
             let [_, own] = HostName::new(host.name).own_classes();
@@ -246,9 +253,11 @@ impl Registry {
             let [full, short] = HostName::new(name).own_classes();
             let has_full_name =
                 |owner: &String| names(self.known_host(owner)).any(|its| HostName::new(its).own_classes()[0] == full);
-            if let Some(owner) = owners
-                .get(&short)
-                .filter(|owner| full != short && !has_full_name(owner))
+            // There is no conflict if the host is listed by its short name, or if the owner has the full name too: the alias is then the
+            // listed name of the new host, and `take_away` removes it from the owner.
+            if let Some(owner) = owners.get(&short)
+                && full != short
+                && !has_full_name(owner)
                 && let Some(record) = self.identities.get_mut(name)
             {
                 record.lacks_short_name = true;
@@ -259,14 +268,15 @@ impl Registry {
         }
     }
 
-    /// Listed hosts lose the aliases that are `taken` by a line of `cfrun.hosts`; former hosts also those that others have `gained`.
+    /// Listed hosts lose the aliases whose directories are `taken` by another line of `cfrun.hosts`. Former hosts lose those whose
+    /// directories a listed host has just `gained`.
     fn take_away(&mut self, taken: &BTreeSet<String>, gained: &BTreeSet<String>) {
         for (name, record) in self.identities.iter_mut() {
             let Some(aliases) = &mut record.aliases else { continue };
             record
                 .conflicts
                 .extend(aliases.extract_if(.., |alias| is_taken(alias, name, taken)));
-            // The directory of such a full name must not become public.
+            // The directory of a refused full name may now belong to no host, but must not become public.
             self.private.extend(
                 record
                     .conflicts

@@ -84,6 +84,7 @@ impl Registry {
             renamed,
             shared_key: store.load_local().ok().map(|key| key.public().fingerprint()),
         };
+        // All key files that have a host name, by fingerprint. They are read only if needed.
         let named = LazyCell::new(|| {
             store
                 .all_named()
@@ -112,6 +113,8 @@ impl Registry {
             }
 
             let found = by_address(&store, resolved);
+            // A key that is trusted at the address of the host may be that of another one. It is if that other host is listed, or has
+            // since connected from a new address.
             let has_left = |other: &NamedKey| {
                 Location::read(paths, &other.name)
                     .map(|location| location.address)
@@ -143,7 +146,8 @@ impl Registry {
         observed
     }
 
-    /// The listed hosts whose key files have been exchanged, as far as `names` lead to them.
+    /// Finds the hosts between which a key file has moved: the file of `web2` has the key that is recorded for `web1`, and that of `web1`
+    /// no longer has it. Both names are returned. The search starts at `names`, and goes on with each former owner of a key.
     fn renamed(&self, store: &KeyStore, names: &BTreeSet<String>) -> BTreeSet<String> {
         let key_of = |name: &str| store.named(name).map(|named| named.key.fingerprint());
         let by_key = LazyCell::new(|| {
@@ -178,6 +182,7 @@ impl Registry {
             return;
         }
 
+        // Find the local addresses from which the other hosts are reached, and keep those at which the master's key is trusted.
         let known = self.identities.values().map(|host| &host.addresses);
         let sources: BTreeSet<_> = observed
             .hosts
@@ -188,11 +193,11 @@ impl Registry {
             .filter(|address| !address.is_loopback())
             .filter_map(|address| source_address(*address))
             .collect();
-        let mut own = Vec::from_iter(sources);
-        own.retain(|address| by_address(store, &[*address]).keys.first() == observed.shared_key.as_ref());
+        let mut master_addresses = Vec::from_iter(sources);
+        master_addresses.retain(|address| by_address(store, &[*address]).keys.first() == observed.shared_key.as_ref());
 
         if let Some(key) = observed.shared_key.as_ref()
-            && !own.is_empty()
+            && !master_addresses.is_empty()
         {
             for host in observed
                 .hosts
@@ -200,7 +205,7 @@ impl Registry {
                 .filter(|host| is_loopback(host) && host.keys.iter().all(|its| its == key))
             {
                 host.keys.insert(key.clone());
-                host.addresses.extend(&own);
+                host.addresses.extend(&master_addresses);
             }
         }
     }
@@ -238,6 +243,7 @@ fn by_name(paths: &Paths, named: &NamedKey, resolved: &[IpAddr], known: Option<&
         }
     }
 
+    // The first of these lists that is not empty is used if no resolved address counts.
     let fallbacks = [
         among(recorded, &|address| seen.contains(address)),
         named.addresses.clone(),

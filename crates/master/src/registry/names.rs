@@ -82,15 +82,19 @@ pub(super) fn look_up<T>(hosts: impl ExactSizeIterator<Item = T> + Send, work: i
     });
 }
 
-/// As [`look_up`]. `work` returns whether it has found a name. Skips the remaining hosts once all lookups have timed out for as
-/// long as `timeout`.
+/// As [`look_up`], but skips the remaining hosts once the name servers have given no answer for as long as `timeout`. `work` returns
+/// whether it has found a name. A lookup that finds none also counts as an answer if it ends before the timeout.
 pub(super) fn while_answering<T: Send>(hosts: Vec<T>, timeout: Duration, work: impl Fn(T) -> bool + Sync) {
     let answered = Mutex::new(Instant::now());
     let last_answer = || answered.lock().unwrap_or_else(PoisonError::into_inner);
     look_up(hosts.into_iter(), |host| {
         let begun = Instant::now();
         let is_answering = last_answer().elapsed() < timeout;
-        if is_answering && (work(host) || begun.elapsed() < timeout) {
+        if !is_answering {
+            return;
+        }
+        let has_found_name = work(host);
+        if has_found_name || begun.elapsed() < timeout {
             *last_answer() = Instant::now();
         }
     });

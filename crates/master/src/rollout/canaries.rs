@@ -37,8 +37,8 @@ pub(super) struct Canaries<'a> {
     good: Vec<usize>,
 }
 
-/// The size of the batch with this index, after `done` of all `hosts`. The first batch goes on until a host has tested something, which
-/// for some revisions none does. Meanwhile it grows like the trial of a change, up to the size of the second.
+/// The size of the batch with this index, after `done` of all `hosts`. The first batch is repeated with other hosts until one has tested
+/// the revision, which may never happen. So it grows by one host for every [`MISSES_PER_HOST`] that are done, up to the size of the second.
 pub(super) fn batch_size(sizes: &BatchSizes, index: usize, hosts: usize, done: usize) -> usize {
     let size = sizes.size(index, hosts);
     match index {
@@ -148,7 +148,8 @@ impl<'a> Canaries<'a> {
                 continue;
             }
 
-            // This host may lack changes that the others have had for long.
+            // A host that is far behind may lack changes that the others have had for long, and these need no test. So collect the changes
+            // that the good hosts, and those that have the revision already, would get if they came from the revision of this host.
             let of_others = known.entry(revision_before(*host)).or_insert_with(|| {
                 let kinds: HashSet<usize> = self
                     .good
@@ -159,8 +160,8 @@ impl<'a> Canaries<'a> {
                     .collect();
                 HashSet::<usize>::from_iter(kinds.into_iter().flat_map(|kind| self.changes.kinds[kind].clone()))
             });
-            let is_untested = |number: &usize| !(self.changes.all[*number].is_certain && of_others.contains(number));
-            if let Some(number) = unproved.into_iter().find(is_untested) {
+            let is_on_other_host = |number: &usize| self.changes.all[*number].is_certain && of_others.contains(number);
+            if let Some(number) = unproved.into_iter().find(|number| !is_on_other_host(number)) {
                 untested
                     .entry(self.changes.all[number].name.clone())
                     .or_default()

@@ -101,6 +101,7 @@ impl DrainLimit {
     /// Asks the hosts for their health, because a host may have been drained, or its service may have crashed, since its last report. The
     /// first `called` hosts of `run` are those that the push calls.
     fn survey(&mut self, run: &Run<'_>, called: usize) {
+        // Only the pools with a called host matter. Pools are sorted, so their first host tells.
         let hosts = Vec::from_iter(
             self.of_services
                 .values()
@@ -136,6 +137,7 @@ impl DrainLimit {
     /// Takes the result of a call.
     pub fn note(&mut self, host: usize, result: &CallResult) {
         for service in result.report.iter().flat_map(|report| report.drains.keys()) {
+            // If the service is new for this host, a rule with a variable may have named it. Such rules count as pools from here on.
             if self.of_services.entry(service.clone()).or_default().insert(host) {
                 self.of_rules
                     .extend(self.of_variables.extract_if(.., |hosts| hosts.contains(&host)));
@@ -182,13 +184,14 @@ impl DrainLimit {
         self.pools_of(host).all(|pool| {
             let called: Vec<_> = batch.iter().filter(|other| pool.contains(other)).collect();
             let newly_out = called.iter().filter(|other| !self.out.contains(other)).count();
-            // A host may be back since its last report, so those that are out keep to the limit too.
-            let absent = if self.out.contains(&host) {
+            // Calling a host that is out takes nothing out of service. It may be back since its last report, however, so the calls are
+            // still limited to half of the pool. For any other host, count all that are out or will be.
+            let unavailable = if self.out.contains(&host) {
                 called.len()
             } else {
                 pool.intersection(&self.out).count() + newly_out
             };
-            called.is_empty() || absent < pool.len() / 2
+            called.is_empty() || unavailable < pool.len() / 2
         })
     }
 
@@ -197,7 +200,8 @@ impl DrainLimit {
         self.is_last_without(host, &self.out)
     }
 
-    /// Whether a drain of this service on a host leaves a service of several hosts without any. It may take the whole host out.
+    /// Whether draining `service` on this host would cause an outage: the host is the last of several that provide this service. A drain
+    /// may take the whole host out, so it also counts if the host is the last of any other pool.
     pub fn is_needed_for(&self, host: usize, service: &str) -> bool {
         let serves = |host: &&usize| self.serves(**host, service);
         let is_last_of = |pool: &BTreeSet<usize>| pool.len() > 1 && pool.iter().filter(serves).eq([&host]);

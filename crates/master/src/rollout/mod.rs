@@ -139,12 +139,12 @@ impl Rollout<'_> {
         // The revisions have been compared, and the proofs read only the new one.
         site.recent_trees.shrink();
         release_free_heap();
-        // A standby cannot try the change of a package's unit.
+        // Standbys, the cluster nodes that do not run a package, go last, because they cannot try a change of its unit.
         rest.sort_by_key(|host| standbys.contains(host));
 
         let mut touched = Vec::new();
         let mut index = 0;
-        while !(rest.is_empty() && master.is_none()) {
+        while !rest.is_empty() || master.is_some() {
             // Choose the batch. The total is an estimate: the batches that the sizes need, or more if the drain limit needs more.
             let total_by_sizes = index + sizes.count(index, rest.len(), clients) + usize::from(master.is_some());
             let mut batch = if rest.is_empty() {

@@ -70,6 +70,8 @@ impl<'a> Proofs<'a> {
         let wanted = self.rollout.plan.revision_of(self.rollout.name(host));
         let has_revision = !self.rollout.moves(host) || report.revision.as_ref().is_some_and(|had| had.id == wanted.id);
         let can_judge = report.owed.is_empty() && knows_earlier_failures(&report);
+        // A failure that the new revision itself may have caused must not excuse it. So the report is kept only if the agent can tell the
+        // failures of the revision before, or if the host has not had the new one yet.
         if report.has_failed() && (can_judge || !has_revision) {
             self.failing_before.insert(host, report);
         }
@@ -156,7 +158,8 @@ impl<'a> Proofs<'a> {
     pub fn check_again(&self, hosts: &[usize], observe: &mut dyn FnMut(Event<'_>)) -> Vec<usize> {
         let rollout = self.rollout;
         let mut bad = Vec::new();
-        // After a wait a host may also have become unreachable.
+        // A host is asked again if the revision has touched its services. After a wait, so is every host on which the revision had an
+        // effect, because it may have become unreachable.
         let is_due = |good: &Good| good.has_services || (good.has_effect && !rollout.batches.wait.is_zero());
         let hosts: Vec<usize> = hosts
             .iter()

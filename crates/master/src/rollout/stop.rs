@@ -90,7 +90,7 @@ impl Rollout<'_> {
         let targets = staging.targets();
         let previous = |host: usize| targets.revision_of(self.name(host));
         while !waiting.is_empty() {
-            let is_last = began.elapsed() > patience;
+            let is_last_attempt = began.elapsed() > patience;
             let mut silent = Vec::new();
             let call = |host| self.run.call_back(host, &previous(host));
             self.run.each(&drains.next_batch(&mut waiting), &call, &mut |progress| {
@@ -99,8 +99,9 @@ impl Rollout<'_> {
                 };
 
                 drains.note(host, &result);
-                // A host that has cut itself off may still count the broken connection, and refuse a second one.
-                if result.failure.is_some() && result.report.is_none() && !is_last {
+                // A refusal without a report is retried like silence: a host that has cut itself off may still count the broken
+                // connection, and refuse a second one.
+                if result.failure.is_some() && result.report.is_none() && !is_last_attempt {
                     silent.push(host);
                     return;
                 }

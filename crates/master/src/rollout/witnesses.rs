@@ -38,10 +38,11 @@ fn rehearse(clients: &Run<'_>, hosts: &[usize]) -> BTreeMap<usize, CallResult> {
 }
 
 impl<'a> Witnesses<'a> {
-    /// Makes the dry runs before the run of the master, which is the host `own`. One `good` host is enough, unless the access rules change.
-    pub fn find(rollout: &'a Rollout<'a>, master: &Master, own: usize, good: Option<usize>) -> Self {
+    /// Makes the dry runs before the run of the master, which is the host `master_index`. If a host is known to be `good`, it is the only
+    /// witness, unless the access rules change.
+    pub fn find(rollout: &'a Rollout<'a>, master: &Master, master_index: usize, good: Option<usize>) -> Self {
         let clients = rollout.batches.clients;
-        let name = rollout.name(own);
+        let name = rollout.name(master_index);
         let rules = |number: u64| {
             let tree = master.push_log().ok()?.tree(number).ok()??;
             Some(tree.get(b"inputs/cfservd.conf")?.digest.clone())

@@ -104,6 +104,8 @@ impl Snapshot {
                     let keys = identities.get(*name).map(|identity| &identity.keys);
                     keys.is_some_and(|keys| keys.is_empty() || keys.contains(key))
                 };
+                // First by the address, among the hosts that have this key or no recorded one. Then by the key alone, for a host
+                // that has moved.
                 single(self.by_address.names(address).filter(has_key))
                     .or_else(|| single(self.by_key.names(key.into())))
                     .map(String::as_str)
@@ -128,6 +130,7 @@ impl Assignment {
     pub(super) fn of(snapshot: Arc<Snapshot>, client: Client<'_>) -> Assignment {
         let host = snapshot.identify(client).unwrap_or_default().to_string();
         let mut target = snapshot.targets.target_of(&host).clone();
+        // A trial is valid only while the `cfrun` of its rollout is running.
         if target.trial.is_some() && !is_active(&snapshot.master) {
             target.expire();
         }
@@ -141,7 +144,7 @@ impl Assignment {
 
     /// The name in `cfrun.hosts`; `None` for a client that the master does not recognize.
     pub fn host(&self) -> Option<&str> {
-        Some(self.host.as_str()).filter(|host| !host.is_empty())
+        (!self.host.is_empty()).then_some(self.host.as_str())
     }
 
     pub fn revision(&self) -> &Revision {
@@ -151,8 +154,9 @@ impl Assignment {
     /// The revisions that the host had before, the latest first.
     pub fn earlier(&self) -> impl Iterator<Item = Assignment> + '_ {
         (0..self.target.earlier.len()).map(|at| {
+            let (revision, _) = self.target.earlier[at];
             let target = Target {
-                revision: self.target.earlier[at].0,
+                revision,
                 earlier: self.target.earlier[at + 1..].to_vec(),
                 ..Target::default()
             };

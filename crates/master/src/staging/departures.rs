@@ -27,6 +27,7 @@ impl Targets {
         let by_revision = self.hosts_by_revision();
         let mut found = BTreeMap::new();
         let pushes = LazyCell::new(|| master.push_log().and_then(|log| log.pushes()).unwrap_or_default());
+        // The oldest revision is skipped, because no host has an earlier one.
         for ((origin, revision), members) in by_revision.iter().skip(1) {
             let tree = master.tree_or_empty(*revision);
             let is_earlier = |other: u64| other < *origin && !is_other_branch(&pushes, *origin, other);
@@ -58,6 +59,7 @@ impl Targets {
     /// For a rollback of `moved` from one revision to another: the other hosts that enter or leave one of their groups by it.
     pub(crate) fn regrouped_by_rollback(&self, master: &Master, revisions: [u64; 2], moved: &[&str]) -> Departures {
         let contents = master.contents();
+        let [from, _] = revisions;
         let outlines = revisions.map(|number| master.tree_or_empty(number).outline("cfagent.conf", &contents));
         let groups = |name: &str| {
             outlines
@@ -75,7 +77,7 @@ impl Targets {
             .keys()
             .filter(|name| !moved.contains(name.as_str()))
         {
-            if self.target_of(name).revision == revisions[0] {
+            if self.target_of(name).revision == from {
                 let [before, after] = groups(name);
                 for group in before
                     .symmetric_difference(&after)
@@ -98,7 +100,8 @@ impl Targets {
         hosts
     }
 
-    /// The other hosts with an earlier revision that `tree` takes out of a group of `members`.
+    /// `members` are the hosts that have or get `tree`. Finds the other hosts that are in one of their groups by an earlier revision, but
+    /// not by `tree`. `is_earlier` gets the origin of the revision of such a host.
     fn departures(
         &self,
         master: &Master,

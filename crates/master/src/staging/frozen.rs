@@ -93,6 +93,7 @@ impl FrozenTree {
     /// The secrets among some entries, which are a whole subtree or a single entry.
     pub fn secrets_in(&self, part: Range<usize>) -> impl Iterator<Item = (&BString, &Result<Vec<u8>, String>)> {
         let top = part.clone().next().map(|number| self.entries.at(number));
+        // A directory alone stands for itself, and not for the secrets below it.
         let top = top.filter(|top| part.len() > 1 || top.kind != Kind::Dir);
         top.map(|top| top.path).into_iter().flat_map(|top| {
             self.secrets
@@ -153,6 +154,7 @@ pub(super) fn below<'a>(top: &BStr, path: &'a BStr) -> Option<&'a BStr> {
 /// The manifest of a tree. The attributes are the recorded ones, not those of the stored contents: equal files are hard links only if they
 /// were hard links in the source.
 fn entries(state: &TreeState) -> io::Result<Manifest> {
+    // Count the hard links: the files with the same inode, ctime and digest.
     let mut links: HashMap<(u64, i64, &str), u64> = HashMap::new();
     for object in state.objects.values().filter(|object| object.kind == ObjectKind::File) {
         *links.entry((object.inode, object.ctime, &object.digest)).or_default() += 1;
@@ -184,7 +186,7 @@ fn entries(state: &TreeState) -> io::Result<Manifest> {
 
     let objects = state.objects.iter().filter(|(key, _)| *key != MEMBERS);
     let mut objects = Vec::from_iter(objects.map(|(key, object)| (path_of(key), object)));
-    objects.sort_unstable_by(|one, other| manifest_order(&one.0, &other.0));
+    objects.sort_unstable_by(|(a, _), (b, _)| manifest_order(a, b));
     let mut entries = Manifest::of([&directory("")])?;
     for (path, object) in objects {
         entries.push(entry(path, object).as_ref())?;

@@ -25,6 +25,7 @@ impl LocalRevision {
     pub fn open(paths: &Paths, candidate: Option<&str>, outside: Local) -> Result<Option<Self>, SourceError> {
         let view = || -> Result<Option<RevisionView>, StagingError> {
             let catalog = Catalog::new(paths);
+            // This finds out whether staging is on before the facts of this machine are detected.
             if catalog.assign(Client::Unknown)?.is_none() {
                 return Ok(None);
             }
@@ -39,7 +40,8 @@ impl LocalRevision {
                 Client::Local(&host),
                 candidate.unwrap_or(&assignment.revision().id),
             )?;
-            catalog.view(&assignment, false).map(Some)
+            let by_time = false;
+            catalog.view(&assignment, by_time).map(Some)
         };
         Ok(view().map_err(io::Error::other)?.map(|view| LocalRevision {
             view,
@@ -49,6 +51,7 @@ impl LocalRevision {
     }
 
     fn resolve(&self, root: &Path) -> Result<Resolved, SourceError> {
+        // The path is normalized, but keeps a final slash, which makes a last link be followed.
         let mut path = root.components().collect::<std::path::PathBuf>();
         let bytes = root.as_os_str().as_bytes();
         if bytes.ends_with(b"/") || bytes.ends_with(b"/.") {

@@ -82,8 +82,11 @@ impl Staging<'_> {
         let mut in_doubt = Vec::new();
         for (peers, names) in self.by_peers(&new)? {
             let peers: Vec<_> = peers.iter().map(|name| self.targets.target_of(name)).collect();
+            // The new hosts get the newest revision that all their peers have had. If the peers differ, the site may have them wait
+            // instead.
             let mut first = Target::common(&peers);
-            if peers.iter().any(|peer| peer.origin() != peers[0].origin()) {
+            let peers_differ = peers.iter().any(|peer| peer.origin() != peers[0].origin());
+            if peers_differ {
                 let revisions: BTreeSet<_> = peers.iter().map(|peer| peer.revision).collect();
                 let waits = self.site_rules().new_hosts_wait;
                 if waits && !is_dry {
@@ -125,6 +128,7 @@ impl Staging<'_> {
             .map(String::as_str)
             .filter(|name| !is_new.contains(name) && !targets.is_waiting(name))
             .partition(|name| masters.contains(name));
+        // The first client of a site has only the masters as its peers.
         let clients = if clients.is_empty() {
             &established_masters
         } else {
@@ -145,6 +149,8 @@ impl Staging<'_> {
             }
         }
 
+        // Collect the new hosts that are alike, so that their peers are searched only once. The groups come with the index of
+        // their revision.
         let mut by_groups = BTreeMap::<_, Vec<String>>::new();
         for name in new {
             let newest_groups = groupings
@@ -192,7 +198,8 @@ impl Staging<'_> {
         policy.target.clear();
 
         let outcome = Outcome::Placeholder(names.join(" "));
-        let revision = self.record(&tree, outcome, true, Some(Vec::new()))?;
+        let is_partial = true;
+        let revision = self.record(&tree, outcome, is_partial, Some(Vec::new()))?;
         self.targets.ids.insert(revision.number, revision.id);
         let mut target = Target::default();
         target.push(Entry {

@@ -20,8 +20,8 @@ enum Likeness {
 impl Staging<'_> {
     /// Gives the revision of the tree `frozen` to some hosts; with `None`, to all. `push` is the number in the history.
     ///
-    /// A host that has this content gets no new entry, also if the list of clients differs. One that has this very revision further
-    /// down returns to it: only a rollback brings an old revision into the working tree.
+    /// A host that already has this content gets no new entry on its stack, even if the list of clients differs. A host that has this
+    /// very revision further down its stack returns to that entry, because only a rollback brings an old revision into the working tree.
     pub fn plan_push(
         &self,
         (revision, frozen): (&Revision, &TreeState),
@@ -43,6 +43,7 @@ impl Staging<'_> {
         }
         drop(log);
 
+        // If some host has this content already, the new entries share its origin, so that a rollback withdraws them together.
         let same = self
             .targets
             .all()

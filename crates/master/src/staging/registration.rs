@@ -67,7 +67,8 @@ impl Staging<'_> {
             Vec::new()
         };
         self.register_as(&listed, &called)?;
-        self.place_new_hosts(false)?;
+        let is_dry = false;
+        self.place_new_hosts(is_dry)?;
         for revision in self.targets.current() {
             if let Some(tree) = self.master.push_log()?.tree(revision)? {
                 self.protect(&tree);

@@ -139,7 +139,7 @@ pub struct Review {
     /// The files that have become readable on the master, and that a rule keeps private on the hosts. This is first what the last push
     /// recorded, and after [`Review::opened`] what holds for this push.
     private_by_rule: BTreeSet<BString>,
-    /// Those of `private_by_rule` that were never private on the master, under their former names.
+    /// Those of `private_by_rule` that are new paths, and have the content of a file that only a rule has ever kept private.
     only_ruled: BTreeSet<BString>,
 }
 
@@ -229,6 +229,7 @@ impl Review {
             }
         }
 
+        // A file is not deleted if a download now provides a directory above it.
         let is_in_download = |path: &BString| {
             path.find_iter("/")
                 .any(|end| new.get(&[&path[..end], DOWNLOAD_SUFFIX.as_bytes()].concat()).is_some())
@@ -248,6 +249,7 @@ impl Review {
             |path: &BString| old.is_private(path) || path.ends_with(SECRET_SUFFIX.as_bytes()) || known.has(path);
         written.retain(|(path, _)| !is_restricted(path));
 
+        // A private file that has moved or was copied is recognized by its content.
         let digests: BTreeSet<_> = written.iter().map(|(_, digest)| *digest).collect();
         let twins = files_of_classes(old, |_, digest| digests.contains(digest));
         let by_digest: HashMap<&str, &BString> = twins

@@ -116,9 +116,11 @@ impl Staging<'_> {
         }
     }
 
-    /// Withdraws the most recently pushed revision that one of the hosts has, from the hosts that have it. After a rollout or rollback that
-    /// did not finish, its revision is withdrawn instead. After a refused push on a strict site, none is. A dry run records no revision for
-    /// the wizard's settings.
+    /// Plans a plain `--rollback`, which withdraws one revision from those of the hosts that have it. Normally that is the most recently
+    /// pushed revision that one of them has.
+    ///
+    /// If the last rollout or rollback did not finish, its revision is the one. If the last push was refused on a strict site, the rollback
+    /// is meant for that push, so nothing is withdrawn. A dry run records no revision for the wizard's settings.
     pub fn plan_rollback(&self, hosts: Option<&[&str]>, is_dry: bool) -> Result<Rollback, RollbackError> {
         let unfinished = match &self.targets.rollback {
             Some(UnfinishedRollback::Return(to, None)) => return self.plan_return(hosts, *to, is_dry),
@@ -141,7 +143,8 @@ impl Staging<'_> {
 
         let wanted = &mut plan.wanted;
         if hosts.is_none() {
-            // Hosts that are not known yet get nothing that all others have given up.
+            // The default target is for hosts that are not known yet. Take off it the revisions that were rolled back, and that no listed
+            // host has any more.
             let is_on_some_host = |origin: u64| {
                 self.targets
                     .registry
@@ -174,7 +177,10 @@ impl Staging<'_> {
             .ok_or(RollbackError::NoEarlier)?;
         let tree = match &plan.candidate {
             Some(candidate) if entry.revision == 0 => candidate.clone(),
-            _ if entry.has_old_settings => self.with_settings(entry.revision, self.targets.default.revision)?.0,
+            _ if entry.has_old_settings => {
+                let (tree, _) = self.with_settings(entry.revision, self.targets.default.revision)?;
+                tree
+            }
             _ => self.tree_of(entry.revision)?,
         };
         Ok(Rollback {
@@ -202,6 +208,7 @@ impl Staging<'_> {
             .find(|push| push.number == to)
             .map_or(to, |push| push.tree);
 
+        // The entry for the hosts that have never had the tree. It gets the number that this rollback will have in the history.
         let next = pushes.iter().map(|push| push.number + 1).max().unwrap_or(to);
         let entry = Entry {
             has_old_settings: true,
@@ -216,7 +223,8 @@ impl Staging<'_> {
             |old: &Entry| old.push == to || old.origin == revision || self.targets.ids.get(&old.revision) == Some(&id);
 
         for target in plan.wanted.targets_mut(hosts) {
-            // A later push of the same tree does not remove what was added in between.
+            // Look for the tree in the stack, first among the entries up to the push `to`. A return to a later push of the same tree would
+            // not revert what was added in between. If the stack lacks the tree, withdraw all from `to` on, and push the tree.
             let found = target
                 .stack
                 .iter()
@@ -245,7 +253,10 @@ impl Staging<'_> {
             .wanted
             .newest(|old| is_wanted(old) && old.revision == revision && !old.has_old_settings);
         let tree = match (up_to_date, current) {
-            (None, Some(current)) => self.with_settings(revision, current.revision)?.0,
+            (None, Some(current)) => {
+                let (tree, _) = self.with_settings(revision, current.revision)?;
+                tree
+            }
             _ => self.tree_of(revision)?,
         };
         Ok(Rollback {
@@ -260,6 +271,7 @@ impl Staging<'_> {
     /// Checks that the revisions which hosts return to are still kept, and gives them the current settings of the wizard.
     fn update_settings(&self, plan: &mut Plan, is_dry: bool) -> Result<(), RollbackError> {
         let before = &plan.before;
+        // The resulting revision by the original one and whether that has old settings, so that each is recorded only once.
         let mut amended = BTreeMap::new();
         let wanted = &mut plan.wanted;
         let mut ids = BTreeMap::new();
@@ -278,18 +290,24 @@ impl Staging<'_> {
             let number = match amended.get(&key) {
                 Some(number) => *number,
                 None if !has_old_settings => {
+                    // This only checks that the tree is still kept.
                     self.tree_of(revision)?;
                     revision
                 }
                 None => match self.with_settings(revision, previous.revision)? {
-                    (tree, true) if !is_dry => {
-                        let new =
-                            self.record(&tree, Outcome::Settings("settings kept".into()), true, Some(Vec::new()))?;
+                    (tree, has_changed) if has_changed && !is_dry => {
+                        let is_partial = true;
+                        let new = self.record(
+                            &tree,
+                            Outcome::Settings("settings kept".into()),
+                            is_partial,
+                            Some(Vec::new()),
+                        )?;
                         ids.insert(new.number, new.id);
                         new.number
                     }
                     // A dry run can offer only one tree that is not recorded, as revision 0.
-                    (tree, true) if plan.candidate.is_none() => {
+                    (tree, has_changed) if has_changed && plan.candidate.is_none() => {
                         ids.insert(0, tree.id());
                         plan.candidate = Some(tree);
                         0

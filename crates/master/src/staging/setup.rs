@@ -56,7 +56,8 @@ pub fn enable(master: &Master) -> Result<u64, StagingError> {
         return Err(StagingError::Privacy(refusal));
     }
 
-    let revision = staging.record(&frozen, Outcome::Finished("staging enabled".into()), false, None)?;
+    let is_partial = false;
+    let revision = staging.record(&frozen, Outcome::Finished("staging enabled".into()), is_partial, None)?;
     staging.targets.default.revision = revision.number;
     staging.targets.default.stack = vec![Entry::new(revision.number, revision.number)];
     staging.targets.ids.insert(revision.number, revision.id);
@@ -136,6 +137,7 @@ pub fn amend(master: &Master, what: &str, paths: &[&str], edit: &mut Edit<'_>) -
             }
         }
 
+        // Each host gets the edited form of its revision. The entries further down its stack keep the old settings, and are marked so.
         for target in staging.targets.targets_mut(None) {
             if let Some(revision) = amended.get(&target.revision) {
                 for entry in &mut target.stack {

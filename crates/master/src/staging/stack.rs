@@ -150,7 +150,8 @@ impl Target {
         self.move_to(planned.revision);
     }
 
-    /// Returns to an earlier stack. What was withdrawn since comes back as new generations.
+    /// Returns to the earlier stack `before`. The entries that were added since are withdrawn. An entry of `before` that was withdrawn
+    /// meanwhile comes back as a new generation, because the host may have reverted the old one.
     pub fn return_to(&mut self, before: &Target) {
         let was_there = |entry: &Entry| before.stack.iter().any(|old| old.generation == entry.generation);
         self.truncate(self.stack.iter().take_while(|entry| was_there(entry)).count());
@@ -170,6 +171,7 @@ impl Target {
     /// Ends a trial that was not confirmed.
     pub fn expire(&mut self) {
         match (self.trial.take(), self.earlier.first()) {
+            // A target of version 0.3 has no stack, and returns to its previous revision.
             (Some(_), Some((previous, _))) if self.stack.is_empty() => self.move_to(*previous),
             (Some(_), _) => {
                 self.truncate(self.stack.len().saturating_sub(1));
@@ -192,7 +194,8 @@ impl Target {
         })
     }
 
-    /// The stack that the moves of version 0.3 amount to. Its generations have the numbers of their revisions, as on the hosts.
+    /// Version 0.3 kept no stack, only the list `earlier`. This builds the stack by replaying that list, the oldest revision first. Each
+    /// generation gets the number of its revision, as it has on the hosts.
     pub fn derive_stack(&mut self, ids: &BTreeMap<u64, String>, pushes: &[Push]) {
         let push_of = |number: u64| pushes.iter().find(|push| push.number == number);
         let earlier = self.earlier.iter().rev().map(|(revision, _)| *revision);

@@ -60,6 +60,7 @@ impl Plan {
 fn has_change([old, new, now]: [Option<&TreeObject>; 3], contents: &Contents) -> bool {
     let (new, now) = match (new, now) {
         (Some(new), Some(now)) if !new.equals(now) => (new, now),
+        // The object is exactly as the change left it, or one of the two is absent. A removal is still there if both are absent.
         _ => return new.is_some() == now.is_some(),
     };
     let permissions = |object: &TreeObject| (object.kind, object.mode, object.uid, object.gid);
@@ -77,6 +78,7 @@ fn has_change([old, new, now]: [Option<&TreeObject>; 3], contents: &Contents) ->
             counts.entry(line.into()).or_default()[version] += 1;
         }
     }
+    // Keep the lines that the change added or removed. An added one must still be there as often, and a removed one as rarely.
     counts.retain(|_, [old, new, _]| old != new);
     let is_kept = |[old, new, now]: &[usize; 3]| if new > old { now >= new } else { now <= new };
     if counts.is_empty() {
@@ -111,7 +113,7 @@ impl Stopped {
         let changed = paths.len();
         paths.retain(|path| has_change([&base, &stopped, tree].map(|tree| tree.get(path)), &log.contents));
         let is_whole = paths.len() == changed;
-        // A directory that was made for a file is no change of its own.
+        // In a partial change, a directory does not count: it was only made for a file.
         paths.retain(|path| is_whole || tree.get(path).is_none_or(|object| object.kind != ObjectKind::Dir));
         (!paths.is_empty()).then_some(StoppedChange {
             revision: self.revision,

@@ -39,13 +39,17 @@ impl Unpacked {
                     .ok()
                     .flatten()
                     .ok_or("the master does not have this download; the next push fetches it")?;
-                Ok((index, pinned.download.take.is_none() && file.mode & 0o100 != 0))
+                // A download that is not unpacked is executable if the file that names it is.
+                let is_program = pinned.download.take.is_none() && file.mode & 0o100 != 0;
+                Ok((index, is_program))
             });
 
             let placeholder = (Index::from([(String::new(), Stored::Directory)]), false);
             let (members, is_program) = index.as_ref().unwrap_or(&placeholder);
             add(entries, &file, members, *is_program)?;
-            unpacked.0.insert(path, index.map(|(members, _)| members.len() > 1));
+            // The index always has the download itself, so further members make it a directory.
+            let is_directory = index.map(|(members, _)| members.len() > 1);
+            unpacked.0.insert(path, is_directory);
         }
         Ok(unpacked)
     }
@@ -72,11 +76,13 @@ impl Unpacked {
 /// Adds the members of a download at the path of `file`, and with its times. Where the site has an object or another download at the same
 /// path, that replaces the member. `is_program` makes a download of a single file executable.
 fn add(entries: &mut Manifest, file: &Entry, members: &Index, is_program: bool) -> io::Result<()> {
+    // What the site already has at and below the download, by the names under which it is installed.
     let of_site: HashMap<BString, Entry> = entries
         .iter()
         .filter(|entry| entry.path.starts_with(&file.path))
         .map(|entry| (installed_name(entry.path).into(), entry.to_entry()))
         .collect();
+    // A member is left out if something above it is no plain directory of the site: a file, a link, or another download.
     let is_covered = |path: &[u8]| {
         path.find_iter("/")
             .filter_map(|end| of_site.get(path[..end].as_bstr()))

@@ -99,6 +99,7 @@ impl<'a> Staging<'a> {
     /// Notes on the disk that a push to these hosts, or to all, was refused. The changes that were made to `self` are not written.
     pub(crate) fn note_refusal(&self, hosts: Option<&[&str]>) -> Result<(), StagingError> {
         Store::open(self.master.records())?.update(TARGETS, |stored: &mut Targets| {
+            // The hosts of this push join those of an earlier command that is still unfinished.
             let earlier = if stored.is_unfinished() {
                 stored.unfinished_hosts.take()
             } else {
@@ -132,6 +133,8 @@ impl<'a> Staging<'a> {
             let failed = targets.unfinished_hosts.clone().unwrap_or_else(all);
             targets.undeployed.extend(failed);
         }
+
+        // The hosts of the new command leave the set. Without names, it is for all hosts.
         let named = normalized(hosts);
         targets
             .undeployed
@@ -141,6 +144,7 @@ impl<'a> Staging<'a> {
     /// Prepares a rollback of these hosts, so that it does not complete a command that was left unfinished only for other hosts.
     pub(crate) fn ignore_others(&mut self, hosts: Option<&[&str]>) {
         let Some(named) = normalized(hosts) else { return };
+        // The last deployment of all these hosts has failed, even if commands for other hosts have followed it.
         let was_refused = named.is_subset(&self.targets.undeployed);
         self.remember_undeployed(hosts);
         let targets = &mut self.targets;

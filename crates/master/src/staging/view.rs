@@ -142,7 +142,8 @@ impl RevisionView {
 
     /// The top of the tree on this machine, with links resolved.
     pub fn top(&self) -> &BStr {
-        self.withheld()[0].as_os_str().as_bytes().as_bstr()
+        let [tree, _records] = self.withheld();
+        tree.as_os_str().as_bytes().as_bstr()
     }
 
     /// Whether a path is, or lies in, the directory of a host, group or role to which the client does not belong.
@@ -217,6 +218,7 @@ impl RevisionView {
                     return Err(LookupError::Private);
                 }
 
+                // The second part is the names that remain. A link before them is followed, and the walk starts again with the new path.
                 match (entry.kind, &names[at + 1..]) {
                     (Kind::Dir, _) | (_, []) => {}
                     (Kind::Link, after) => {
@@ -270,7 +272,8 @@ impl RevisionView {
             self.tree.downloads.failures()
         );
 
-        // The names in `master_files`, which every run asks for, are the same for all hosts.
+        // A listing that looks into the class directories depends on which of them the host is served. One of only their names, which
+        // every run asks for, is the same for all hosts.
         if root.is_empty() || (root == GOLDEN && (select.recurse > 1 || select.digest)) {
             let served = self
                 .tree
@@ -338,6 +341,7 @@ impl RevisionView {
             let found = &self.identity_at(found.path).map_or(found, |(entry, _)| entry.as_ref());
             let path = below(root, found.path).unwrap_or_default();
             let is_hidden = self.is_hidden(found.path);
+            // A hidden directory of golden files is still named. Anything else that is hidden is left out.
             let is_left_out = is_hidden && below(GOLDEN.into(), found.path).is_none();
             let mut is_listed = (path.is_empty() || is_selected(select, path, found)) && !is_left_out;
 
@@ -379,6 +383,7 @@ impl RevisionView {
             if is_entered && is_hidden {
                 unread.push((path.into(), LookupError::Private.to_string()));
             }
+            // Skip all that lies below a directory whose content is not listed.
             if found.kind == Kind::Dir && (!is_entered || is_hidden) {
                 rest.start = rest.start.max(self.tree.subtree(found.path).end);
             }

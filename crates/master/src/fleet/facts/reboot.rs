@@ -104,6 +104,7 @@ fn old_code(paths: &Paths, pid: u32) -> Option<(String, String)> {
     let unit = if pid == 1 { "init".into() } else { service()? };
     let maps = read("maps")?;
     let file = maps.lines().find_map(|line| {
+        // For example `7f3a0000-7f3b0000 r-xp 00000000 08:01 1234 /usr/lib/libssl.so.3 (deleted)`.
         let path = line.strip_suffix(b" (deleted)")?.split_once_str(" /")?.1;
         let is_code = line.fields().nth(1)?.ends_with(b"xp");
         let top = path.split_str("/").next()?;
@@ -162,6 +163,7 @@ pub(super) fn reasons(paths: &Paths, booted: i64, running: &str) -> Option<Vec<S
         reasons.push("the C library was replaced".into());
     }
 
+    // Without a current survey, all processes are examined, but only if packages have changed since the boot.
     let survey = Survey::stored(paths).unwrap_or_else(|| {
         let has_changed = installed_packages(paths).is_some_and(|(seconds, _)| seconds > booted);
         Survey {
@@ -182,6 +184,7 @@ pub(super) fn reasons(paths: &Paths, booted: i64, running: &str) -> Option<Vec<S
         .collect();
     reasons.extend(services.iter().map(|(unit, file)| format!("{unit} runs an old {file}")));
 
+    // Finding no reason proves something only on a machine that has kernels or a package database.
     let is_known = !kernels.is_empty() || ["/var/lib/dpkg/status", "/var/lib/rpm"].iter().any(exists);
     (is_known || !reasons.is_empty()).then_some(reasons)
 }

@@ -157,6 +157,7 @@ pub(super) fn last_count(paths: &Paths) -> Option<Updates> {
 
 /// Counts again if the packages, their lists or the settings have changed. A machine without package lists has no count.
 pub(super) fn refresh(paths: &Paths) -> io::Result<()> {
+    // The first manager that has a database, package lists and a program is used. The empty name matches every file of settings.
     let find = |manager: &'static Manager| {
         let newest =
             |dirs: &[&str], names: &[&str]| dirs.iter().filter_map(|dir| fetched(&paths.at(dir), names, 2)).max();

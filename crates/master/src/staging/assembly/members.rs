@@ -57,7 +57,8 @@ impl Staging<'_> {
                 if path.ends_with(TEMPLATE_SUFFIX)
                     && let Ok(text) = text
                 {
-                    named.extend(member_groups(&text, true));
+                    let is_template = true;
+                    named.extend(member_groups(&text, is_template));
                 }
             }
         }
@@ -108,6 +109,7 @@ fn list_members(site: &Site<'_>, named: &BTreeSet<String>) -> (BTreeMap<String, 
             .addresses
             .iter()
             .min_by_key(|address| (address.is_loopback(), address.is_ipv6(), **address));
+        // Add the host to its groups, and drop each group for which it has a problem. `all` is no group of the policy, and has every host.
         members.retain(|group, members| {
             let problem = match (access.groups.get(group).unwrap_or(Membership::Yes), address) {
                 (Membership::No, _) => return true,

@@ -89,12 +89,7 @@ impl ClassChanges {
 
 impl Difference {
     pub fn of(master: &Master, targets: &Targets, from: u64, to: u64) -> Difference {
-        let trees = [from, to].map(|number| {
-            master
-                .push_log()
-                .map(|log| log.tree_or_empty(number))
-                .unwrap_or_default()
-        });
+        let trees = [from, to].map(|number| master.tree_or_empty(number));
         let contents = master.contents();
         let [old, new] = trees.each_ref().map(|tree| Side::of(tree, &contents));
 
@@ -115,6 +110,7 @@ impl Difference {
         let mut copiers = HashSet::new();
         let mut variants = BTreeMap::new();
 
+        // Sort each changed path by whom it concerns: the hosts of a class, all hosts, or those with a rule that copies it.
         for (path, _) in trees[0].changes(&trees[1]) {
             if !differs_on_hosts(&path, trees.each_ref().map(|tree| tree.get(&path))) {
                 continue;
@@ -172,12 +168,14 @@ impl Difference {
             .public_classes
             .iter()
             .map(|class| (class_name(class), after.has(canonify(class).as_bstr())));
-        // Only a host knows its system, so a variant is never certain.
+        // Only a host knows its system, so a variant is never certain. Memberships are ordered `No < Unknown < Yes`, so `min` turns a
+        // `Yes` into `Unknown`.
         let variants = self
             .variants
             .iter()
             .map(|(key, role)| (key.clone(), after.has(role.as_bstr()).min(Membership::Unknown)));
 
+        // If a class is found in several ways, the most certain one counts.
         let mut classes = BTreeMap::new();
         for (class, membership) in own.chain(groups).chain(public).chain(variants) {
             if membership != Membership::No && self.by_class.contains_key(&class) {
@@ -252,6 +250,7 @@ impl Difference {
             removed.remove(&id);
             let uses_change = self.copiers.contains(&id) || changed.iter().any(|class| class.watchers.contains(&id));
             if uses_change || !old_ids.contains(&id) {
+                // If only the host knows whether the rule applies, its report must name this very rule to prove it.
                 let evidence = if applies == Membership::Yes {
                     Evidence::Effect
                 } else {

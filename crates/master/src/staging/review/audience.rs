@@ -117,7 +117,7 @@ impl<'a> Privacy<'a> {
             .get_or_init(|| hosts.map(|host| (host, self.site.access(host))).collect())
     }
 
-    /// The first host whose membership of a group the master cannot determine.
+    /// The first host whose membership of a group the master cannot determine. It is found for all groups at once.
     fn vague_host(&self, group: &[u8]) -> Option<&str> {
         let find = || {
             let mut vague = BTreeMap::new();
@@ -196,13 +196,15 @@ impl<'a> Privacy<'a> {
         }
 
         let owner = self.owner(class.as_bstr());
+        // `values/CLASS.toml` has the plain values, and the directory `values/CLASS` the secrets.
+        let is_confidential = !has_plain || !private.is_empty();
         let checked = match owner {
             _ if class.starts_with(b".") => return None,
             Owner::Removed => Ok(Some(Warning::AbandonedValues(file))),
-            Owner::Host if self.shared_names.contains(&class_name(&class)) && (!has_plain || !private.is_empty()) => {
+            Owner::Host if self.shared_names.contains(&class_name(&class)) && is_confidential => {
                 Ok(Some(Warning::Namesakes(file)))
             }
-            // `doubt_about_secrets` covers these.
+            // `doubt_about_secrets` judges the secrets of all other owners.
             _ if !has_plain && owner != Owner::Host => return None,
             Owner::Unknown if !private.is_empty() => Err(Cause::UnknownOwner(file)),
             Owner::Unknown if self.site.outline.asks_for(canonify(&class).as_bstr()) => Ok(None),
@@ -278,14 +280,21 @@ impl<'a> Privacy<'a> {
         let class = canonify(directory);
         let lower = class_name(directory);
         let is_restricted = registry.private.contains(&lower);
+        // A directory that the registry has made private is a host's only while that host is listed. Before that, it is a host's if the
+        // policy names such a host.
+        let is_of_host = || {
+            if is_restricted {
+                self.host_directories.contains(&lower)
+            } else {
+                is_named_host(directory, outline)
+            }
+        };
 
         if directory == "all" {
             Owner::Public
         } else if groups.contains(&*class.to_str_lossy()) {
             Owner::Group
-        } else if (is_restricted && self.host_directories.contains(&lower))
-            || (!is_restricted && is_named_host(directory, outline))
-        {
+        } else if is_of_host() {
             Owner::Host
         } else if outline.is_declared_public(directory) {
             Owner::Public
@@ -336,11 +345,12 @@ impl<'a> Privacy<'a> {
     /// As [`Privacy::check`], for a directory whose name the master cannot attribute.
     fn check_unknown(&self, directory: &BStr, files: &[BString]) -> Result<Option<Warning>, Cause> {
         let outline = self.site.outline;
-        // The directory of a group is private whatever the modes of its files.
+        // An import that the master cannot read may define a group of this name, whose directory is private whatever its modes are.
         if let Some(import) = outline.unread_imports().first() {
             return Err(Cause::UnreadImport(import.clone()));
         }
 
+        // Files that a rule copies to all hosts are meant for all, even if they are private.
         let common: Vec<BString> = outline
             .common_sources()
             .filter_map(|source| {
@@ -359,7 +369,8 @@ impl<'a> Privacy<'a> {
             return Ok(None);
         };
 
-        // A class directory has no files at its top: they would be installed directly in `/`.
+        // Private files in what may be the directory of an unknown host or class are refused. It is only a warning if the directory cannot
+        // be one: its private files all lie at its top, so that they would be installed directly in `/`, and its name suggests no class.
         let nested = files.iter().find(|file| file.find_iter("/").count() > 2);
         if nested.is_some() || !outline.class_dirs_map_to_root() || self.may_be_host_or_class(directory) {
             return Err(Cause::UnknownOwner((*nested.unwrap_or(first)).clone()));
@@ -391,10 +402,12 @@ impl<'a> Privacy<'a> {
             || !addresses_of(&directory.to_str_lossy()).is_empty()
     }
 
-    /// The groups that may have a member only because the master lacks some information.
+    /// The *open* groups, each with its cause: those in which the master may count a host only because it lacks some information. For
+    /// example, `!db1` holds for a host whose name is unknown, although that host may be `db1`. Private files of such a group are refused.
     fn find_open_groups(&self) -> BTreeMap<String, Cause> {
         let Site { outline, groups, .. } = &self.site;
         let mut open = BTreeMap::new();
+        // A group is open if only a file that is imported by a variable defines it, and even an unknown host may be in it.
         let stranger = KnownHost::default();
         let by_address = |class: &BStr| self.site.address_class(class);
         if let Some(certain) = outline.classes_without_variable_imports(stranger, &by_address) {
@@ -412,17 +425,18 @@ impl<'a> Privacy<'a> {
                 None => continue,
             };
 
-            // Any name that the master cannot attribute may be a class of this host.
+            // The master does not know all classes of this host. So evaluate its groups again, with each class unknown that is no group and
+            // no listed host. A group that is then no longer certain is open.
             let unattributed = |class: &BStr| {
                 let is_known =
                     groups.contains(&*class.to_str_lossy()) || self.host_directories.contains(&class_name(class));
                 by_address(class).or((!is_known).then_some(Membership::Unknown))
             };
             // This is evaluated only if needed, because it goes through every member of every group.
-            let strict = LazyCell::new(|| outline.classes_with(host, &unattributed));
+            let cautious = LazyCell::new(|| outline.classes_with(host, &unattributed));
             for (group, membership) in self.site.access(host).groups.possible() {
                 let is_new = membership == Membership::Yes && !open.contains_key(&*group.to_str_lossy());
-                if is_new && strict.has(group) != Membership::Yes {
+                if is_new && cautious.has(group) != Membership::Yes {
                     open.entry(group.to_string()).or_insert_with(|| cause.clone());
                 }
             }

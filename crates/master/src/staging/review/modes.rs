@@ -53,6 +53,7 @@ impl PrivateFiles {
     ) -> io::Result<()> {
         let old = PrivateFiles::read(master)?;
         let mut new = old.clone();
+        // A check of the site says anew which files are ruled, so forget what the earlier checks have said.
         if ruled.is_some() {
             new.0.retain(|_, file| !file.is_only_ruled);
             for file in new.0.values_mut() {
@@ -61,7 +62,8 @@ impl PrivateFiles {
         }
 
         let ruled = ruled.unwrap_or_default();
-        // Nearly all files of a large tree are plainly readable, and nothing is recorded of them.
+        // Nearly all files of a large tree are plainly readable, and nothing is recorded of them. So look only at those that are closed
+        // by their mode, secret, recorded already, or at or below a path in `named`: a ruled file or a closed directory.
         let is_closed_directory =
             |object: &TreeObject| object.kind == ObjectKind::Dir && object.mode & WORLD_SEARCH == 0;
         let mut named: HashSet<_> = ruled
@@ -88,6 +90,7 @@ impl PrivateFiles {
             let is_readable_on_master = !is_closed(tree, &path);
             let is_only_ruled =
                 is_readable_on_master && (!review.private_by_rule.contains(&path) || review.only_ruled.contains(&path));
+            // Record a file that is private, has been private, or is ruled. Forget one that is being pushed as readable with consent.
             if !is_only_ruled || ruled.contains_key(&path) {
                 let file = PrivateFile {
                     digest: digest.into(),
@@ -152,6 +155,7 @@ fn place_of(path: &BString) -> &[u8] {
     if let Some(place) = crate::history::place_of(path) {
         return &place[1..];
     }
+    // Below `master_files`, the first two names are dropped. Any other path stays whole.
     let parts = if directory(path).is_some() { 3 } else { 1 };
     let rest = path.splitn_str(parts, "/").last().unwrap_or_default();
     installed_name(rest)
@@ -175,7 +179,7 @@ impl Review {
             path == RECIPIENTS || objects.is_some_and(|(old, new)| old.mode != new.mode)
         });
 
-        // Unless a file is added, removed or of another type, only the known ones can then have opened.
+        // If moreover no file is added, removed or of another type, only the files in `known` can have opened, and the rest is skipped.
         let has_same_files = changes
             .iter()
             .all(|(path, _)| old.get(path).map(|old| old.kind) == new.get(path).map(|new| new.kind));
@@ -212,6 +216,7 @@ impl Review {
                 .collect::<HashSet<_>>()
         });
 
+        // A new file may be a removed private one if it has its directory or its name, unless it is a copy of a public file.
         let may_be_renamed = |path: &BString, digest: &str| {
             !public_files.contains(&(name_of(path), digest))
                 && (removed_directories.contains(directory_of(path)) || removed_names.contains(name_of(path)))
@@ -225,17 +230,18 @@ impl Review {
             }
         };
 
+        // A file has opened if it was private before, and is not closed now. The first test only saves work.
         let may_have_opened = |path: &BString| has_new_modes || !before.contains_key(path) || known.has(path);
         let opened: Vec<_> = after
             .iter()
             .filter(|(path, digest)| {
-                may_have_opened(path)
-                    && (was_private(path, digest) || (old.is_private(path) && !new.is_private(path)))
-                    && !is_closed(new, path)
+                let has_opened_on_master = || old.is_private(path) && !new.is_private(path);
+                may_have_opened(path) && (was_private(path, digest) || has_opened_on_master()) && !is_closed(new, path)
             })
             .map(|(path, _)| path.clone())
             .collect();
 
+        // Note which of the opened files a rule has kept private before, by their path or, after a rename, by their content.
         let was_warned_of = |path: &&BString| known.get(path).is_some_and(|file| file.is_readable_on_master);
         let ruled: HashSet<&str> = known
             .0
