@@ -37,10 +37,12 @@ pub(super) fn allowances(file: &str, content: &[u8]) -> Vec<Allowance> {
 
 /// Parses the comment in `lines[index]`. A comment after code covers its own line; any other covers the statement below it too.
 fn parse_allowance(file: &str, lines: &[&[u8]], index: usize) -> Option<Allowance> {
+    // The mark must be the first text of a comment: `#` in policy and values, `{{!` in a template. `code` is what precedes the comment.
     let (before, rest) = lines[index].split_once_str(MARK)?;
     let code = ["#", "{{!", "{{!--"]
         .iter()
         .find_map(|start| before.trim_end().strip_suffix(start.as_bytes()))?;
+    // The first word lists the checks. A reason may follow, set off by `:` or `-`.
     let arguments = rest.split_str("}}").next()?.replace(", ", ",");
     let words: Vec<_> = arguments
         .fields()
@@ -72,7 +74,8 @@ fn parse_allowance(file: &str, lines: &[&[u8]], index: usize) -> Option<Allowanc
     Some(Allowance { checks, reach, pos })
 }
 
-/// The last of the lines that a comment introduces: the next one that is not a comment, and those indented below it.
+/// The index of the last line of the statement below the comment at index `comment`. The statement is the next line that is not a
+/// comment, together with the following lines that are indented more deeply.
 fn end_of_statement(lines: &[&[u8]], comment: usize) -> usize {
     let is_comment = |line: &&&[u8]| {
         ["#", "{{!"]

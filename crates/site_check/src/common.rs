@@ -56,6 +56,7 @@ impl Site {
             Some(file)
         });
         let mut found = policy::golden_files(main, GOLDEN, &Vec::from_iter(files), &self.known_names, self);
+        // These checks assume that `master_files/CLASS/PATH` becomes `/PATH` on the hosts.
         if !self.outline.class_dirs_map_to_root() {
             found.retain(|finding| !["edited-copy", "golden-class", "world-writable"].contains(&finding.check));
         }
@@ -97,11 +98,15 @@ impl Site {
         let classes = survey.classes.iter().chain(&self.host_classes).map(ToString::to_string);
         let audit = Audit::new(layers.collect(), &self.outline, classes.collect(), &self.known_names);
         let mut found: Vec<_> = survey.main().flat_map(|main| audit.policy(main)).collect();
+
+        // Check the names and the syntax of each template.
         for (path, compiled) in &tree.templates {
+            // `Some` if a copy rule names the template. It holds the lists of values for whose elements that rule is repeated.
             let lists = copied.templates.get(path);
             let mut name_findings = Vec::new();
             if let Ok(template) = compiled {
                 name_findings = audit.template(template.usage(), lists.unwrap_or(&BTreeSet::new()));
+                // A misspelled condition becomes an error only in a template that some host renders.
                 if self.renderings.borrow().contains_key(path) {
                     for finding in &mut name_findings {
                         self.raise_misspelled_condition(template, finding);
@@ -109,7 +114,7 @@ impl Site {
                 }
             }
 
-            // A template that is copied as it is may have any content.
+            // Skip a template that neither a copy rule nor a class directory renders: it is copied as it is, and may have any content.
             if lists.is_none() && !self.may_be_golden_template(path) {
                 continue;
             }
@@ -123,6 +128,7 @@ impl Site {
             found.extend(name_findings);
         }
 
+        // For a push, collect the names of the earlier values, and those that a class has lost although it still has values.
         let mut changes = Changes::default();
         if let Purpose::Push(Former { values: former, .. }) = purpose {
             changes.former.extend(former.values().flatten().map(String::as_str));
@@ -133,6 +139,7 @@ impl Site {
             );
         }
 
+        // Check the keys of all values.
         let has_hosts = |role: &str| {
             self.outline.uses_role(role)
                 && self
@@ -140,7 +147,7 @@ impl Site {
                     .any(|host| host.has(role.into()) != Membership::No)
         };
         let roles = tree.roles.iter().map(|role| (role.as_str(), has_hosts(role))).collect();
-        // The members of groups are in no file.
+        // The values that list the members of groups are generated. Their place is `(members)`, without a slash, and they get no findings.
         found.extend(
             audit
                 .values(&changes, &roles)
@@ -158,10 +165,12 @@ impl Site {
         let top = path
             .strip_prefix(b"master_files/")
             .and_then(|path| path.split_str("/").next());
+        // Any directory in `master_files` may be meant as a class directory, unless a plain copy rule takes files from it.
         top.is_some_and(|top| !self.is_source(top.as_bstr()) || self.is_class_directory(top.as_bstr()))
     }
 
-    /// Makes the finding of an unset name an error, on every site, if the name is a condition and close to the name of a value.
+    /// Makes the finding of an unset name an error, on every site, if the template tests that name and it looks like a misspelled value.
+    /// Such a test would silently be false on all hosts.
     fn raise_misspelled_condition(&self, template: &template::GoldenTemplate, finding: &mut Finding) {
         let what = &mut finding.what;
         let is_reported = |(name, line): &(&str, usize)| {
@@ -192,6 +201,7 @@ impl Site {
                 && hosts.iter().all(|host| host.holds(class) == Membership::No)
                 && class.names().iter().all(has_hosts)
         };
+        // Only the first rule under each class expression of a file is reported.
         let rules = main
             .rules
             .iter()
@@ -200,12 +210,12 @@ impl Site {
         let hint = "'a.b' means both classes and 'a|b' either; the class of the import counts too";
         let finding = |rule: &Rule| {
             // Two groups may get a common host later, but no host can ever have the names of two.
-            let hosts = rule
+            let host_names = rule
                 .class
                 .names()
                 .into_iter()
                 .filter(|name| self.host_classes.contains(*name));
-            let severity = if hosts.count() > 1 {
+            let severity = if host_names.count() > 1 {
                 Severity::Warning
             } else {
                 Severity::Note

@@ -79,10 +79,13 @@ impl<'a> Links<'a> {
 
         let target = link.target.as_bstr();
         let (on_host, passes_root) = follow(&source.destination.as_path().join(name.as_path()), target);
+
+        // An absolute target is suspect if it names the master's copy of a file, or a file that some class gets.
         if target.starts_with(b"/") {
             return path_in_site(target).is_some() || self.is_golden(&on_host);
         }
 
+        // The relative link works in the site. It breaks on the host if its target loses a suffix there, or is not copied with it.
         let (in_tree, leaves_site) = follow(link.path.as_path(), target);
         let in_tree = in_tree.as_os_str().as_encoded_bytes().as_bstr();
         if !leaves_site && self.tree.entries.contains_key(in_tree) {
@@ -91,23 +94,30 @@ impl<'a> Links<'a> {
             return is_renamed || leaves_source;
         }
 
+        // The link leads nowhere in the site, so it may mean a file of the system. It is suspect if it climbs above `/` and ends outside
+        // the usual directories, or if it names a file that some class gets.
         let is_of_system = |top: &&str| on_host.starts_with(Path::new("/").join(top));
         (passes_root && !SYSTEM_DIRECTORIES.iter().any(is_of_system)) || self.is_golden(&on_host)
     }
 
     /// Whether some class has a file at this path of a host, or had one before this push.
     fn is_golden(&self, path: &Path) -> bool {
-        let place = |(path, _)| {
+        let path_on_host = |(path, _)| {
             let file = GoldenFile {
                 path,
                 ..GoldenFile::default()
             };
-            file.parts().1
+            let (_class, on_host) = file.parts();
+            on_host
         };
         let files = self.tree.golden_files().filter(|(.., entry)| entry.kind != Kind::Dir);
         let path = path.as_os_str().as_encoded_bytes().as_bstr();
         self.removed.contains(path)
-            || (path != "/" && self.golden.get_or_init(|| files.map(place).collect()).contains(path))
+            || (path != "/"
+                && self
+                    .golden
+                    .get_or_init(|| files.map(path_on_host).collect())
+                    .contains(path))
     }
 }
 
@@ -152,6 +162,7 @@ impl Host<'_> {
 impl Provided {
     /// Whether the path is provided itself, is a directory above a provided path, or lies below an opaque one.
     pub fn has(&self, path: &Path) -> bool {
+        // In sorted order, the paths below a directory follow it directly, so only the first one needs a look.
         let next = self.paths.range(path.to_path_buf()..).next();
         next.is_some_and(|next| next.starts_with(path)) || path.ancestors().any(|above| self.opaque.contains(above))
     }

@@ -23,15 +23,15 @@ struct Command<'r> {
 
 impl<'r> Command<'r> {
     fn of(rule: &'r Rule, context: &Context) -> Command<'r> {
-        let text = |name| {
+        let attribute = |name| {
             rule.attrs
                 .get(name)
                 .map(|attr| context.expand(attr.value.as_bstr()))
                 .unwrap_or_default()
         };
         let line = context.expand(rule.promiser.as_bstr());
-        let test = text("unless");
-        let dir = text("chdir");
+        let test = attribute("unless");
+        let dir = attribute("chdir");
         let arguments = line.split_once_str(" ").unwrap_or_default().1;
         let mut named = Vec::from_iter(absolute_paths(arguments).map(Path::to_path_buf));
         let mut created = Vec::new();
@@ -42,6 +42,7 @@ impl<'r> Command<'r> {
             created.clone_from(&named);
         }
 
+        // With `unless="test -d /opt/shop"`, the command runs only while that path is missing, so it probably creates it.
         for (option, operand) in test.fields().zip(test.fields().skip(1)) {
             if matches!(option, b"-d" | b"-e" | b"-f" | b"-x") {
                 created.extend(absolute_paths(operand).map(Path::to_path_buf));

@@ -12,6 +12,7 @@ use dsau_transfer::fsx::{Entry, Kind};
 impl Site {
     pub(super) fn download_errors(&self) -> Vec<PolicyError> {
         let is_download = |entry: &&Entry| {
+            // For example `.cfdownload`, or `.cfdownload.age`, which `check_download` refuses.
             let suffixes = &entry.path[installed_name(&entry.path).len()..];
             let is_used = || match self.tree.role_path(&entry.path) {
                 Some(path) => self.outline.uses_role(path.role),
@@ -50,10 +51,10 @@ impl Site {
                 "copy the file; the master fetches it only once",
             );
         }
-        if path
+        let has_further_suffix = path
             .strip_suffix(DOWNLOAD_SUFFIX.as_bytes())
-            .is_none_or(|name| installed_name(name) != name)
-        {
+            .is_none_or(|name| installed_name(name) != name);
+        if has_further_suffix {
             return error(
                 "a download cannot be a template or a secret",
                 "for another version, give a group its own file",

@@ -135,9 +135,10 @@ impl Site {
         )
     }
 
-    /// Returns whether all hosts can read their policy and values.
+    /// Adds the findings of each kind of host to `all`. Returns whether all hosts can read their policy and values.
     fn judge_hosts(&self, all: &mut Problems) -> bool {
         let verdicts = Vec::from_iter(self.representatives().map(|host| host.judge()).zip(self.kinds()));
+        // A doubt is a finding under a class that the host only may have. It is dropped if the same check passes for another host.
         let passed: BTreeSet<_> = verdicts.iter().flat_map(|(verdict, _)| &verdict.passed).collect();
         for (verdict, names) in &verdicts {
             let doubts = verdict
@@ -167,6 +168,7 @@ impl Site {
     fn find_removed_values(&self, former: &ValueNames, all: &mut Problems) {
         let lost = BTreeSet::from_iter(self.tree.lost_values(former).map(|(_, name)| name));
         let is_changed = |name: &&str| lost.contains(name) || self.tree.valid_layers().any(|layer| layer.unsets(name));
+        // Keep only the references to changed values, so that usually no host has to be evaluated.
         let mut references: Vec<_> = self.survey().main().flat_map(Program::referenced_names).collect();
         let mut changed: BTreeSet<_> = references.iter().map(|(name, ..)| *name).collect();
         changed.retain(is_changed);
@@ -186,17 +188,21 @@ impl Site {
 
 /// Keeps one of the [`OVERLAPPING`] checks for each place. The error of a template takes the hint of the check that knows its cause.
 fn without_repeats(mut all: Vec<SiteFinding>) -> Vec<SiteFinding> {
-    // The lowest rank wins. A check that overlaps with no other has no rank.
+    // Sort the findings of each place by rank: the most severe first, then by `OVERLAPPING`, then those that name hosts. A check that is
+    // not in `OVERLAPPING` has no rank, and is always kept.
     let rank = |one: &SiteFinding| {
         let position = OVERLAPPING.iter().position(|check| *check == one.finding.check)?;
         Some((one.finding.severity, position, one.hosts.is_empty()))
     };
     all.sort_by_cached_key(|one| (one.finding.what.pos.clone(), rank(one)));
 
+    // Drop what ranks below the first ranked finding of its place. Findings of equal rank are different messages of one check.
     all.dedup_by(|later, first| {
         let is_repeat =
             later.finding.what.pos == first.finding.what.pos && rank(first).is_some() && rank(later) != rank(first);
-        if is_repeat && !first.can_be_allowed() && first.finding.what.pos.file.as_bytes().ends_with(TEMPLATE_SUFFIX) {
+        let is_template_error =
+            !first.can_be_allowed() && first.finding.what.pos.file.as_bytes().ends_with(TEMPLATE_SUFFIX);
+        if is_repeat && is_template_error {
             first.finding.what.hint = later.finding.what.hint.take().or(first.finding.what.hint.take());
         }
         is_repeat

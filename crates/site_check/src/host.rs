@@ -2,6 +2,8 @@
 //!
 //! The check knows a host only by its name, which decides its groups. Whether it has any other class, such as `debian_13`, only the
 //! host itself can tell: that is [`Membership::Unknown`], and the values and files of such a class have [`Rank::Possible`].
+//!
+//! [`Membership`] is ordered `No < Unknown < Yes`, so `min` is "and" and `max` is "or".
 
 mod mistakes;
 mod sources;
@@ -68,7 +70,7 @@ pub(super) struct Host<'s> {
     key: PolicyKey,
 }
 
-/// Which of the classes that only the host can evaluate give it values.
+/// A file such as `values/debian_13.toml` belongs to a class that only the host can evaluate. This says which of these files to use.
 #[derive(Clone, Copy)]
 pub(super) enum Assumed<'c> {
     None,
@@ -199,7 +201,7 @@ impl<'s> Host<'s> {
         (self.key.clone(), groups.collect(), self.classes.subgroups().clone())
     }
 
-    /// Hosts with equal keys have the same verdict.
+    /// Hosts with equal keys have the same verdict. The key is the profile, and those names of the host that make a difference.
     pub fn key(&self) -> (Profile, Vec<BString>) {
         let mut named: Vec<BString> = self
             .classes
@@ -212,7 +214,8 @@ impl<'s> Host<'s> {
         (self.profile(), named)
     }
 
-    /// Any class that is neither a group nor the name of a host may come from the machine, a rule or a module.
+    /// Whether the host has a class. One that is neither a group nor the name of a host is unknown, because it may come from the
+    /// machine, a rule or a module.
     pub fn has(&self, class: &BStr) -> Membership {
         match self.classes.has(class) {
             Membership::No if self.classes.group(class).is_none() && !self.site.host_classes.contains(class) => {
@@ -232,6 +235,7 @@ impl<'s> Host<'s> {
     /// a role. `None` if the host does not have the class.
     pub fn rank(&self, name: &[u8]) -> Option<Rank> {
         if let Some(RolePath { role, variant, .. }) = RolePath::of(name) {
+            // The host needs both the role and the class of the variant, such as `debian_13`, if the path has one.
             return match self.has(role.into()).min(self.has(variant.unwrap_or("any").into())) {
                 Membership::Yes => Some(Rank::Role),
                 Membership::Unknown => Some(Rank::Possible),
@@ -258,14 +262,14 @@ impl<'s> Host<'s> {
     /// The names in a directory that may be classes of this host, in order.
     fn candidates<'n>(&self, names: &'n ClassNames) -> impl Iterator<Item = (Rank, &'n BString)> {
         let groups = self.classes.groups().possible().map(|(group, _)| group);
-        let own = self
+        let of_this_host = self
             .classes
             .own()
             .chain(self.classes.by_alias())
             .chain(groups)
             .filter_map(|class| names.by_class.get(class))
             .flatten();
-        let all: BTreeSet<_> = names.others.iter().chain(own).collect();
+        let all: BTreeSet<_> = names.others.iter().chain(of_this_host).collect();
         all.into_iter().filter_map(|name| Some((self.rank(name)?, name)))
     }
 
@@ -308,6 +312,7 @@ impl<'s> Host<'s> {
         let mut layers = Vec::new();
         let mut errors = Vec::new();
         for (rank, class) in self.value_classes() {
+            // A class that the host is assumed to have gets the rank that it would have on the host.
             let rank = match assumed {
                 _ if rank != Rank::Possible => rank,
                 Assumed::All => rank,
@@ -351,10 +356,10 @@ impl<'s> Host<'s> {
 
     /// Puts the name and the classes of this host into a context that may have been loaded for a similar host.
     fn personalize(&self, context: &mut Context) {
-        let other = context.get("fqhost").unwrap_or_default().to_string();
-        if other != self.name {
+        let loaded_for = context.get("fqhost").unwrap_or_default().to_string();
+        if loaded_for != self.name {
             let is_host = |class: &BString| self.site.host_classes.contains(class);
-            for class in own_classes(&other).iter().filter(|class| is_host(class)) {
+            for class in own_classes(&loaded_for).iter().filter(|class| is_host(class)) {
                 context.undefine(class);
             }
             for class in own_classes(self.name).iter().filter(|class| is_host(class)) {
@@ -368,10 +373,13 @@ impl<'s> Host<'s> {
     /// Makes the rules of the host from its policy and values. Hosts that differ only in their golden files share the result.
     pub fn prepare(&self) -> Result<Rc<Prepared>, Vec<PolicyError>> {
         let prepare = || self.prepare_with(Assumed::All).map(Rc::new);
-        let mut own = self.classes.own().chain(self.classes.by_alias());
         // A host that is listed by its address may have the name of any other.
         let has_own_rules = self.site.names_matter || self.name.parse::<IpAddr>().is_ok();
-        if has_own_rules || own.any(|class| self.site.survey().rule_classes.contains(class)) {
+        let has_own_values_or_triggers = || {
+            let mut name_classes = self.classes.own().chain(self.classes.by_alias());
+            name_classes.any(|class| self.site.survey().rule_classes.contains(class))
+        };
+        if has_own_rules || has_own_values_or_triggers() {
             return prepare();
         }
         Ok(match self.site.prepared.borrow_mut().entry(self.profile()) {

@@ -180,8 +180,9 @@ impl Site {
             .map(|(place, what)| (place.as_str(), *what))
     }
 
-    /// Whether the findings so far depend on more than the stray text in a file that is neither policy, values, template nor secret.
-    /// The policy can reach any file through a link or `..`.
+    /// Whether the findings so far depend on the content of ordinary files: those that are neither policy, values, templates nor
+    /// secrets. They do if golden files were compared, or if the policy may have imported such a file through `..` or a link. The search
+    /// for stray text does not count.
     pub fn depends_on_contents(&self) -> bool {
         self.has_compared_files.get()
             || self.tree.has_outside_import.get()
@@ -193,6 +194,7 @@ impl Site {
             .classes_by_name(name, self.aliases.get(name).map_or(&[], Vec::as_slice))
     }
 
+    /// The names of the hosts, grouped by kind, in a fixed order.
     fn kinds(&self) -> &[Vec<String>] {
         self.kinds.get_or_init(|| {
             let mut by_key = HashMap::<_, Vec<String>>::new();
@@ -202,6 +204,7 @@ impl Site {
                     .or_default()
                     .push(name.clone());
             }
+            // The set sorts the kinds.
             Vec::from_iter(BTreeSet::from_iter(by_key.into_values()))
         })
     }

@@ -23,7 +23,8 @@ impl Site {
         })
     }
 
-    /// One host is enough, unless the names of imports have variables. Then each kind of host that reads a further file is added.
+    /// Adds the policies to the survey. Those of one host are enough, unless the name of an import has a variable, as in `cf.$(host)`.
+    /// Then the policies of each kind of host that reads a further file are added too.
     fn add_policies(&self, survey: &mut Survey) {
         let first_name = self.known_names.first().map_or("localhost", String::as_str);
         survey.add(Host::exact(self, first_name).survey_policies());
@@ -98,6 +99,7 @@ impl SiteNames for Site {
         entries.any(|(.., entry)| entry.kind != Kind::Dir)
     }
 
+    /// Whether a rule without `classdirs` copies `master_files/NAME`, or something below it.
     fn is_source(&self, name: &BStr) -> bool {
         let is_below = |path: &BString| path.split_str("/").take(2).eq([GOLDEN.as_bytes(), name.as_bytes()]);
         let start = bstr::concat([GOLDEN.as_bytes(), b"/", name]);

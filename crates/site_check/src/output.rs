@@ -64,6 +64,7 @@ impl Host<'_> {
             let is_selected = selection(source.rule, &prepared.context);
             let is_tree = source.is_class_directory || source.rule.attrs.get("recurse").is_some();
             let below = Tree::below(entries, &source.path).filter(|(name, ..)| is_tree && is_selected(name));
+            // The source itself is at its path, or with the suffix of a secret.
             let named = [source.path.clone(), [&source.path, ENCRYPTED].concat().into()];
             // The source itself has an empty name.
             let files = named
@@ -93,6 +94,8 @@ impl Host<'_> {
         let mut entry = entry.clone();
         let mut name = name.as_bytes();
         let mut content = None;
+        // A template is rendered if it is in a class directory, or if a rule names it and drops its suffix. In any other tree it is
+        // copied as it is.
         let is_rendered =
             source.is_class_directory || (name.is_empty() && !source.destination.ends_with(TEMPLATE_SUFFIX));
         if entry.kind == Kind::File && path.ends_with(ENCRYPTED) && self.site.tree.has_secrets {
@@ -121,7 +124,8 @@ impl Host<'_> {
             .components()
             .collect();
 
-        // The rules of `files:` set the mode first, and then the `mode=` of the copy rule.
+        // The rules of `files:` set the mode first, and then the `mode=` of the copy rule. A download starts as 644, whatever the mode
+        // of the file that stands for it. The last argument of `mode_for` says whether the path is a directory.
         entry.mode = match served_path(&path) {
             Some(_) => rules.mode_for(&destination.with_extension(""), 0o644, false),
             None => rules.mode_for(&destination, entry.mode, false),
@@ -193,7 +197,8 @@ impl Site {
         Ok(())
     }
 
-    /// The golden files that are readable here, but on no host; each with whether an agent without values would leave it readable.
+    /// The golden files that every user can read in the site, but on no host, because rules restrict their modes. The Boolean is true if
+    /// a host with an old agent, which does not support values, would leave the file readable.
     pub fn closed_by_rules(&self) -> BTreeMap<BString, bool> {
         let entries = &self.tree.entries;
         let is_open = |path: &BStr| {
@@ -201,6 +206,7 @@ impl Site {
                 .get(path)
                 .is_some_and(|entry| entry.kind == Kind::File && entry.mode & OTHERS_READ != 0)
         };
+        // For each wanted file that a host gets: whether any host leaves it readable. One such host settles the question.
         let readability = |wanted: &dyn Fn(&BStr) -> bool, knows_values| {
             let mut readable = BTreeMap::<BString, bool>::new();
             for host in self.representatives().map(|host| host.knowing_values(knows_values)) {
@@ -212,6 +218,7 @@ impl Site {
             readable
         };
 
+        // Ask for current agents first, and then, for the files that they close, for agents without values.
         let mut closed = readability(&|path| is_open(path) && !path.ends_with(ENCRYPTED), true);
         closed.retain(|_, is_readable| !*is_readable);
         if !closed.is_empty() {

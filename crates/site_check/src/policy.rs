@@ -20,11 +20,13 @@ use dsau_policy::{
 
 /// What a function gets for the output of a command or the content of a file. A rule that has it is not checked any further.
 pub(super) const UNKNOWN: &str = "$(unknown)";
-/// Variables that a policy must set before it uses them.
+/// Variables whose use is an error unless they are set. If the site has values of these names, they get placeholders here, because the
+/// values are added only after loading.
 const REQUIRED: [&str; 4] = ["site", "faculty", "sysadm", "timezone"];
 
 pub(super) type Loaded = Rc<Result<Program, Vec<PolicyError>>>;
 
+/// Reads one top file of the policy, such as cfagent.conf, with its imports.
 type Reader<'r> = &'r dyn Fn(&BStr, Phase, Context, &mut dyn World) -> Result<Program, Vec<PolicyError>>;
 
 /// What decides the policy of a host.
@@ -150,7 +152,7 @@ impl World for Nowhere<'_> {
         } else {
             policy_file_in_site(&tree.name(name))
         });
-        // Only the host has such a file, or knows its name.
+        // Only the host has such a file, or knows its name, so an empty policy stands in for it.
         if name.starts_with(b"/") || name.contains(&b'$') {
             return Ok((shown, b"control:".into()));
         }

@@ -41,12 +41,8 @@ impl Site {
         }
 
         let dir = self.tree.dir.join(ROLES);
-        if dir.is_symlink()
-            && self
-                .groups
-                .iter()
-                .any(|group| dir.join(group).join(ROLE_RULES).exists())
-        {
+        let is_role = |group: &String| dir.join(group).join(ROLE_RULES).exists();
+        if dir.is_symlink() && self.groups.iter().any(is_role) {
             found.push(self.role_error(
                 ROLES.as_bytes(),
                 "the directory of the roles cannot be a link".into(),
@@ -95,6 +91,7 @@ impl Site {
         }
 
         let message = format!("no group is named {role}, so no host has the role");
+        // A group with a similar name is probably meant, if neither a rule nor a golden file uses it.
         let is_misspelled = |group: &&String| {
             is_typo(group, role) && !self.outline.asks_for(group.as_str().into()) && !self.has_golden_files(group)
         };
@@ -170,6 +167,7 @@ fn layout_mistake(place: RolePath<'_>, entry: &Entry) -> Option<(String, &'stati
             ));
         }
 
+        // A variant must be named after a hard class. Without a variant, or with such a name, there is no mistake.
         let class = place
             .variant
             .filter(|class| canonify(class) != *class || !Outline::is_hard_class((*class).into()))?;
@@ -178,6 +176,7 @@ fn layout_mistake(place: RolePath<'_>, entry: &Entry) -> Option<(String, &'stati
         return Some((format!("{class} is not a class of the system"), hint));
     }
 
+    // `place()` is the path on the host. A file directly in `/` is hardly intended.
     if let Some(path) = place
         .place()
         .filter(|path| entry.kind == Kind::File && !path[1..].contains(&b'/'))

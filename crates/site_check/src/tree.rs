@@ -82,7 +82,8 @@ pub(super) struct ClassNames {
     pub others: Vec<BString>,
 }
 
-/// See [`Tree::defined_words`]. A list in parentheses may go on over further lines.
+/// The words of those lines of a policy that may define classes during a run: lines with `define` or `failover`, and the lists of
+/// `AddClasses` and `AddInstallable`. Such a list is in parentheses, and may span several lines.
 fn defined_words(policy: &[u8]) -> impl Iterator<Item = BString> {
     let mut is_in_list = false;
     let defines = move |line: &&[u8]| {
@@ -91,6 +92,7 @@ fn defined_words(policy: &[u8]) -> impl Iterator<Item = BString> {
         let is_list = is_in_list || has(&["addclasses", "addinstallable"]);
         let count = |byte: &str| line.find_iter(byte).count();
         let open_parentheses = || count("(") + usize::from(is_in_list);
+        // The list goes on unless this line closes it. The parenthesis of an earlier line counts as one that is open.
         is_in_list = is_list && (count(")") == 0 || open_parentheses() > count(")"));
         is_list || has(&["define", "failover"])
     };
@@ -354,6 +356,7 @@ impl Tree {
 
     /// False only if it is certain that the master has nothing to serve at this path.
     pub fn may_have(&self, path: &BStr) -> bool {
+        // A link or a download at a leading part of the path may have anything below it. `end` is the length of that part.
         let is_link = |end: usize| {
             self.entries
                 .get(&path[..end])
@@ -411,6 +414,7 @@ impl Tree {
         let parts = map_parts(paths.chunks(FILES_PER_PART), |paths| {
             Ok(Vec::from_iter(paths.iter().map(read)))
         });
+        // `read` cannot fail, so flattening the result drops no error.
         self.beginnings
             .borrow_mut()
             .extend(parts.into_iter().flatten().flatten());
@@ -518,6 +522,7 @@ impl Tree {
     }
 }
 
+/// Whether a path is in one of the three main directories of a site, or is a template anywhere.
 fn is_of_site(path: &[u8]) -> bool {
     let top = path.split_str("/").next().unwrap_or_default();
     [&b"inputs"[..], b"master_files", b"values"].contains(&top) || path.ends_with(TEMPLATE_SUFFIX)

@@ -29,8 +29,8 @@ pub(super) const CHECKS: [&str; 5] = [
 impl Site {
     /// Each finding with the hosts of one kind. `former` is `None` outside of a push.
     pub(super) fn unusable_files(&self, former: Option<Former<'_>>) -> Vec<(Finding, &[String])> {
-        let none = BTreeSet::new();
-        let mut found = self.find_unusable(former.map_or(&none, |former| former.removed));
+        let no_paths = BTreeSet::new();
+        let mut found = self.find_unusable(former.map_or(&no_paths, |former| former.removed));
         found.retain(|(finding, _)| !self.allows(finding.check, &finding.what.pos));
 
         // A finding becomes an error if one of the former revisions does not have it.
@@ -43,7 +43,7 @@ impl Site {
                 let site = dir.and_then(|dir| Site::read(dir, self.hosts.clone()).ok());
                 let known: HashSet<_> = site
                     .iter()
-                    .flat_map(|site| site.find_unusable(&none))
+                    .flat_map(|site| site.find_unusable(&no_paths))
                     .map(|(finding, _)| key(&finding))
                     .collect();
                 for (finding, _) in found.iter_mut().filter(|(finding, _)| !known.contains(&key(finding))) {
@@ -94,6 +94,7 @@ impl Site {
             _ => false,
         };
 
+        // Look at the source itself, which has an empty name, and at everything below it.
         let below = Tree::below(&tree.entries, &source.path).map(|(name, _, entry)| (name, entry));
         tree.entries
             .get(&source.path)
@@ -125,11 +126,17 @@ impl Host<'_> {
                     .content
                     .clone()
                     .unwrap_or_else(|| tree.beginning(file.path.as_bstr()));
-                let is_readable = file.is_readable()
-                    && !tree.is_enclosed(file.path.as_bstr())
-                    && !closed_directories.iter().any(|dir| destination.starts_with(dir))
-                    && (file.is_certain
-                        || possible_rules.mode_for(&destination, file.entry.mode, false) & OTHERS_READ != 0);
+
+                // The mode of a directory above the file may keep other users out, in the site or by a rule of `directories:`.
+                let is_in_closed_directory = || {
+                    tree.is_enclosed(file.path.as_bstr())
+                        || closed_directories.iter().any(|dir| destination.starts_with(dir))
+                };
+                // A file that the host only may get may come with a rule that restricts its mode.
+                let may_be_restricted = || {
+                    !file.is_certain && possible_rules.mode_for(&destination, file.entry.mode, false) & OTHERS_READ == 0
+                };
+                let is_readable = file.is_readable() && !is_in_closed_directory() && !may_be_restricted();
                 judge_content(&destination, &text, is_readable)?
             };
             Some(Finding::warning(check, &tree.pos(&file.path, 1), message, None))

@@ -1,4 +1,6 @@
 //! The rules of a host that are valid, but probably do not do what they say.
+//!
+//! [`Membership`] is ordered `No < Unknown < Yes`, so `min` is "and" and `max` is "or".
 
 use bstr::{BStr, ByteSlice};
 
@@ -72,21 +74,26 @@ impl Host<'_> {
 
     /// As [`Host::holds`], but asks whether the expression holds in some run: at a certain time, or after a change.
     fn holds_at_times(&self, class: &ClassExpr) -> Membership {
+        // A class such as `Hr03` holds in some runs and not in others. It stays unknown here, so that both `Hr03` and `!Hr03` can hold.
+        // Only a class that the host never gets becomes false.
         let possible = |name: &BStr| match self.has(name) {
             Membership::Unknown => self.gets_at_times(name).min(Membership::Unknown),
             decided => decided,
         };
         let is_decided =
             |name: &&BStr| self.has(name) != Membership::Unknown || self.gets_at_times(name) != Membership::Unknown;
+        // If all that is left open is the time or a trigger, some run is taken to meet the condition.
         match Membership::of_expression(class, &possible) {
             Membership::Unknown if class.names().iter().all(is_decided) => Membership::Yes,
             membership => membership,
         }
     }
 
-    /// Whether the host gets a class in some run, by the time or by a trigger. For a class that its name does not decide.
+    /// Whether the host gets a class in some run: by the time, or by a trigger, which is a rule or a changed golden file that defines
+    /// the class. This is asked only for a class that the name of the host does not decide.
     fn gets_at_times(&self, class: &BStr) -> Membership {
         let fires = |trigger: &Trigger| match trigger {
+            // Even a rule that the host certainly has may never define its class.
             Trigger::Rule(classes) => self.holds(classes).min(Membership::Unknown),
             Trigger::File(directory) if directory == "all" => Membership::Yes,
             Trigger::File(directory) => self.has(canonify(directory).as_bstr()),
@@ -113,6 +120,7 @@ impl Host<'_> {
 
     /// Whether the action sequence of this host may have the action of a rule. `None` if all hosts have that action, or none has.
     fn has_turn(&self, rule: &Rule, program: &Program) -> Option<bool> {
+        // The class expressions under which a policy has this action in its sequence.
         let classes = |program: &Program| {
             Vec::from_iter(
                 program
@@ -139,10 +147,11 @@ impl Host<'_> {
         let context = &prepared.context;
         let is_mistake = |unknown: &UnknownReference<'_>| {
             let name = unknown.name.as_str();
-            let is_open = self.may_know(name, prepared) || unknown.written.contains_str(UNKNOWN);
+            let host_may_know = self.may_know(name, prepared) || unknown.written.contains_str(UNKNOWN);
+            // A foreign name is meant for the shell or comes from the environment, unless the site has a value of that name.
             let is_foreign = may_be_in_environment(name, context)
                 || (unknown.looks_foreign && !context.site_rules().refuses_unknown_names);
-            !is_open && (!is_foreign || self.site.has_value(name))
+            !host_may_know && (!is_foreign || self.site.has_value(name))
         };
         let unknown = unknown_references(rule, context).into_iter().find(is_mistake)?;
 
@@ -165,6 +174,7 @@ impl Host<'_> {
         let promiser = rule.promiser.as_bstr();
         // A reference has the form `$(name)` or `${name}`.
         let is_fact = |reference: &&BStr| FACTS.iter().any(|fact| reference[2..reference.len() - 1] == **fact);
+        // No finding if the source is local, if the rule expects to fail, or if only the host knows the path.
         if rule.attrs.get("server").is_none()
             || rule.attrs.get("failover").is_some()
             || variables_in(promiser).iter().any(is_fact)
@@ -208,6 +218,7 @@ impl Host<'_> {
         let removed = |&(name, class, pos): &(&str, &ClassExpr, &Pos)| {
             let membership = self.holds_at_times(class);
             let applies = membership != Membership::No && (has_read(program, pos) || !outline.has_variable_imports());
+            // A rule that certainly runs needs the value from a likely class. For any other rule, a value from any class is enough.
             let is_kept = match membership {
                 Membership::Yes => {
                     likely_values.iter().any(|values| values.has(name))
@@ -219,13 +230,14 @@ impl Host<'_> {
                 return None;
             }
 
-            let is_own = |class: &str| {
+            // Find the class from which this host got the value. A class that it only may have counts if no class has the value any more.
+            let supplied_host = |class: &str| {
                 self.rank(class.as_bytes())
                     .is_some_and(|rank| rank != Rank::Possible || !self.site.has_value(name))
             };
             let (class, _) = former
                 .iter()
-                .find(|(class, names)| names.contains(name) && is_own(class))?;
+                .find(|(class, names)| names.contains(name) && supplied_host(class))?;
             let message =
                 format!("$({name}) is still used, but its value is gone; the previous revision had it for {class}");
             Some(Finding::new(

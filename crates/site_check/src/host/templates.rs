@@ -13,7 +13,8 @@ use super::{Host, Prepared, Source};
 /// The results of each template, by its path.
 pub type Renderings = HashMap<BString, Results>;
 
-/// What the hosts so far have shown of one template, by the summaries of their values.
+/// What earlier hosts have shown about one template. The keys are summaries of the values that the template uses: either their *shape*,
+/// which hosts with similar values share, or the exact values.
 #[derive(Default)]
 pub struct Results {
     digests: ValueDigests,
@@ -74,11 +75,13 @@ impl<'s> Host<'s> {
         let mut renderings = self.site.renderings.borrow_mut();
         let results = renderings.entry(path.into()).or_default();
         let judged = self.with_input(source.origin(), prepared, |input| {
+            // If the template has rendered with values of the same shape, it renders with these too.
             let shape = input.summary(template, Likeness::Shape, &mut results.digests)?;
             if results.fitting.contains(&shape) {
                 return Ok(None);
             }
 
+            // An error, or an unusually long result, is reused only for exactly the same values.
             let exact = input.summary(template, Likeness::Exact, &mut results.digests)?;
             if let Some(error) = results.others.get(&exact) {
                 return Ok(error.clone());
@@ -119,12 +122,15 @@ impl<'s> Host<'s> {
             } => Some(name.as_str()),
             _ => None,
         };
-        // What only the host knows may decide which branch is taken, or which key is looked up.
+
+        // What only the host knows may decide which branch is taken, or which key is looked up. The error is then uncertain, unless
+        // it is about a name that no value or variable of the site has.
         let is_nowhere = |name: &str| {
             let top = name.split('.').next().unwrap_or(name);
             !(top.starts_with('@') || self.site.has_value(top) || self.site.outline.assigns(top))
         };
-        if template.arguments().any(|name| data.is_unknown(name)) && !name.is_some_and(is_nowhere) {
+        let depends_on_host = template.arguments().any(|name| data.is_unknown(name));
+        if depends_on_host && !name.is_some_and(is_nowhere) {
             return None;
         }
 

@@ -47,6 +47,7 @@ impl Host<'_> {
             };
             let is_selected = selection(source.rule, &prepared.context);
             for (name, _, entry) in Tree::below(&tree.entries, &source.path).filter(|(name, ..)| is_selected(name)) {
+                // On the host, a secret, a template and a download lose their suffixes.
                 let name = match name.strip_suffix(ENCRYPTED) {
                     Some(plain) if tree.has_secrets => plain,
                     _ => name.as_bytes(),
@@ -60,7 +61,7 @@ impl Host<'_> {
             }
         }
 
-        // A directory joins a download of the same path.
+        // A directory does not compete with a download of the same path: its files are added to those of the download.
         for candidates in by_path.values_mut() {
             if candidates.iter().any(Candidate::is_download) {
                 candidates.retain(|one| one.entry.kind != Kind::Dir);
@@ -74,7 +75,8 @@ impl Host<'_> {
         let precedence = self.precedence();
         let mut errors = Vec::new();
         let mut sources = self.sources(prepared);
-        // `all` ties with nothing, but it settles the ties of roles.
+        // Only directories that the host certainly gets can tie. `master_files/all` is alone in its rank, so it is left out, unless the
+        // host has roles: a file in `all` overrides the files of all roles, and so resolves a tie between them.
         let has_roles = sources.iter().any(|source| source.rank == Some(Rank::Role));
         let lowest = if has_roles { Rank::Role } else { Rank::System };
         sources.retain(|source| source.membership == Membership::Yes && source.rank >= Some(lowest));
@@ -114,7 +116,8 @@ impl Host<'_> {
         }
     }
 
-    /// Finds the templates and downloads of roles that the site replaces. If no host gets one, its values or its pin only seem to apply.
+    /// Finds the templates and downloads of roles that a file in `master_files` replaces on all hosts. That is misleading, because a
+    /// change of the values of such a template, or of the version of such a download, has no effect.
     pub(super) fn find_hidden_role_files(&self, prepared: &Prepared, verdict: &mut Verdict) {
         const CHECK: &str = "hidden-role-file";
         let tree = &self.site.tree;
@@ -154,6 +157,7 @@ impl Host<'_> {
         let golden = LazyCell::new(|| self.candidates_by_path(&sources, prepared));
         let is_in_role = |source: &&Source<'_>| self.site.tree.role_path(source.rule.pos.file.as_bytes()).is_some();
         let finding = |source: &Source<'_>| {
+            // Only a rule that was made from values has an origin.
             source.origin()?;
             let file = golden.get(source.destination.as_path())?.last()?.entry;
             let message = format!(
@@ -199,6 +203,7 @@ impl Host<'_> {
             }
 
             for (path, mut candidates) in self.candidates_by_path(sources, &prepared) {
+                // Set aside the classes that only the host can evaluate. The last of the others wins.
                 let possible = Vec::from_iter(candidates.extract_if(.., |one| one.rank == Rank::Possible));
                 let is_meant =
                     |one: &Candidate<'_>| path.starts_with(top) || (one.is_download() && top.starts_with(&path));
@@ -210,6 +215,7 @@ impl Host<'_> {
                 };
 
                 let replaced = candidates.iter().rev().map(|one| format!(", over {}", one.entry.path));
+                // A file that was set aside is mentioned if it could beat the winner. That of a role can beat only another role.
                 let may_win = |one: &&Candidate<'_>| match self.site.tree.role_path(&one.entry.path) {
                     Some(_) => winner.rank == Rank::Role,
                     None => winner.rank <= Rank::System,

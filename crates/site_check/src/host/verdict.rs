@@ -106,6 +106,7 @@ impl Host<'_> {
         }
         self.find_mistakes(&prepared, &mut verdict);
 
+        // An error in a file that the host only may import is no more than a possible error.
         if let Some(undecided) = self.prepare_undecided(&prepared) {
             for Examined { pos, membership, error } in self.examine(&undecided) {
                 verdict.add((pos, "possible-error"), membership, error.map(possible_error));
@@ -148,13 +149,13 @@ impl Host<'_> {
         let unknown = dsau_policy::unknown_references(rule, &prepared.context)
             .into_iter()
             .find(|unknown| {
-                let is_meant = !unknown.may_be_foreign
+                // A name that may be meant for the shell is an error only if it is, or resembles, the name of a value.
+                let means_value = !unknown.may_be_foreign
                     || self.site.has_value(&unknown.name)
                     || self.site.tree.similar_value(&unknown.name).is_some();
-                unknown.is_direct
-                    && is_meant
-                    && !self.is_unknown(&unknown.name, prepared)
-                    && !unknown.written.contains_str(UNKNOWN)
+                let host_may_know =
+                    || self.is_unknown(&unknown.name, prepared) || unknown.written.contains_str(UNKNOWN);
+                unknown.is_direct && means_value && !host_may_know()
             })?;
         let hint = self.hint_in_rule(&unknown).or(Some(unknown.hint()));
         Some(PolicyError::new(unknown.pos, unknown.message()).with_hint(hint))
@@ -174,6 +175,7 @@ impl Host<'_> {
             }
         }
 
+        // For `$(nginx.port)`, where `nginx` is a role, the hint is about the whole dotted name.
         let whole = written.trim_matches(['$', '(', ')', '{', '}']);
         self.hint_for(if self.site.outline.uses_role(&unknown.name) {
             whole
@@ -211,14 +213,15 @@ impl Host<'_> {
             || (is_environment && prepared.context.get(name).is_none() && !prepared.context.has(name))
     }
 
-    /// Whether only the host knows a variable: it comes from the machine, a module, or a line under such a class.
+    /// Whether only the host knows a variable. That is so for a fact of the machine, for a value that was made from the output of a
+    /// command or a file, and for an unset name that a module, or a line under an unknown class, may set.
     pub(super) fn is_undecided(&self, name: &str, prepared: &Prepared) -> bool {
-        let is_unknown = |text: BString| prepared.context.expand(text.as_bstr()).contains_str(UNKNOWN);
+        let has_placeholder = |text: BString| prepared.context.expand(text.as_bstr()).contains_str(UNKNOWN);
         let may_be_set = || {
             (prepared.has_modules && !self.site.has_value(name) && !prepared.context.has(name))
                 || self.site.outline.may_set(name, &self.classes)
         };
-        FACTS.contains(&name) || prepared.context.get(name).map_or_else(may_be_set, is_unknown)
+        FACTS.contains(&name) || prepared.context.get(name).map_or_else(may_be_set, has_placeholder)
     }
 
     /// See [`crate::Site::first_use_of_values`].

@@ -26,9 +26,10 @@ impl Tree {
             }
         }
 
+        // A role may take the name of a group from a value. Any text among its values may then be a group whose members it needs.
         for role in &self.roles_with_groups {
-            let layers = self.layers.values().flatten().flatten();
-            for group in layers.flat_map(|layer| layer.texts_below(role)) {
+            let valid_layers = self.layers.values().flatten().flatten();
+            for group in valid_layers.flat_map(|layer| layer.texts_below(role)) {
                 self.member_groups
                     .entry(group)
                     .or_insert_with(|| rules_of_role(role).into());
