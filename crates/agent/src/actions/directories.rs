@@ -32,6 +32,8 @@ fn run(run: &mut Run<'_>, job: &Job) {
     }
     for path in crate::objects::selection::expand(&run.effects.files, job.object.as_bstr()) {
         let outcome = match desired(run, job, &path) {
+            // An empty variable may have shortened the path, as from `/srv/$(app)` to `/srv/`. The permissions of such a directory are
+            // not changed.
             Ok(desired) if is_changed(&run.effects.files, &path, &desired) && run.is_widened(job) => return,
             Ok(desired) => match ensure_directory(run, &path, &desired) {
                 Ok(outcome) => outcome,
@@ -75,11 +77,11 @@ fn in_the_way<'p>(files: &Planned, path: &'p Path) -> Option<&'p Path> {
 
 /// What the rule asks for. With `owner=LastNode` the last component of the path names the owner.
 fn desired(run: &mut Run<'_>, job: &Job, path: &Path) -> Result<DesiredPerms, BadAttr> {
-    if !run
+    let is_last_node = run
         .query
         .value(job, "owner")
-        .is_some_and(|owner| owner.eq_ignore_ascii_case(b"LastNode"))
-    {
+        .is_some_and(|owner| owner.eq_ignore_ascii_case(b"LastNode"));
+    if !is_last_node {
         return run.desired_perms(job);
     }
 
@@ -137,7 +139,7 @@ fn create_directory(run: &mut Run<'_>, path: &Path, desired: &DesiredPerms) -> i
     run.effects.show(path, [format!("new directory mode {mode:o}")]);
 
     let meta = run.effects.files.look_at(&place)?.ok_or(io::ErrorKind::NotFound)?;
-    let owners = DesiredPerms {
+    let with_exact_mode = DesiredPerms {
         mode: Some(ModeChange::exactly(mode)),
         rxdirs: false,
         ..desired.clone()
@@ -150,7 +152,7 @@ fn create_directory(run: &mut Run<'_>, path: &Path, desired: &DesiredPerms) -> i
             path,
         },
         &meta,
-        &owners,
+        &with_exact_mode,
         Enforcement::Fix("Directory"),
     )?;
     run.effects.say(Notice::Done(if mode == 0o755 {

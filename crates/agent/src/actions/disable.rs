@@ -127,6 +127,7 @@ fn disable(run: &mut Run<'_>, job: &Job) -> Result<Outcome, String> {
                 .showing([format!("deleted link {target}")])
         }
         Disposal::Rename => return rename(run, job, &place, &meta, dest),
+        // It is no plain file only because a service has rejected the change that would have made it one.
         _ if !meta.is_file() && run.effects.awaits_held(&place.path) => return Ok(Outcome::Kept),
         _ if !meta.is_file() => return Err(format!("{shown} is not a plain file and cannot be rotated")),
         Disposal::Empty => rotation(0)
@@ -233,8 +234,8 @@ fn rename(run: &mut Run<'_>, job: &Job, place: &Place, meta: &Meta, dest: Option
 
 /// Moves a disabled file to the repository, where there is one.
 fn to_repository(run: &mut Run<'_>, job: &Job, original: &Place) -> io::Result<()> {
-    let own = run.query.value(job, "repository");
-    let Some((repository, rep_char)) = run.query.repository(own.as_ref()) else {
+    let of_rule = run.query.value(job, "repository");
+    let Some((repository, rep_char)) = run.query.repository(of_rule.as_ref()) else {
         return Ok(());
     };
 

@@ -269,7 +269,8 @@ fn check_top(run: &mut Run<'_>, job: &Job, path: &Path, check: &mut FileCheck<'_
         return create_missing(run, job, &clean, as_dir, check);
     };
     if job.rule.attrs.get("xdev").is_some() && run.query.flag(job, "xdev", false) {
-        check.device = Some(meta.inode().0);
+        let (device, _) = meta.inode();
+        check.device = Some(device);
     }
     if as_dir && meta.is_link() {
         let dir = run.effects.files.open(path)?;
@@ -301,9 +302,11 @@ fn create_missing(
         change.apply(if change.clear == 0 { default } else { 0 })
     });
     let intent = Intent::Create(mode | if as_dir { S_IFDIR } else { S_IFREG });
+    // It is no failure if the object is missing because a service has rejected its creation, by another rule or by this one.
     if run.effects.awaits_held(path) || (check.task.creates() && run.effects.is_held(path, intent)) {
         return Ok(true);
     }
+    // In a dry run, an earlier command or package might have brought the object.
     if !check.task.creates() && check.task.changes() && run.may_follow(job, &shown, "mode or owner changed") {
         return Ok(true);
     }
@@ -425,7 +428,8 @@ fn check_entry(
         return Ok(());
     }
 
-    if check.task == Task::Alert || check.types == Types::Directories || !passes || !is_selected(check, path) {
+    let checks_files = check.task != Task::Alert && check.types != Types::Directories;
+    if !checks_files || !passes || !is_selected(check, path) {
         return Ok(());
     }
     if check.task == Task::Compress {
@@ -434,11 +438,13 @@ fn check_entry(
     if check.task == Task::Touch {
         touch(run, dir, name, path, check)?;
     }
+    // A file that a dry run has planned to change gets no checksum, because its content is not on the disk.
     if meta.is_file() && !check.algorithms.is_empty() && run.effects.files.changed(path).is_none() {
         let algorithms = check.algorithms.clone();
         checksums::check(run, dir, name, path, &algorithms)?;
     }
 
+    // Report a new set-uid program of root that the walk finds, unless this rule takes the bit away.
     let stays_setuid = meta.mode() & check.desired.mode_for(meta.mode(), false) & 0o4000 != 0;
     if meta.is_file() && depth > 0 && meta.uid() == 0 && stays_setuid {
         checksums::note_setuid(run, path);
@@ -527,7 +533,7 @@ fn check_link(
     }
 
     if target_meta.is_some_and(|meta| meta.is_dir()) {
-        let target = run.effects.files.follow(path)?.0;
+        let (target, _) = run.effects.files.follow(path)?;
         // A link to a parent directory is an endless loop.
         if path.starts_with(&target) {
             return Ok(());

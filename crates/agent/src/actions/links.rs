@@ -205,6 +205,7 @@ fn link_tree(
     recurse: u32,
 ) -> io::Result<bool> {
     let files = run.effects.files.clone();
+    // A missing directory is no error if a service has rejected its creation, or if an earlier step of a dry run might have made it.
     let source = match files.open(to) {
         Err(error) if error.kind() == io::ErrorKind::NotFound && run.effects.awaits_held(to) => return Ok(false),
         Err(error)
@@ -278,9 +279,10 @@ fn link_one(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path, options: &Link
         None => None,
     };
 
+    // The target is missing. If that is because a service has rejected its creation, the link is held with it.
     if !has_target && !options.allow_dangling {
-        let behind = normalize(&from.parent().unwrap_or(Path::new("/")).join(target.as_path()));
-        if run.effects.awaits_held(&behind) {
+        let absolute_target = normalize(&from.parent().unwrap_or(Path::new("/")).join(target.as_path()));
+        if run.effects.awaits_held(&absolute_target) {
             run.effects.is_held(from, Intent::Link(target.as_bstr()));
             return Ok(false);
         }
@@ -307,10 +309,14 @@ fn link_one(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path, options: &Link
     if (old.is_none() || options.force) && run.effects.is_held(from, Intent::Link(target.as_bstr())) {
         return Ok(false);
     }
-    if let (Some(place), Some(old)) = (&place, &old)
-        && (run.effects.awaits_held(from) || !clear_name(run, job, place, old, &target, &arrow, options)?)
-    {
-        return Ok(false);
+    if let (Some(place), Some(old)) = (&place, &old) {
+        // The old object is there only because a service has rejected another change of this path.
+        if run.effects.awaits_held(from) {
+            return Ok(false);
+        }
+        if !clear_name(run, job, place, old, &target, &arrow, options)? {
+            return Ok(false);
+        }
     }
 
     if run.query.options.diff {
@@ -366,6 +372,8 @@ fn no_target(
         return remove_dead(run, At::of(place), format!("deleted link {old_target}"));
     }
 
+    // It is no error if the link is as the rule wants it, or if this is a dry run in which an earlier step might have created the
+    // target.
     let is_wrong = old_target.as_ref() != Some(target);
     if is_wrong && !run.may_follow(job, from.display(), format_args!("created (link to {target})")) && !options.silent {
         run.effects.report.error(format_args!(

@@ -165,6 +165,7 @@ fn is_plausible(run: &mut Run<'_>, path: &Path) -> io::Result<bool> {
             }
         }
 
+        // Without any minimum, an empty directory passes too.
         if min_count == 0 && min_bytes == 0 {
             return Ok(true);
         }

@@ -55,6 +55,7 @@ pub fn check(run: &mut Run<'_>, dir: &Dir, name: &BStr, path: &Path, algorithms:
     }
 
     let key = key_of(path.as_os_str().as_bytes());
+    // The digests of this file, by the name of their algorithm.
     let known = known(run)?.files.get(&key).cloned().unwrap_or_default();
     let update = run.query.is_on("ChecksumUpdates");
     let shown = path.display();
@@ -92,8 +93,8 @@ pub fn check(run: &mut Run<'_>, dir: &Dir, name: &BStr, path: &Path, algorithms:
 
     if updated != known && !run.effects.dry {
         let watched = &mut run.effects.state.watched;
-        if let Some(known) = &mut watched.known {
-            known.files.insert(key.clone(), updated.clone());
+        if let Some(all_known) = &mut watched.known {
+            all_known.files.insert(key.clone(), updated.clone());
         }
         watched.fresh.insert(key, updated);
     }

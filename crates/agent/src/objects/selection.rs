@@ -47,8 +47,8 @@ impl Ignore {
 
 impl Query<'_> {
     /// The `ignore:` rules that hold, and the patterns of one rule. `cache/` is `cache`, as a slash at the end means a directory.
-    pub fn ignored(&self, own: &[BString]) -> Ignore {
-        let mut patterns = own.to_vec();
+    pub fn ignored(&self, of_rule: &[BString]) -> Ignore {
+        let mut patterns = of_rule.to_vec();
         for rule in self.rules(Section::Ignore) {
             if self.holds(&rule.class) {
                 patterns.extend(self.iterate(rule.promiser.as_bstr()));

@@ -36,6 +36,7 @@ pub(super) fn copy(
     let Some(dirs) = ranked_directories(run, job, source, from)? else {
         return Ok(());
     };
+    // Tell the trial which class directories this rule copies.
     for (_, name) in &dirs {
         let part = bstr::join("\0", [&job.object, &job.other, name]);
         run.effects.state.trial.note_part(&part);
@@ -64,6 +65,7 @@ pub(super) fn copy(
         }
     }
 
+    // Resolve the conflicts: members of downloads give way to files of the site and to more specific downloads.
     let tops = downloads::tops(&listings);
     let mut replaced = downloads::drop_overridden(&mut listings, &tops);
     if run.query.site_rules().subgroups_win {
@@ -90,6 +92,7 @@ pub(super) fn copy(
             Err(error @ SourceError::Unreachable(_)) => return Err(error),
             Err(error) => {
                 layers.has_errors = true;
+                // The empty path stands for the whole destination.
                 layers.taken.block(b"");
                 tree::report_failure(run, job, rendered.name(), &from, &error);
             }
@@ -106,6 +109,7 @@ pub(super) fn copy(
         }
     }
 
+    // After an error, a file may only seem to be gone from the source, so nothing is removed.
     if layers.has_errors {
         return Ok(());
     }
@@ -217,6 +221,15 @@ fn role_directories(run: &Run<'_>, source: &mut dyn Source, from: &Path) -> Resu
     Ok(directories)
 }
 
+/// The object that one class directory has for a path.
+struct Offer<'a> {
+    rank: Rank,
+    class: &'a BString,
+    /// The manifest of the class directory, and the index of the object in it.
+    entries: &'a Manifest,
+    number: usize,
+}
+
 /// Fails the rule for each path that differs between two classes of which neither takes precedence, and leaves it alone. The master
 /// has refused the ties that it can see. `listings` are in the reverse order of `dirs`.
 fn block_ties(
@@ -226,33 +239,43 @@ fn block_ties(
     listings: &[Result<Listing, SourceError>],
     layers: &mut Layers,
 ) {
-    if dirs.windows(2).all(|pair| pair[0].0 != pair[1].0) {
+    // Only directories of equal rank can tie, and those are neighbors in `dirs`.
+    let has_equal_ranks = dirs
+        .windows(2)
+        .any(|pair| matches!(pair, [(one, _), (next, _)] if one == next));
+    if !has_equal_ranks {
         return;
     }
 
-    let mut by_path = BTreeMap::<&BStr, Vec<(&(Rank, BString), (&Manifest, usize))>>::new();
-    // For each path: the directories that have it, each with its manifest and the index of the entry there.
-    // `all` ties with nothing, so it matters only where it wins over two roles.
-    let has_roles = dirs[0].0 == Rank::Role;
-    for (dir, listing) in dirs
+    // `all` is alone in its rank, so it is left out, unless the host has roles: a file in `all` overrides the files of all roles, and
+    // so resolves a tie between them.
+    let has_roles = matches!(dirs.first(), Some((Rank::Role, _)));
+    let mut by_path = BTreeMap::<&BStr, Vec<Offer<'_>>>::new();
+    for (&(rank, ref class), listing) in dirs
         .iter()
         .zip(listings.iter().rev())
         .filter(|((rank, _), _)| has_roles || *rank != Rank::All)
     {
         let Ok(Listing { entries, .. }) = listing else { continue };
         for (number, entry) in entries.iter().enumerate() {
-            by_path.entry(entry.path).or_default().push((dir, (entries, number)));
+            by_path.entry(entry.path).or_default().push(Offer {
+                rank,
+                class,
+                entries,
+                number,
+            });
         }
     }
 
     for (path, candidates) in by_path {
-        let Some(((_, winner), (entries, number))) = candidates.last() else {
+        let Some(last) = candidates.last() else {
             continue;
         };
 
-        let entry = entries.at(*number);
-        let differs = |(entries, number): &(&Manifest, usize)| {
-            let other = entries.at(*number);
+        let winner = last.class;
+        let entry = last.entries.at(last.number);
+        let differs = |rival: &&Offer<'_>| {
+            let other = rival.entries.at(rival.number);
             other.kind != entry.kind
                 || (entry.kind != Kind::Dir
                     && (other.mode, other.digest, &other.target) != (entry.mode, entry.digest, &entry.target))
@@ -260,9 +283,9 @@ fn block_ties(
         let rivals = run
             .query
             .precedence()
-            .rivals(&candidates, |((rank, name), _)| (*rank, name));
+            .rivals(&candidates, |offer| (offer.rank, offer.class));
 
-        if let Some(((_, rival), _)) = rivals.into_iter().find(|(_, other)| differs(other)) {
+        if let Some(Offer { class: rival, .. }) = rivals.into_iter().find(differs) {
             let shown = job.other.as_path().join(path.as_path());
             run.effects.report.error(format_args!(
                 "Cannot copy {}: it differs between {rival} and {winner}, and neither takes precedence",
@@ -295,6 +318,7 @@ fn add_withheld(
         if names.contains(&name) || rank(&run.query, name.as_bstr()).is_none() {
             continue;
         }
+        // Only a directory that the server refuses is added. Its copy then fails, and no less specific directory replaces its files.
         match source.manifest(&from.join(name.as_path()), &Select::default()) {
             Ok(_) | Err(SourceError::Missing) => {}
             Err(error @ SourceError::Unreachable(_)) => return Err(error),

@@ -201,8 +201,10 @@ impl<'c> CopyContext<'c> {
     pub fn parent_of<'r>(&'r self, rel: &'r BStr) -> io::Result<Option<(Arc<Dir>, &'r BStr)>> {
         match &self.destination {
             Destination::Object(place) => Ok(Some((Arc::clone(&place.dir), place.name()))),
+            // A dry run has planned changes, so the directory may exist only in the plan.
             Destination::Tree(..) if !self.files.is_empty() => match self.files.place(&self.target_path(rel)) {
                 Ok(place) => {
+                    // The name is the end of `rel`, and is borrowed from there.
                     let name_start = rel.len().saturating_sub(place.name.len());
                     Ok(Some((place.dir, rel[name_start..].as_bstr())))
                 }
@@ -228,7 +230,8 @@ impl<'c> CopyContext<'c> {
         Ok(place)
     }
 
-    /// Reads the metadata of a large tree ahead, unless that was done with its listing.
+    /// Reads the metadata of a large tree ahead, unless that was done with its listing. It is also left out if a dry run has planned
+    /// changes, which the disk does not show.
     pub fn prefetch(&mut self, items: &Items) {
         if let Destination::Tree(dirs, _) = &self.destination
             && items.len() > FILES_PER_PART

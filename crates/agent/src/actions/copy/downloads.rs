@@ -12,7 +12,8 @@ use super::tree::Listing;
 use dsau_policy::download::installed_name;
 use dsau_transfer::fsx::{EntryRef, Kind, Manifest, SourceError};
 
-/// The path of the download of which an entry is a member.
+/// The path of the download of which an entry is a member. The depth of a member is its number of components below the top, so that many
+/// are cut off: `opt/shop/bin/run` at depth 2 gives `opt/shop`. `None` for the top itself, at depth 0.
 fn top_of<'a>(entry: &EntryRef<'a>) -> Option<&'a BStr> {
     let depth = usize::try_from(entry.download_depth()?).ok()?;
     let end = entry.path.rfind_iter("/").nth(depth.checked_sub(1)?)?;
@@ -81,7 +82,8 @@ impl SiteObjects {
     }
 }
 
-/// Whether an entry is a directory of a download with the mode from unpacking. The class of a download may have given its top another.
+/// Whether an entry is a directory of a download that still has the default mode from unpacking. A directory of the site at the same
+/// path then gives it its mode and owner. The top of a download may have got another mode from its own class already.
 fn is_unpacked_directory(entry: &EntryRef<'_>) -> bool {
     entry.kind == Kind::Dir && entry.download_depth().is_some() && entry.mode == 0o755
 }

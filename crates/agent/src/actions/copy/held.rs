@@ -55,6 +55,7 @@ pub(super) fn is_dir_held(run: &mut Run<'_>, copy: &CopyContext<'_>, dir: &Item<
             return true;
         }
         let is_below = |item: &Item<'_>| item.rel.as_path().starts_with(dir.rel.as_path());
+        // Tell the services what would be put into the directory, so that they can compare it with the rejected change.
         for item in items.after(dir).take_while(is_below) {
             let services = &mut run.effects.state.services;
             let path = copy.target_path(item.rel);
@@ -70,7 +71,9 @@ pub(super) fn is_top_held(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Ite
         return false;
     };
 
-    if run.effects.state.services.by_key.is_empty() || matches!(copy.files.node(copy.destination.path()), Ok(Some(_))) {
+    let has_services = !run.effects.state.services.by_key.is_empty();
+    let destination_exists = || matches!(copy.files.node(copy.destination.path()), Ok(Some(_)));
+    if !has_services || destination_exists() {
         return false;
     }
     if top.entry.kind != Kind::Dir {
@@ -79,6 +82,7 @@ pub(super) fn is_top_held(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Ite
     if !is_dir_held(run, copy, top, items) {
         return false;
     }
+    // The answers are not needed: asking tells the service that these items are still part of the change.
     for item in items.after(top) {
         is_held(run, copy, &item);
     }

@@ -214,7 +214,8 @@ pub fn one_file(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path) {
         Ok(options) => options,
         Err(bad) => return reject(run, job, &bad),
     };
-    let mut local = local_source(run, false);
+    let stealth = false;
+    let mut local = local_source(run, stealth);
     copy_from(run, job, &options, &mut local, from, to);
 }
 
@@ -260,6 +261,7 @@ fn may_copy(run: &mut Run<'_>, job: &Job, revision: &Revision) -> bool {
     let is_first_in_main = effects.state.trial.revision().is_none() && run.query.phase == Phase::Main;
     let trial = &mut effects.state.trial;
     let state = run.query.paths.state();
+    // A host never goes back to an older revision by itself. That is reported once in a run.
     if trial.is_ahead() {
         return false;
     }
@@ -274,6 +276,7 @@ fn may_copy(run: &mut Run<'_>, job: &Job, revision: &Revision) -> bool {
         return false;
     }
 
+    // A run that does not apply the revision only notes it.
     if effects.dry || !options.applies_revision() {
         effects.state.trial.see(revision);
         if is_first_in_main && options.dry_run && options.withdraw.is_empty() {
@@ -285,6 +288,7 @@ fn may_copy(run: &mut Run<'_>, job: &Job, revision: &Revision) -> bool {
         return false;
     }
 
+    // Begin the record of changes.
     let undo = effects.state.undo();
     match effects.state.trial.enter(run.query.paths, revision, &undo, options) {
         Ok(Entered::Apply) => {
@@ -333,9 +337,12 @@ fn copy_from(run: &mut Run<'_>, job: &Job, options: &CopyOptions, source: &mut d
             CopyKind::Plain | CopyKind::Values | CopyKind::Roles => tree::copy(run, job, options, source, (from, to)),
         };
 
-        // The changes may trigger a command whose rewritten files this pass has spared. Another pass restores those.
+        // A copy leaves a file alone that a command has rewritten. If this pass triggers that command again, the command must find the
+        // original file, which another pass restores.
         let after = run.effects.activity;
-        if copied.is_ok() && after.failures == before.failures && rewritten::release(run, job, after != before) {
+        let has_succeeded = copied.is_ok() && after.failures == before.failures;
+        let has_repaired = after != before;
+        if has_succeeded && rewritten::release(run, job, has_repaired) {
             continue;
         }
 

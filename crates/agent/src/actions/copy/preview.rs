@@ -106,6 +106,7 @@ pub(super) fn diff_with_old(
             .find_iter("/")
             .any(|end| copy.closed_directories.contains(&item.rel[..end]));
         if is_in_closed_directory {
+            // A mode without any permission makes the diff private.
             modes.push(0);
         }
     }

@@ -28,6 +28,8 @@ pub(super) fn purge(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items, un
         return;
     };
 
+    // A source without files may be a mistake, such as a disk that is not mounted. With `PurgeEmptySource` off, it must not empty a
+    // destination that has files. The values and roles beside the policy may well be empty.
     let is_empty = items.iter().all(|item| item.entry.kind == Kind::Dir);
     if is_empty
         && !copy.options.is_beside_policy()
@@ -95,8 +97,8 @@ struct SourcePaths<'a> {
 
 impl SourcePaths<'_> {
     /// Whether removing a path would take the source away: the destination may be above it.
-    fn is_within(&self, path: &Path) -> bool {
-        // A link to the source may be removed.
+    fn lie_within(&self, path: &Path) -> bool {
+        // Only the parent is resolved, because a link to the source may be removed.
         let real = || Some(std::fs::canonicalize(path.parent()?).ok()?.join(path.file_name()?));
         !self.roots.is_empty() && real().is_some_and(|path| self.roots.iter().any(|root| root.starts_with(&path)))
     }
@@ -158,7 +160,7 @@ fn purge_directory(
             }
         } else if source.unread.contains(&below) {
             Ok(())
-        } else if source.is_within(&path) {
+        } else if source.lie_within(&path) {
             let text = format_args!("{} was not purged: it is the source of this rule", path.display());
             run.effects.report.inform(text);
             Ok(())
@@ -210,7 +212,7 @@ fn remove(run: &mut Run<'_>, copy: &CopyContext<'_>, at: At<'_>) -> io::Result<(
 /// Whether an object is never purged: the backup of a file that the source has, or a directory that `exclude=` names. Excluded files
 /// are purged, as in cfengine 2; `ignore=` protects them. `below` is the path of the object below the destination.
 fn is_protected(copy: &CopyContext<'_>, source: &SourcePaths<'_>, dir: &Dir, name: &BStr, below: &BStr) -> bool {
-    // With a full repository, the name of a backup begins with a dot.
+    // A backup that did not fit into a full repository lies beside its file, with a dot before its name.
     let parent = below[..below.len() - name.len()].as_bytes();
     let unhidden = [parent, name.strip_prefix(b".").unwrap_or(name)].concat();
     let is_backup = |path: &[u8]| {
@@ -256,6 +258,7 @@ fn enter(
         .is_some_and(|meta| meta.is_dir())
     {
         let inner = match dir.dir_of_same_mount(name.as_bstr()) {
+            // The directory exists only as a dry run has planned it.
             _ if copy.files.changed(&path).is_some() => copy.files.open(&path)?,
             // Another file system is mounted there.
             Err(_) if copy.options.select.xdev => return Ok(()),

@@ -53,6 +53,8 @@ fn spares(
     let Some(rewrite) = rewrites.known.get(&path) else {
         return Ok(false);
     };
+    // The file is restored if the rewrite was not expected, if its command is about to run again, or if the policy no longer has the
+    // command or service that wrote it.
     if !rewrite.is_expected || rewrites.due.contains(&path) || !run.has_writer(&rewrite.writer) {
         return Ok(false);
     }
@@ -79,6 +81,7 @@ pub(super) fn release(run: &mut Run<'_>, job: &Job, has_repaired: bool) -> bool 
         return false;
     }
 
+    // The classes that the changes so far define: those of the changed files, and `define=` of this rule.
     let mut classes: BTreeSet<_> = run
         .effects
         .state

@@ -77,7 +77,8 @@ pub(super) struct Layers {
 }
 
 impl Layers {
-    /// Drops the items that a more specific directory has provided, and keeps less specific ones away from the others.
+    /// Drops the items that a more specific directory has provided. The paths of the remaining items, and those that could not be read,
+    /// are then closed to less specific directories.
     fn take<'u>(&mut self, items: &mut Items, unread: impl Iterator<Item = &'u BString>) -> io::Result<()> {
         for item in items.iter().filter(|item| item.entry.kind == Kind::Dir) {
             self.links.inspect(item.rel)?;
@@ -222,6 +223,7 @@ pub(super) fn apply(
         return Ok(());
     }
 
+    // Opens the destination. The first item is the top of the source.
     let Some(top) = &items.iter().next() else {
         return Err(SourceError::Missing);
     };
@@ -326,10 +328,10 @@ fn note_policy_files(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) {
 
 /// Records the files that get a secret, from the master or from a file of this host that has one.
 fn note_secrets(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) -> io::Result<()> {
-    let is_local = !run.effects.report.redaction.files().is_empty() && is_local(copy.host.as_str().into());
+    let may_copy_local_secret = !run.effects.report.redaction.files().is_empty() && is_local(copy.host.as_str().into());
     for item in items.iter().filter(|item| item.entry.kind == Kind::File) {
         let redaction = &run.effects.report.redaction;
-        if copy.is_secret(&item) || (is_local && redaction.has_file(&copy.source_path(&item))) {
+        if copy.is_secret(&item) || (may_copy_local_secret && redaction.has_file(&copy.source_path(&item))) {
             let store = run.effects.state.writable_store();
             let path = copy.target_path(item.rel);
             run.effects.report.redaction.add_file(&path, store)?;
@@ -344,6 +346,7 @@ fn note_downloads(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) {
     for item in items.iter() {
         let depth = item.entry.download_depth();
         let path = || copy.target_path(item.rel);
+        // A directory is the top of a download at depth 0, or if the rule copies only this part of the download.
         if item.entry.kind != Kind::Dir && !downloads.is_empty() {
             downloads.note_file(&path().to_string_lossy(), depth.is_some());
         } else if item.entry.kind == Kind::Dir && depth.is_some_and(|depth| depth == 0 || item.rel.is_empty()) {
@@ -364,6 +367,7 @@ fn path_inside(source: &dyn Source, from: &Path, to: &Path, open: Option<&Dir>) 
     let from = std::fs::canonicalize(from).ok()?;
     let to = match open {
         Some(dir) => std::fs::read_link(dir.proc_path()).ok()?,
+        // Resolve the longest part of the path that exists, and append the rest.
         None => to.ancestors().find_map(|above| {
             let rest = to.strip_prefix(above).ok()?;
             Some(std::fs::canonicalize(above).ok()?.join(rest))
@@ -386,6 +390,7 @@ fn open_destination(
         Some(early) => (Some(early.place), Some(early.dir)),
         None => (None, None),
     };
+    // Find the parent directory. `/` has none, and a rule that only warns does not create it.
     let place = if let Some(place) = early_place {
         place
     } else if to == Path::new("/") && is_tree {
@@ -405,6 +410,7 @@ fn open_destination(
         return Ok(true);
     }
 
+    // Open the top of the tree. If it is missing, or `forcedirs=` allows replacing what is there, create it.
     let desired = copy.options.desired_perms(&top.entry);
     let opened = match early_dir {
         Some(dir) => Ok(dir),

@@ -58,6 +58,8 @@ fn obstacle(
 ) -> io::Result<Option<String>> {
     let entry = ledger.get(&copy.target_path(item.rel))?;
     let needs_dir = item.entry.kind == Kind::Dir;
+    // A link that the rule has made may be replaced. Any other stays if it leads to a directory, or if a directory is needed and the
+    // rule does not force the change.
     if old.is_link() {
         let target = copy.files.read_link(place)?;
         let is_own_link = entry.is_some_and(|entry| is_own(&entry, item) && entry.has_target(&target));
@@ -81,6 +83,7 @@ fn obstacle(
         let dir = copy.files.enter(&place.dir, place.name(), &place.path)?;
         first_foreign(copy, ledger, item, &dir, item.rel)?
     } else {
+        // A plain file may be replaced by a link, but by a directory only if a copy has provided that file.
         let is_replaceable = old.is_file() && (!needs_dir || entry.is_some_and(|entry| !entry.is_blank()));
         (!is_replaceable).then(|| place.path.clone())
     };

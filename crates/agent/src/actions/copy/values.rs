@@ -47,10 +47,12 @@ pub(super) fn fetch(
 
     let inputs = run.query.machine.inputs();
     let is_policy = to == inputs || to.canonicalize().is_ok_and(|to| inputs.canonicalize().ok() == Some(to));
+    // From here on, `from` and `to` are the directories of the values, on the master and on this host.
     let [Some(from), Some(to)] = [from, inputs].map(|dir| values_beside(&dir.join("cfagent.conf"))) else {
         return Ok(());
     };
-    if !is_policy || (from == to && crate::sources::is_local(source.name().into())) {
+    let is_own_source = || from == to && crate::sources::is_local(source.name().into());
+    if !is_policy || is_own_source() {
         return Ok(());
     }
 
@@ -134,6 +136,7 @@ fn fetch_roles(
     let (job, mut options) = implied_copy(run, job, CopyKind::Roles, (from, to))?;
     options.select.recurse = 2;
     let mut listing = tree::list(run, &job, &options, source, (from, to))?;
+    // Copy only the top directory, and of each role of this host its directory, its rules and its defaults.
     listing.entries.retain(|entry| match RolePath::below_roles(entry.path) {
         Some(path) => (path.is_policy() || path.part == RolePart::Top) && roles.iter().any(|role| role == path.role),
         None => entry.path.is_empty(),

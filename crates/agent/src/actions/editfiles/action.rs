@@ -37,6 +37,7 @@ const MAX_LINKS: u32 = 16;
 const LEFTOVERS: &[&str] = &["*.cfsaved", "*.cfdisabled", "*.cfnew", "*.cfedited"];
 
 fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
+    // Group the jobs by file, in the order in which the files first appear. `numbers` has the index of each file.
     let mut files: Vec<(BString, Vec<Job>)> = Vec::new();
     let mut numbers: HashMap<BString, usize> = HashMap::new();
     for job in promises.due(run) {
@@ -238,6 +239,8 @@ fn try_edit_file(
 
     let shown = path.display();
     let files = run.effects.files.clone();
+    // In a dry run, an earlier command or package might have brought the missing file or directory. The edit may then follow, with
+    // either result, so both of its lists of classes may be defined.
     let missing_dir = path.parent().filter(|dir| files.meta(dir).is_err());
     let is_missing = || missing_dir.is_some() || (!options.auto_create && files.meta(path).is_err());
     if is_missing() && run.effects.may_follow(&shown, "content updated") {
@@ -257,6 +260,7 @@ fn try_edit_file(
         return Err(format!("there is no directory {}", dir.display()));
     }
 
+    // Find the file, and create it if `AutoCreate` says so.
     let fail = |error: &dyn std::fmt::Display| format!("Cannot edit {}: {error}", path.display());
     let place = follow(&files, path).map_err(|why| fail(&why))?;
     let mut meta = files.look_at(&place).map_err(|error| fail(&error))?;
@@ -345,6 +349,7 @@ fn edit_and_save(
     }
 
     let repaired = changed || by_script || made || disk.saved;
+    // Note which rule has written the file, so that a conflict with another rule can be reported.
     if let Some(command) = blocks.iter().find_map(|block| block.commands.first())
         && repaired
         && !run.effects.dry
@@ -436,7 +441,7 @@ fn read(run: &mut Run<'_>, place: &Place, meta: &Meta, options: &EditOptions) ->
         .ok_or_else(|| format!("Cannot preview the edit of {shown}: its new content is too large"))?;
     let mut content = Vec::with_capacity(usize::try_from(meta.size().min(1 << 20)).unwrap_or_default() + 1);
 
-    // The file may have grown since its size was checked. If the policy sets no limit, our_uid applies.
+    // The file may have grown since its size was checked. If the policy sets no limit, `MAX_BYTES` applies.
     let max_bytes = if limit > 0 { limit } else { save::MAX_BYTES };
     file.take(max_bytes + 1)
         .read_to_end(&mut content)

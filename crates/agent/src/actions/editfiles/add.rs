@@ -51,9 +51,11 @@ impl Text<'_> {
                     line.extend_from_slice(arg);
                 }
             }
-            Add::InsertLine => self.insert_after(vec![arg.to_owned()], true),
+            Add::InsertLine => self.here = self.insert_after(vec![arg.to_owned()]),
             Add::InsertFile => match self.world.read_lines_from(arg) {
-                Ok(content) => self.insert_after(lines_of_file(&content), false),
+                Ok(content) => {
+                    self.insert_after(lines_of_file(&content));
+                }
                 Err(error) => self.say(
                     MessageLevel::Inform,
                     format!("File {arg} could not be opened for insertion: {error}"),
@@ -101,8 +103,8 @@ impl Text<'_> {
         }
     }
 
-    /// The line of `SetLine` or of the loop, unless a line of the file matches the expression. `ThisLine`: the line itself is
-    /// the expression.
+    /// Returns the line to add, which `SetLine` or the loop has set. `None` if a line of the file matches the expression `arg` already.
+    /// If `arg` is `ThisLine`, the line to add is itself the expression.
     fn unmatched(&mut self, name: &str, arg: &BStr) -> Result<Option<BString>, EditError> {
         let Some(line) = self.line.clone() else {
             return Err(EditError::Fail(vec![format!(
@@ -124,13 +126,10 @@ impl Text<'_> {
         Ok((!found).then_some(line))
     }
 
-    /// Inserts lines after the current one, or into an empty file. With `follow`, the last new line becomes the current one.
-    fn insert_after(&mut self, new: Vec<BString>, follow: bool) {
+    /// Inserts lines after the current one, or into an empty file. Returns the index of the first new line.
+    fn insert_after(&mut self, new: Vec<BString>) -> usize {
         let at = if self.lines.is_empty() { 0 } else { self.here + 1 };
-        let count = new.len();
         self.lines.splice(at..at, new);
-        if follow && count > 0 {
-            self.here = at + count - 1;
-        }
+        at
     }
 }

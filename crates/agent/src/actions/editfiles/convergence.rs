@@ -4,9 +4,11 @@
 //! close their own group), `ReplaceFirst`, `ReplaceAll` in a group or in binary mode, `DeleteNLines`, `UnComment…` (each run
 //! removes one sign), `ExpandVariables` (a value may have a reference), `RunScript…`, and `DeleteToLineMatching` with a list.
 //!
-//! Each of the others converges alone. Together they do if all add lines, all delete lines, or all put the same comment sign.
-//! `AppendIfNoSuchLine "a"` before `ReplaceAll "a" With "b"` does not: the line is missing again. Commands that depend on the
-//! text, such as groups and aborts, may only skip more in the second run.
+//! Each of the other commands converges alone. Several converge together if all add lines, all delete lines, or all put the same
+//! comment sign. A mixture may not: after `AppendIfNoSuchLine "a"` and `ReplaceAll "a" With "b"`, the line is missing again.
+//!
+//! Some commands, such as groups and aborts, decide by the text which others run. They are accepted only if the changes of the first
+//! run can make the second run skip more commands, but never run further ones.
 
 use bstr::{BString, ByteSlice};
 
@@ -50,9 +52,10 @@ pub fn converges(blocks: &[Block<'_>], world: &dyn EditWorld) -> bool {
     let has_lists = commands.iter().any(|(_, op)| *op == Op::Flow(Flow::EditSplit));
     let mut total = Effect::None;
     for at in 0..commands.len() {
+        let (_, op) = commands[at];
         let effect = match effect_of(&commands, at) {
             // With a list, the search for each line starts at the match before, and the next run starts from there.
-            Effect::Alone if has_lists && commands[at].1 == Op::Delete(Delete::To) => Effect::Never,
+            Effect::Alone if has_lists && op == Op::Delete(Delete::To) => Effect::Never,
             Effect::Never if !has_lists && closes_its_group(&commands, at) => Effect::Adds,
             other => other,
         };
@@ -76,16 +79,20 @@ pub fn converges(blocks: &[Block<'_>], world: &dyn EditWorld) -> bool {
 fn is_repeatable(commands: &[Command], at: usize, total: &Effect, block_count: usize) -> bool {
     let adds = *total == Effect::Adds;
     let deletes = *total == Effect::Deletes;
-    match commands[at].1 {
-        // An added line may open a group that needs a line; a deleted one may open a group that needs its absence.
+    let (_, op) = commands[at];
+    match op {
+        // `BeginGroupIfNoLine…` is safe if lines are only added, because a line that is there stays. Likewise, `BeginGroupIfLine…` is
+        // safe if lines are only deleted. In any other case, the first run may open the group for the second.
         Op::Flow(Flow::Group {
             gate: Condition::Line(_),
             not,
         }) => (adds && not) || (deletes && !not),
-        // What a group sets may not be set in the next run.
+        // The next run may skip a group, and later commands would then use another line or separator.
         Op::Flow(Flow::SetLine | Flow::EditSplit) => open_groups(commands, at).is_empty(),
+        // The class may switch another `{ file … }` block on or off.
         Op::Flow(Flow::DefineInGroup) => block_count == 1,
-        // A class that a group defines depends on the text, and a saved file is newer.
+        // Of the other conditions, only `FileExists` is independent of the edit. The edit changes the current line, the classes that its
+        // groups define, and the time of the file.
         Op::Flow(Flow::Group { gate, .. }) => gate == Condition::FileExists,
         Op::Flow(Flow::ForEach | Flow::EndLoop) => adds || deletes,
         Op::Flow(Flow::AbortAt | Flow::UnsetAbort | Flow::BreakIf | Flow::Catch) => false,
@@ -160,10 +167,10 @@ fn open_groups(commands: &[Command], at: usize) -> Vec<usize> {
     open
 }
 
-/// `BeginGroupIfNoSuchLine "x"`, `Append "x"`, `EndGroup`: whether an `Append` or `Prepend` is in a group that its own line
-/// closes for the next run. The group may have no other commands.
+/// Whether an `Append` or `Prepend` is in a group that the next run skips, because the group adds the very line whose absence it tests:
+/// `BeginGroupIfNoSuchLine "x"`, `Append "x"`, `EndGroup`. The group may have no other kinds of commands.
 fn closes_its_group(commands: &[Command], at: usize) -> bool {
-    if !matches!(commands[at].1, Op::Add(Add::Append | Add::Prepend)) {
+    if !matches!(commands[at], (_, Op::Add(Add::Append | Add::Prepend))) {
         return false;
     }
 
@@ -195,9 +202,10 @@ fn closes_its_group(commands: &[Command], at: usize) -> bool {
 /// Whether the comment signs are set before the first one is put.
 fn marks_once(commands: &[Command]) -> bool {
     let sets = |op: &Op| matches!(op, Op::Comment(Comment::Start | Comment::End));
-    let first = commands
+    let first_use = commands
         .iter()
         .position(|(_, op)| matches!(op, Op::Comment(_)) && !sets(op));
-    let last = commands.iter().rposition(|(_, op)| sets(op));
-    last < first
+    let last_setting = commands.iter().rposition(|(_, op)| sets(op));
+    // `None` sorts first, so this is false if no command uses the signs.
+    last_setting < first_use
 }

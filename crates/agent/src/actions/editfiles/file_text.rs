@@ -23,7 +23,7 @@ impl FileText {
     pub fn read(bytes: &[u8]) -> Result<FileText, TextError> {
         let (format, text) = TextFormat::read(bytes)?;
         let mut lines = lines_of(&text);
-        // Only a file with both line ends keeps a `\r` here.
+        // `TextFormat::read` converts a file that has only CRLF. So a CRLF here means that the file mixes both line ends.
         let mixed = text.contains_str("\r\n");
         let mut ends = Vec::with_capacity(lines.len());
         for line in &mut lines {
@@ -73,6 +73,8 @@ impl FileText {
         let was_crlf = self.format == self.format.with_line_ends(true);
         let crlf = dos.unwrap_or(was_crlf);
         for (line, end) in lines.iter().zip(ends) {
+            // A line that gets a CRLF must not keep a `\r` of its own. With `FixEndOfLine`, all lines get a plain line feed here, and
+            // the format converts it below.
             let has_cr = crlf || end == "\r\n";
             text.extend_from_slice(if has_cr { without_cr(line) } else { line });
             text.extend_from_slice(match dos {
@@ -91,7 +93,7 @@ impl FileText {
     fn ends_for(&self, lines: &[BString]) -> Vec<&'static str> {
         let new = self.format.line_end();
         // The lines at the head and the tail are unchanged. Those in between are found again by their text.
-        let same = |pair: &(&BString, &BString)| pair.0 == pair.1;
+        let same = |(edited, original): &(&BString, &BString)| edited == original;
         let head = lines.iter().zip(&self.lines).take_while(same).count();
         let tail = lines[head..]
             .iter()

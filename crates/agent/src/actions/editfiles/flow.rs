@@ -1,6 +1,8 @@
 //! Control flow: classes, groups, loops, aborts and lists.
 //!
-//! The commands of all groups form one list with jumps, because `CatchAbort` may be in a later group.
+//! The commands of all blocks form one list with jumps, because `CatchAbort` may be in a later block.
+//!
+//! A *block* is one `{ file … }` of the policy. A *group* in this file lies between `BeginGroupIf…` and `EndGroup`.
 
 use bstr::{BStr, BString, ByteSlice};
 
@@ -16,7 +18,7 @@ use dsau_policy::{EditCommand, Ere, variables_in};
 struct Slot<'a> {
     command: &'a EditCommand,
     op: Op,
-    /// The index of its group of commands.
+    /// The index of its block.
     block: usize,
     /// For a group or loop: the index of its end.
     close: usize,
@@ -152,6 +154,7 @@ fn run(text: &mut Text<'_>, slots: &[Slot<'_>], blocks: &[Block<'_>]) -> bool {
             Op::Flow(Flow::Group { gate, not }) => {
                 let arg = text.world.expand(arg);
                 match gate_open(text, gate, without_cr(&arg).as_bstr()) {
+                    // `not` inverts the condition. A group whose condition fails is skipped.
                     Ok(open) if open != not => {
                         groups.push(slot.close);
                         Ok(())
@@ -322,7 +325,9 @@ fn refuse_empty(text: &Text<'_>, slot: &Slot<'_>, value: &BString) -> EditResult
         // This sample stands for any line that has text.
         let sample = b"x = 'y'; # 0";
         let is_negated = name.contains("Not");
-        has_empty_variable && Ere::new(value).is_ok_and(|ere| ere.matches(b"") && ere.matches(sample) != is_negated)
+        // `.*$(old).*` has become `.*.*`, which matches every line. With `Not`, an expression that matches only empty lines is as bad.
+        let selects_sample = |ere: &Ere| ere.matches(sample) != is_negated;
+        has_empty_variable && Ere::new(value).is_ok_and(|ere| ere.matches(b"") && selects_sample(&ere))
     };
     let why = if value.is_empty() {
         "the text is empty and selects no lines"

@@ -106,6 +106,7 @@ impl Text<'_> {
 /// Replaces every match by literal text, from left to right.
 fn substitute(ere: &Ere, line: &[u8], with: &[u8]) -> BString {
     let mut result = BString::default();
+    // `line[..done]` has been dealt with, and the next search starts at `at`.
     let mut done = 0;
     let mut at = 0;
     let search = ere.searching(line);

@@ -321,6 +321,7 @@ impl EditWorld for Machine<'_, '_, '_> {
                 .error(format_args!("Script {command} ended with status {status}"));
         }
 
+        // Read what the script has left. If that differs, the undo log gets the content from before the script.
         let mut after = Vec::new();
         disk.place
             .dir

@@ -142,17 +142,17 @@ impl Text<'_> {
     /// Deletes the chosen lines of a range. If the current line goes, the next one left becomes current.
     pub fn delete(&mut self, from: usize, to: usize, chosen: &mut dyn FnMut(&[u8]) -> bool) {
         let here = self.here;
-        let mut before = 0;
+        let mut deleted_above = 0;
         let mut at = 0;
         self.lines.retain(|line| {
             let gone = (from..to).contains(&at) && chosen(line);
             if gone && at < here {
-                before += 1;
+                deleted_above += 1;
             }
             at += 1;
             !gone
         });
-        self.here = (here - before).min(self.lines.len().saturating_sub(1));
+        self.here = (here - deleted_above).min(self.lines.len().saturating_sub(1));
     }
 
     /// Parses a number of lines.

@@ -35,7 +35,8 @@ impl Text<'_> {
             Whole::Script => self.run_script(arg)?,
             Whole::ScriptIf { not } => {
                 let ere = Ere::new(arg)?;
-                if self.lines.iter().any(|line| ere.matches(line)) != not {
+                let has_match = self.lines.iter().any(|line| ere.matches(line));
+                if has_match != not {
                     let Some(script) = self.script.clone() else {
                         return Err(EditError::Fail(vec![format!("{name}: no script was set by SetScript")]));
                     };
@@ -56,6 +57,7 @@ impl Text<'_> {
             Ok(None) => {}
             Ok(Some(content)) => {
                 let after = FileText::read(&content).map_err(|why| EditError::Fail(vec![why.to_string()]))?;
+                // Either the script has changed the lines, or the edits before it were saved for it.
                 if after.lines != self.lines || after.lines != self.on_disk.lines {
                     self.by_script = true;
                 }

@@ -40,12 +40,15 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
         return;
     };
 
+    // Only a whole run of the current policy, with no class switched off, shows what no rule provides.
     let options = run.query.options;
-    if !state.has_current_policy || !options.is_whole() || !options.negate.is_empty() || options.no_hard_classes {
+    let has_usual_classes = options.negate.is_empty() && !options.no_hard_classes;
+    if !state.has_current_policy || !options.is_whole() || !has_usual_classes {
         return;
     }
 
     let current = promised::current(&run.query);
+    // Sweep once for each revision, and again if a copy has found files of a class that the host has left.
     let is_swept = ledger.progress().of(&revision.id).is_swept;
     if !is_swept || !ledger.observed.borrow().unwanted.is_empty() {
         let swept = sweep(run, promises, &current);
@@ -69,6 +72,8 @@ fn sweep(run: &mut Run<'_>, promises: &mut dyn Promises, current: &BTreeSet<Prom
     let ledger = run.effects.ledger.clone();
     let mut outlook = Outlook::read(run, &mut ledger.progress().named);
     add_skipped_copies(run, &mut outlook);
+
+    // Find the former files.
     let files = {
         let observed = ledger.observed.borrow();
         // A copy that has failed may be the new source of any path below its destination.
@@ -79,14 +84,18 @@ fn sweep(run: &mut Run<'_>, promises: &mut dyn Promises, current: &BTreeSet<Prom
             .flat_map(|to| run.query.iterate(to))
             .collect();
         removal::select(&ledger, |path, entry| {
+            // The copy of an orphan has not run, and no other run may copy to its path.
+            let is_of_class_dir = !entry.from.is_empty();
             let is_orphan =
-                || !observed.providers.contains(&entry.provider) && !outlook.may_copy(path, !entry.from.is_empty());
-            (observed.unwanted.contains(path) || is_orphan())
-                && !observed.provided.contains(path)
-                && !failed.iter().any(|to| path.starts_with(to.as_path()))
+                || !observed.providers.contains(&entry.provider) && !outlook.may_copy(path, is_of_class_dir);
+            let has_lost_provider = observed.unwanted.contains(path) || is_orphan();
+            let is_below_failed_copy = || failed.iter().any(|to| path.starts_with(to.as_path()));
+            has_lost_provider && !observed.provided.contains(path) && !is_below_failed_copy()
         })?
     };
 
+    // Of the services, packages and accounts that earlier runs asked for and this one does not, the `possible` ones may be asked for
+    // again. The others are former if they still exist.
     let mut earlier = ledger.progress().promised.clone();
     earlier.retain(|promised| !promised::has(current, &promised.subject));
     let (possible, mut former): (Vec<_>, Vec<_>) = earlier
@@ -103,6 +112,7 @@ fn sweep(run: &mut Run<'_>, promises: &mut dyn Promises, current: &BTreeSet<Prom
         }
     }
 
+    // List those that remain as leftovers, and remember all for the next sweep.
     former.retain(|promised| !is_stopped(&remover, promised));
     let mut progress = ledger.progress();
     let is_listed = |promised: &Promised| {
@@ -127,6 +137,7 @@ fn sweep(run: &mut Run<'_>, promises: &mut dyn Promises, current: &BTreeSet<Prom
 fn add_skipped_copies(run: &Run<'_>, outlook: &mut Outlook) {
     let query = &run.query;
     let observed = run.effects.ledger.observed.borrow();
+    // A job is known by the number of its rule and its own number within that rule, so `(number, 0)` is the first job of a rule.
     for (number, rule) in query.all_rules().iter().enumerate() {
         if let Some(to) = rule.destination()
             && rule.section == Section::Copy
@@ -174,10 +185,11 @@ fn remove_all(run: &mut Run<'_>, job: &Job, remover: &mut Remover, files: Vec<(P
             .iter()
             .filter(|promised| !is_stopped(remover, promised))
             .find_map(|promised| promised::reader_of(&run.query, promised, &path));
+        // A reason to keep the file. Files are removed only on a strict site, and on a host that has its identity from the master.
         let obstacle = if !run.query.site_rules().removes_former || run.query.machine.host().identity.is_none() {
             Some("it no longer applies to this host".into())
         } else if !entry.from.is_empty() && !run.effects.ledger.observed.borrow().unwanted.contains(&path) {
-            // One lost line of the policy must not empty all hosts.
+            // The host is still in the class, but the rule with `classdirs=` is gone. One lost line of the policy must not empty all hosts.
             Some("no rule copies its class directory any more".into())
         } else {
             reader.map(|name| format!("it configures the service {name}, which still runs"))
@@ -203,9 +215,10 @@ fn list(run: &mut Run<'_>, current: &BTreeSet<Promised>) {
     };
     ledger.progress().leftovers.retain(stays);
 
+    // The changes that a revert could not undo are leftovers too, in a file of their own.
     let (not_undone, gone): (Vec<_>, Vec<_>) = leftovers::not_undone(&state).into_iter().partition(stays);
     if let Some(store) = run.effects.state.writable_store() {
-        // The next run tries again.
+        // After an error, the next run tries again.
         let _ = leftovers::forget_not_undone(store.dir(), &gone);
     }
 

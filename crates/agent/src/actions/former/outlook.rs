@@ -125,6 +125,7 @@ impl Outlook {
             }
         };
         let classes = outline.classes_with(host, &other_class);
+        // The variables that have the same value in every run of this revision.
         let is_fixed = |name: &BStr| {
             let name = name.to_str_lossy();
             matches!(&*name, "host" | "fqhost" | "domain") || query.current_context().values().has(&name)
@@ -133,7 +134,9 @@ impl Outlook {
         let mut outlook = Outlook::default();
         for (rule, applies) in outline.rules_of(&classes) {
             let written = rule.destination().unwrap_or(rule.promiser.as_bstr());
-            let texts = match (outline.is_stable(written, &classes, &is_fixed), applies) {
+            // A stable text expands alike in every run. In any other, the variables that may change stay, and become wildcards.
+            let is_stable = outline.is_stable(written, &classes, &is_fixed);
+            let texts = match (is_stable, applies) {
                 // This run has carried the rule out, and every other run would do the same.
                 (true, Membership::Yes) => continue,
                 (true, _) => query.iterate(written),

@@ -102,6 +102,7 @@ pub(super) fn reader_of<'p>(query: &Query<'_>, promised: &'p Promised, path: &Pa
             .chain(spec.environment(query.paths)),
     );
 
+    // A drop-in of the unit, such as `nginx.service.d/limits.conf`.
     let is_drop_in = path.parent().and_then(Path::extension).is_some_and(|end| end == "d")
         && path.extension().is_some_and(|end| end == "conf")
         && spec.needs_daemon_reload(query.paths, &[path.into()].into());

@@ -134,9 +134,11 @@ impl Remover {
         match (verdict, cause) {
             // The entry stays until a later run finds the object gone: a service may still revert the removal.
             (Verdict::Remove { .. } | Verdict::Pending, _) => self.has_pending = true,
+            // The entry stays as it is: the file is still needed, or a rollback may bring it back.
             (Verdict::Needed, _) | (_, Cause::Dropped { is_covered: true }) | (Verdict::Gone, Cause::Unlisted) => {}
+            // A former file that stays keeps its entry, so that the sweep of a later revision looks at it again.
             (Verdict::Managed | Verdict::Kept(_), Cause::Former { .. }) => {}
-            // A directory goes when its files have gone.
+            // A directory that an obstacle has spared keeps its entry, so that it can be removed after its files.
             (Verdict::Gone, _) if entry.is_dir && cause.obstacle().is_some() => {}
             // The entry stays without a provider, so that it is still known that dsau has created the file.
             (Verdict::Managed, _) => _ = ledger.set(path, Some(entry.clone().without_provider()))?,
@@ -153,6 +155,7 @@ fn report_spared(run: &mut Run<'_>, Candidate { path, cause, entry }: &Candidate
         Verdict::Kept(why) => why,
         _ => return,
     };
+    // For the members of a download that the host had before, the download is listed once instead of each file.
     if entry.is_member
         && !entry.created
         && let Some(top) = run.effects.report.downloads.top_of(&path.to_string_lossy())
@@ -161,6 +164,7 @@ fn report_spared(run: &mut Run<'_>, Candidate { path, cause, entry }: &Candidate
         return run.effects.ledger.progress().leave(Subject::file(Path::new(top)), why);
     }
 
+    // Former files are reported with the leftovers. A file that a rule for a list still copies to needs no message.
     let is_of_element = |rule: &Rule| rule.origin.as_ref().is_some_and(|origin| origin.set.is_some());
     if !matches!(cause, Cause::Former { .. }) && !is_destination(run, path, is_of_element) {
         let text = format_args!("{} {}, but was not removed: {why}", path.display(), cause.text());
@@ -180,7 +184,7 @@ fn remove_backups(run: &mut Run<'_>, path: &Path, entry: &Copied) -> io::Result<
     };
     let hidden = Backup::beside(path).hidden_path();
     for backup in beside.iter().chain(&in_repository).chain([&hidden]) {
-        // The repository may not exist.
+        // The repository may not exist. In a dry run, the backup must be both in the plan and on the disk.
         if let Ok(place) = run.effects.files.place(backup)
             && (run.effects.files.is_empty() || run.effects.files.look_at(&place).is_ok_and(|meta| meta.is_some()))
             && let Ok(Some(meta)) = place.dir.look(place.name())

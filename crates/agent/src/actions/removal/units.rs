@@ -136,6 +136,7 @@ impl Units {
         let mut manager = services::manager_of(spec, paths);
         let status = manager.status().map_err(|error| failed("query", error))?;
         let unit_file = manager.unit_file().and_then(|file| file.canonicalize().ok());
+        // The unit is left alone if systemd takes it from another file, or if a cluster manages it.
         if unit_file != path.canonicalize().ok() || status.is_clustered {
             return Ok(());
         }

@@ -47,7 +47,9 @@ pub fn decide(
     if meta.is_dir() {
         let files = &run.effects.files;
         let names = || files.enter(dir, name, path).and_then(|dir| files.names(&dir, path));
-        if !entry.created || !(entry.is_dir || entry.is_blank()) || obstacle.is_some() {
+        // Only a directory that a copy has created is removed, and only if it is empty and no package owns it.
+        let is_made_by_copy = entry.created && (entry.is_dir || entry.is_blank());
+        if !is_made_by_copy || obstacle.is_some() {
             return Ok(Verdict::Gone);
         }
         if !names().is_ok_and(|names| names.is_empty()) {
@@ -113,12 +115,13 @@ fn is_managed(run: &Run<'_>, path: &Path) -> bool {
     is_named(run, Section::EditFiles, path) || is_destination(run, path, |_| true)
 }
 
-/// Whether an edit or a local copy would miss a file. A rule for a directory above it takes whatever is there.
+/// Whether an edit, or a copy on this machine, names exactly this file as the one that it reads. A rule for a directory above the file
+/// does not count, because it takes whatever is there.
 fn is_named(run: &Run<'_>, section: Section, path: &Path) -> bool {
     let query = &run.query;
     let names = |rule: &Rc<Rule>| {
-        let is_file = rule.section == Section::EditFiles || rule.destination().is_some();
-        let is_local = is_file && rule.attrs.get("server").is_none() && query.could_hold(&rule.class);
+        let reads_file = rule.section == Section::EditFiles || rule.destination().is_some();
+        let is_local = reads_file && rule.attrs.get("server").is_none() && query.could_hold(&rule.class);
         is_local
             && query
                 .iterate(rule.promiser.as_bstr())

@@ -135,7 +135,7 @@ impl Sweep<'_, '_> {
             Ok(meta) => meta,
             Err(error) => return self.fail(path, &error),
         };
-        self.device = meta.inode().0;
+        (self.device, _) = meta.inode();
         self.enter(&dir, path, 0);
         if self.plan.empty_dirs == EmptyDirs::Remove
             && let Ok(place) = self.files.place(path)
@@ -185,8 +185,11 @@ impl Sweep<'_, '_> {
             return;
         }
 
-        if meta.is_link() && !self.link(dir, name, path, meta, depth) {
-            return;
+        if meta.is_link() {
+            let counts_as_file = self.visit_link(dir, name, path, meta, depth);
+            if !counts_as_file {
+                return;
+            }
         }
         if self.is_selected(dir, name, path, meta) && self.is_old_enough(meta) && self.has_size(meta) {
             self.remove(dir, name, path, meta);
@@ -194,13 +197,13 @@ impl Sweep<'_, '_> {
     }
 
     fn may_enter(&self, depth: usize, meta: &Meta) -> bool {
-        depth < MAX_DEPTH
-            && u32::try_from(depth).is_ok_and(|depth| depth < self.plan.recurse)
-            && !(self.plan.xdev && meta.inode().0 != self.device)
+        let (device, _) = meta.inode();
+        let is_allowed_device = !self.plan.xdev || device == self.device;
+        depth < MAX_DEPTH && u32::try_from(depth).is_ok_and(|depth| depth < self.plan.recurse) && is_allowed_device
     }
 
     /// Removes a dead link, or enters the directory behind a link, if the rule says so. Returns whether it is to be treated like a file.
-    fn link(&mut self, dir: &Dir, name: &BStr, path: &Path, meta: &Meta, depth: usize) -> bool {
+    fn visit_link(&mut self, dir: &Dir, name: &BStr, path: &Path, meta: &Meta, depth: usize) -> bool {
         let target = match self.files.look_through(dir, name, path) {
             Ok(target) => target,
             Err(error) => {

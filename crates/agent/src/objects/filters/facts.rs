@@ -102,6 +102,7 @@ impl FileType {
 /// Whether a file meets a condition. No file meets a condition on processes.
 pub fn file_fits(condition: &Condition, facts: &Facts<'_>) -> bool {
     match (&condition.test, condition.property) {
+        // `None` in the list stands for any ID that has no name.
         (Test::Ids(ids), Some(Property::Owner)) => {
             let user = nix::unistd::User::from_uid(facts.uid.into());
             ids.contains(&Some(facts.uid)) || (ids.contains(&None) && matches!(user, Ok(None)))

@@ -107,6 +107,7 @@ impl Run<'_> {
         }
 
         let object = if job.other.is_empty() { &job.object } else { &job.other };
+        // In a dry run, an earlier step might have created them.
         if !unknown.is_empty() && self.may_follow(job, object, format_args!("{attribute} changed to {names}")) {
             return ids;
         }
@@ -154,7 +155,7 @@ pub fn check_object(
     check(effects, Some(&held), &meta, path, desired, enforcement)
 }
 
-/// As [`check_object`], for a directory whose descriptor the caller holds.
+/// As [`check_object`], for a directory whose descriptor the caller holds. This has nothing to do with changes that a service holds.
 pub fn check_held(
     effects: &mut Effects<'_>,
     held: &Object,
@@ -168,7 +169,7 @@ pub fn check_held(
     } else {
         effects.files.meta(path)?
     };
-    // A dry run may have planned another directory for the path.
+    // A dry run may have planned another directory for the path. The descriptor then says nothing about it.
     let held = (meta.inode() == on_disk.inode()).then_some(held);
     check(effects, held, &meta, path, desired, enforcement)
 }
@@ -268,7 +269,8 @@ fn with_notices<'a>(mut change: FileChange<'a>, path: &Path, old: &Meta, new: Pe
 
     change = change.showing(lines);
     for (flag, id, bit) in [("setuid", old.uid(), SET_UID), ("setgid", old.gid(), SET_GID)] {
-        if old.is_file() && id == 0 && old.mode() & !new.mode & bit != 0 {
+        let loses_bit = old.mode() & bit != 0 && new.mode & bit == 0;
+        if old.is_file() && id == 0 && loses_bit {
             change = change.before(Notice::Done(format!("Removing {flag} (root) flag from {shown}...")));
         }
     }

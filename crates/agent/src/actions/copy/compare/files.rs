@@ -58,6 +58,7 @@ pub fn decide(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>) -> io:
         ));
         return Ok(None);
     }
+    // A rule may run in two passes, the early one before packages are installed. The later pass does not fetch this file again.
     if copy.options.only_prerequisites
         && let Some(promise) = run.effects.begun.get_mut(&copy.job.id)
     {
@@ -125,7 +126,7 @@ pub fn decide(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>) -> io:
     Ok(None)
 }
 
-/// Whether a plain file of the destination has to be replaced.
+/// Whether a plain file of the destination has to be replaced: it differs, and not just because the policy itself has rewritten it.
 fn is_outdated(
     run: &mut Run<'_>,
     copy: &CopyContext<'_>,
@@ -175,7 +176,8 @@ fn fetch(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, old: Option
         copy.note_created(item);
     }
 
-    // The member of a download replaces a file that no download has left like this.
+    // Report it if a member of a download replaces a local file: one that is neither as an earlier download brought it, nor known to be
+    // rewritten by a command or a service.
     if let Some(old) = old
         && item.is_member()
         && !is_as_released(run, &path)

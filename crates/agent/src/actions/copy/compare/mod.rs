@@ -37,10 +37,13 @@ pub(super) fn plan(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) -> 
                 .strip_prefix(dir.as_slice())
                 .is_some_and(|rest| rest.starts_with(b"/"))
         };
-        if barred.iter().any(is_below) || (item.rel.is_empty() && item.entry.kind == Kind::Dir) {
+        // The caller has made the top directory already.
+        let is_top_directory = item.rel.is_empty() && item.entry.kind == Kind::Dir;
+        if is_top_directory || barred.iter().any(is_below) {
             continue;
         }
         if held_dirs.iter().any(is_below) {
+            // The answer is not needed: asking tells the service that this item is still part of the change.
             held::is_held(run, copy, item);
             continue;
         }
@@ -54,6 +57,7 @@ pub(super) fn plan(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) -> 
                 Directory::Held => held_dirs.push(item.rel.to_owned()),
             }),
             Kind::File => {
+                // Of several names of one file, the first is copied, and the others become hard links to it.
                 let key = (item.root, item.entry.inode);
                 let first = (item.entry.nlink > 1).then(|| *first_names.entry(key).or_insert(number));
                 match first {
@@ -138,15 +142,17 @@ fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, items: 
             }
             Ok(Directory::Open)
         }
+        // A link of the host that stands for the directory, such as `/lib`.
         Some(_) if copy.followed.iter().any(|link| link == item.rel) => Ok(Directory::Open),
         Some(meta) if !type_change::is_allowed(run, copy, item, &meta)? => Ok(Directory::Barred),
         _ if held::is_dir_held(run, copy, item, items) => Ok(Directory::Held),
-        other => {
+        // The directory is missing, or an object of another type may be replaced by it.
+        in_the_way => {
             if copy.options.warn {
                 copy.report_missing(run, item, &place.path);
                 return Ok(Directory::Open);
             }
-            if other.is_some() {
+            if in_the_way.is_some() {
                 type_change::make_way(run, copy, item, &place)?;
             } else {
                 copy.note_created(item);

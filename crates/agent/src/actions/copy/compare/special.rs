@@ -46,6 +46,7 @@ pub fn make_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, tar
         return Ok(());
     }
 
+    // Show and report the change. A rule that only warns ends here.
     let old_target = old_target.map(|old| format!("old link {old}"));
     run.effects
         .show(&shown, old_target.into_iter().chain([format!("new link {target}")]));
@@ -62,6 +63,7 @@ pub fn make_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, tar
         }
     };
 
+    // Make the link.
     run.effects.say_about(&shown, Notice::NeededBare(needed));
     if old.is_some_and(|old| !old.is_link()) {
         type_change::make_way(run, copy, item, &place)?;

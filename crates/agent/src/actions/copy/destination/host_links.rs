@@ -1,5 +1,6 @@
-//! The links to directories that a class directory follows, such as `/lib`: those that the rule did not make, and that only root can
-//! change. Two golden paths can then be one file, so precedence and removal go by the path without these links.
+//! A host may have a link where a class directory has a directory, such as `/lib -> usr/lib`. The copy follows such a link if the rule
+//! did not make it, and only root can change it. The golden paths `lib/x` and `usr/lib/x` are then one file, so precedence and removal
+//! go by the resolved path.
 
 use std::borrow::Cow;
 use std::io;
@@ -34,11 +35,13 @@ impl HostLinks {
 
     /// Finds out whether the host has a link in the place of a directory. The directories above it must have been inspected.
     pub fn inspect(&mut self, rel: &BStr) -> io::Result<()> {
+        // Nothing is to be found out about the top, a path behind a link that is not followed, or a known link.
         if rel.is_empty() || self.is_behind_other_link(rel) || self.found.iter().any(|(link, _)| link == rel) {
             return Ok(());
         }
 
         let path = self.destination.join(rel.as_path());
+        // A shortcut for the usual case. It does not apply if a dry run has planned changes, which the disk does not show.
         if self.files.is_empty() && !path.is_symlink() {
             return Ok(());
         }
@@ -58,7 +61,8 @@ impl HostLinks {
             .get(&path)?
             .is_some_and(|entry| entry.has_target(&link.target));
 
-        let top = self.files.follow(&self.destination)?.0;
+        // The link is followed only if it also leads to a directory that can be opened.
+        let (top, _) = self.files.follow(&self.destination)?;
         let target = match self.files.follow(&path) {
             Ok((real, _)) if is_protected && !is_made_by_copy && self.files.open(&path).is_ok() => {
                 Some(real.strip_prefix(&top).unwrap_or(&real).as_os_str().as_bytes().into())

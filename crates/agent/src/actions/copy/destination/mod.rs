@@ -105,6 +105,7 @@ impl OpenDirs {
 
         // Opens the remaining components of `parent`, one in each turn.
         loop {
+            // `start` is where the next component begins in `parent`, after the slash. It is past the end when all are open.
             let (start, dir) = match open.last() {
                 Some((path, dir)) => (path.len() + 1, dir),
                 None => (0, &self.top),

@@ -50,12 +50,19 @@ impl TakenPaths {
 
     /// Whether the object with the golden path `rel` is to be copied. If so, its path is taken from then on.
     pub fn take(&mut self, rel: &BStr, real: &BStr, is_dir: bool) -> bool {
-        let parent = split_name(real).0;
-        if (parent != self.uncovered && self.is_covered(real)) || (rel != real && self.is_covered(rel)) {
+        // Nothing is copied below a file or link of a more specific class, by either of its two paths.
+        let (parent, _) = split_name(real);
+        let is_known_uncovered = parent == self.uncovered;
+        if !is_known_uncovered && self.is_covered(real) {
+            return false;
+        }
+        if rel != real && self.is_covered(rel) {
             return false;
         }
         self.uncovered.clear();
         self.uncovered.extend_from_slice(parent);
+
+        // A path that is taken can be shared only by two directories.
         match self.is_dir.entry(real.into()) {
             Entry::Occupied(taken_as_dir) => return *taken_as_dir.get() && is_dir,
             Entry::Vacant(free) => free.insert(is_dir),

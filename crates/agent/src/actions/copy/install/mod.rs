@@ -197,6 +197,8 @@ fn stage(
     let attributes = new_attributes(run, copy, item, is_update, &place, old)?;
     let mode = attributes.mode;
 
+    // Receive the content. It is "vouched" if the source verifies its digest, so that none has to be computed here. A small plain file
+    // is written by another thread, unless this one has to set an ACL, validate it, show a diff or install a policy.
     let is_vouched = copy.is_verified && item.entry.digest.is_some() && !copy.reports_digests(run, item);
     let in_background = is_vouched
         && old.is_none_or(|old| old.is_file())
@@ -221,6 +223,7 @@ fn stage(
         run.effects.state.trial.note_secret(&place.path);
     }
 
+    // Describe the change for events and for `--diff`.
     let digests = match digest {
         Some(digest) if copy.reports_digests(run, item) => Some((old_digest(Some(&place)), Digest(digest))),
         _ => None,
@@ -230,6 +233,7 @@ fn stage(
         None => run.effects.show(&shown, [format!("new file mode {mode:o}")]),
     }
 
+    // Give the file its temporary name and its attributes, validate it, and clear the way.
     let is_dir = old.is_some_and(|old| old.is_dir());
     let temp = match received {
         Received::InMemory(content) => batch.write(&place, content, attributes.clone())?,
@@ -252,6 +256,7 @@ fn stage(
         type_change::make_way(run, copy, item, &place).inspect_err(|_| drop(dir.unlink(temp.as_bstr())))?;
     }
 
+    // Hand it to the batch, which makes the backup, renames the file and reports it.
     let mut backup = copy.backup_of(run, &shown);
     // There is nothing to back up if the old object has disappeared, or is a directory that has made way.
     if is_update && (old.is_none() || is_dir) {
@@ -399,6 +404,7 @@ fn hard_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, first: 
     };
 
     let old = copy.files.look_at(&to)?;
+    // The link exists already. If a change of the original is held, its service must learn of this name too.
     if old.is_some_and(|old| old.is_same_file(&original)) {
         if run.effects.awaits_held(&from.path) {
             held::is_held(run, copy, item);

@@ -29,8 +29,9 @@ pub fn staged(run: &mut Run<'_>, copy: &CopyContext<'_>, place: &Place, temp: &B
     false
 }
 
-/// In a dry run: checks the content in the directory for temporary files, and returns it if it is valid. A validator may be
-/// confined to the destination's directory, or read other files there, so a refusal is checked again in that place.
+/// In a dry run: checks the content in the directory for temporary files, and returns it if it is valid. A validator may be confined to
+/// the directory of the destination, or read other files there. So if it refuses the file, it runs a second time, in an overlay that
+/// shows the file in that directory.
 pub fn preview(
     run: &mut Run<'_>,
     copy: &CopyContext<'_>,

@@ -122,10 +122,11 @@ impl Listed<'_> {
         let unlisted = removal::select(&ledger, |path, entry| {
             entry.provider == provider.name && self.lacks(path)
         })?;
-        // A file may have moved into a role that this run could not fetch.
+        // With an outdated policy, a file may have moved into a role that this run does not know. So nothing is removed if the master
+        // has any roles.
+        let may_lack_roles = !run.effects.state.has_current_policy && run.query.site_rules().has_roles;
         if !unlisted.is_empty()
-            && !run.effects.state.has_current_policy
-            && run.query.site_rules().has_roles
+            && may_lack_roles
             && look_up(source, &self.job.path().with_file_name(ROLES))? != AtSource::Missing
         {
             return Ok(());
@@ -189,6 +190,7 @@ impl Listed<'_> {
         self.taken.provider(&self.links.resolve(rel)) != Some(rel) && self.options.has_turn(self.top(), rel)
     }
 
+    /// Finds out why the listing lacks a path of the ledger.
     fn fate(
         &mut self,
         query: &Query<'_>,
@@ -206,16 +208,20 @@ impl Listed<'_> {
             return Ok(Fate::Dropped { is_covered: true });
         }
 
+        // `entry.from` is the class directory that provided the file. If the host has left that class, ask what the master says about
+        // it.
         let class = BString::from(Vec::unescape_bytes(&entry.from));
         let directory = class_paths::directory(self.job.path(), &class);
         let group = RolePath::of(&class).map_or_else(|| canonify(&class), |path| path.role.into());
-        if class != "all" && !query.has(group) && !self.links.is_behind_other_link(rel) {
+        let has_left_class = class != "all" && !query.has(group);
+        if has_left_class && !self.links.is_behind_other_link(rel) {
             let found = match answers.classes.get(&class) {
                 Some(found) => *found,
                 None => look_up(source, &directory)?,
             };
             answers.classes.insert(class, found);
-            // The master still serves a class that it cannot decide, such as one of time. That class may hold again.
+            // The file is unwanted if the master refuses the directory, or no longer has it on a site that removes former files. If the
+            // master still serves it, the class is one that it cannot decide, such as a time, and may hold again.
             if found == AtSource::Refused || (found == AtSource::Missing && query.site_rules().removes_former) {
                 return Ok(Fate::Unwanted);
             }

@@ -62,16 +62,16 @@ impl Provider {
         let created = copy.created.borrow();
         let refused = copy.refused.borrow();
         let is_class_dirs = copy.options.is_class_dirs();
-        let is_set = self.name.ends_with(OF_ELEMENTS);
-        let owns_entries = self.revision.is_some() || is_class_dirs || is_set;
+        let is_of_list = self.name.ends_with(OF_ELEMENTS);
+        let owns_entries = self.revision.is_some() || is_class_dirs || is_of_list;
         let has_nothing_new = self.is_current && !has_work && created.is_empty();
         if copy.options.warn || run.effects.state.store().is_none() || has_nothing_new {
             return Ok(());
         }
-        // Any other copy can only take over existing entries.
-        if !owns_entries
-            && (copy.options.is_beside_policy() || run.query.phase != Phase::Main || !ledger.dir().exists())
-        {
+        // A copy that makes no entries of its own can still take over existing ones, if it is an ordinary rule of the main phase.
+        let may_take_over =
+            || !copy.options.is_beside_policy() && run.query.phase == Phase::Main && ledger.dir().exists();
+        if !owns_entries && !may_take_over() {
             return Ok(());
         }
 
@@ -81,9 +81,11 @@ impl Provider {
             String::new()
         };
         let is_recorded = |item: &Item<'_>| {
-            (item.root == 0 || !is_class_dirs)
-                && (!item.rel.is_empty() || item.entry.kind != Kind::Dir)
-                && !refused.iter().any(|top| item.rel.as_path().starts_with(top.as_path()))
+            // What a followed link leads to lies outside of the class directory.
+            let is_outside_class_dir = is_class_dirs && item.root != 0;
+            let is_top_directory = item.rel.is_empty() && item.entry.kind == Kind::Dir;
+            let is_refused = || refused.iter().any(|top| item.rel.as_path().starts_with(top.as_path()));
+            !is_outside_class_dir && !is_top_directory && !is_refused()
         };
 
         if self.revision.is_some() {
@@ -101,7 +103,7 @@ impl Provider {
                     && old.is_member == item.is_member()
                     && item.entry.digest.is_some_and(|digest| old.is_newest(&digest))
             };
-            // Most files of a new revision are those of the one before.
+            // Most files of a new revision are those of the one before, and their entries need no change.
             if self.revision.is_some()
                 && item.entry.kind == Kind::File
                 && !is_new
@@ -112,6 +114,7 @@ impl Provider {
             }
 
             let old = ledger.get(&path)?;
+            // The ledger knows a file by its content and a link by its target. A directory that the host had before gets no entry.
             let digest = match item.entry.kind {
                 Kind::File => item.entry.digest,
                 Kind::Link => Some(*blake3::hash(&copy.link_target(&item)).as_bytes()),
@@ -121,7 +124,7 @@ impl Provider {
 
             // Without a revision, few items need an entry: the file of an element, and a golden link, to tell it from the host's links.
             let needs_entry = self.revision.is_some()
-                || (is_set && item.rel.is_empty())
+                || (is_of_list && item.rel.is_empty())
                 || (is_class_dirs && item.entry.kind == Kind::Link);
             // An existing entry passes to this copy, so that its old provider does not remove the file.
             let takes_over = old
@@ -143,15 +146,18 @@ impl Provider {
             }
         }
 
+        // This copy is finished with the revision. One of class directories is finished only after `dropped` has removed its lost files.
         if let Some(revision) = self.revision.as_ref()
             && !is_class_dirs
         {
             ledger.progress().of(revision).set_settled(&self.name, true);
         }
 
-        // These entries are saved before their files are installed. Those of other copies can wait: if a crash loses one, its file
-        // is later listed instead of removed.
-        if has_changed && (has_work || !created.is_empty()) && (is_class_dirs || is_set) && !run.effects.dry {
+        // The entries of class directories and lists are saved before their files are installed. Those of other copies can wait: if a
+        // crash loses one, its file is later listed instead of removed.
+        let changes_files = has_work || !created.is_empty();
+        let is_saved_early = is_class_dirs || is_of_list;
+        if has_changed && changes_files && is_saved_early && !run.effects.dry {
             // Outside of a trial the copy goes on. The end of the phase tries again, and reports an error.
             let saved = ledger.save_entries();
             if run.effects.state.trial.is_on_trial() {

@@ -13,6 +13,9 @@ use crate::rules::file_rules::FileRules;
 use crate::{Level, Run};
 use dsau_transfer::fsx::Kind;
 
+const OTHERS_READ: u32 = 0o004;
+const OTHERS_SEARCH: u32 = 0o001;
+
 /// A strict site refuses these files. Other sites get a warning when one is new, and in every push.
 pub fn check(run: &mut Run<'_>, copy: &CopyContext<'_>, rules: &FileRules, items: &Items, refusals: &mut Refusals) {
     // Whether every user can reach a directory on this host, after the rules of `files:` and `directories:`.
@@ -20,7 +23,7 @@ pub fn check(run: &mut Run<'_>, copy: &CopyContext<'_>, rules: &FileRules, items
         let is_open = |dir: &Path| {
             copy.files
                 .meta(dir)
-                .is_ok_and(|meta| rules.mode_for(dir, meta.mode(), true) & 0o001 != 0)
+                .is_ok_and(|meta| rules.mode_for(dir, meta.mode(), true) & OTHERS_SEARCH != 0)
         };
         dir.ancestors().all(is_open)
     };
@@ -28,7 +31,7 @@ pub fn check(run: &mut Run<'_>, copy: &CopyContext<'_>, rules: &FileRules, items
     let private_dirs: HashMap<&BStr, bool> = items
         .iter()
         .skip(1)
-        .filter(|item| item.entry.kind == Kind::Dir && item.entry.mode & 0o001 == 0)
+        .filter(|item| item.entry.kind == Kind::Dir && item.entry.mode & OTHERS_SEARCH == 0)
         .map(|item| item.rel)
         .map(|rel| (rel, is_open_here(&copy.target_path(rel))))
         .collect();
@@ -38,7 +41,7 @@ pub fn check(run: &mut Run<'_>, copy: &CopyContext<'_>, rules: &FileRules, items
 
     for item in items
         .iter()
-        .filter(|item| item.entry.kind == Kind::File && item.entry.mode & 0o004 != 0)
+        .filter(|item| item.entry.kind == Kind::File && item.entry.mode & OTHERS_READ != 0)
     {
         let path = copy.target_path(item.rel);
         let innermost = item
@@ -46,19 +49,17 @@ pub fn check(run: &mut Run<'_>, copy: &CopyContext<'_>, rules: &FileRules, items
             .rfind_iter("/")
             .find_map(|end| private_dirs.get_key_value(item.rel[..end].as_bstr()));
 
+        // Only a file whose nearest private directory is open on this host is exposed.
         let Some((dir, true)) = innermost else { continue };
 
         // The file is safe if the rules close it, and is meant to be public if they would open even a private file. A rule such as
         // `mode=go-w` does neither.
         let is_readable = |mode| {
-            copy.options
-                .perms
-                .desired
-                .mode_for(rules.mode_for(&path, mode, false), false)
-                & 0o004
-                != 0
+            let after_file_rules = rules.mode_for(&path, mode, false);
+            copy.options.perms.desired.mode_for(after_file_rules, false) & OTHERS_READ != 0
         };
-        if !is_readable(item.entry.mode) || is_readable(0o600) {
+        let is_closed_by_rules = !is_readable(item.entry.mode);
+        if is_closed_by_rules || is_readable(0o600) {
             continue;
         }
 

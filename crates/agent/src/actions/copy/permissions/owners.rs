@@ -92,7 +92,8 @@ impl Accounts {
         Ok([users, groups])
     }
 
-    /// The ID after the rules of `files:`. Those report an account that does not exist; until it does, the file is root's.
+    /// The ID after the rules of `files:`. A rule keeps the ID if it allows it or names no account, and otherwise sets its first known
+    /// account. If none of its accounts exists, the file goes to root; the rule reports that itself when it runs.
     fn apply(&self, rules: &[&FileRule], id: u32) -> u32 {
         rules.iter().fold(id, |id, rule| {
             match owner::known((self.of_rule)(rule).as_bstr(), self.lookup) {
@@ -172,6 +173,8 @@ pub fn assign(
             [0, 0]
         };
 
+        // A new public directory of root in a home goes to the resident. A private object stays with root, with a warning. An object of
+        // a person on the master loses its set-ID bits, because it gets another owner here.
         if belongs_to_root && resident_uid != 0 && !is_private {
             entry.uid = PERSON;
             entry.gid = PERSON;
@@ -201,6 +204,7 @@ pub fn assign(
         };
         let is_link = entry.kind == Kind::Link;
         let is_secret = entry.is_secret();
+        // Translate the owner and then the group to the IDs of this host, and apply the rules of `files:` to them.
         for (id, accounts, resident) in [
             (&mut entry.uid, &users, resident_uid),
             (&mut entry.gid, &groups, resident_gid),
@@ -209,6 +213,8 @@ pub fn assign(
                 (0, _) => 0,
                 (PERSON, _) => resident,
                 (_, Some(local)) => *local,
+                // The account is missing here. That refuses the object, unless its owner does not matter, or this is a dry run in which
+                // an earlier step might have created the account.
                 (id, None) if needs_names => {
                     if let Some(why) = accounts.refusal(&rules, id)
                         && !is_link
@@ -221,6 +227,7 @@ pub fn assign(
                     }
                     0
                 }
+                // On a site that is not strict, the number is copied, but a secret must not go to whoever has that number here.
                 (_, None) if is_secret && !owners_by_name => 0,
                 (id, None) => id,
             };

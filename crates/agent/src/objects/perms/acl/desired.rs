@@ -193,7 +193,8 @@ fn change(text: &[u8]) -> Option<PermChange> {
     let mut set = 0;
     let mut clear = 0;
     for part in text.split(|byte| *byte == b',') {
-        // A leading dash takes permissions away, unless it stands alone or is a placeholder, as in `-w-` or `--x`.
+        // A leading dash takes permissions away, as in `-w`. It is only a placeholder if it stands alone, if another dash follows, or if
+        // the part has three characters, as in `-w-` or `-wx`.
         let (sign, letters) = match part {
             [sign @ (b'+' | b'='), letters @ ..] => (*sign, letters),
             [b'-', letters @ ..] if letters.first().is_some_and(|byte| *byte != b'-') && part.len() != 3 => {
