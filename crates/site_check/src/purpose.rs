@@ -25,7 +25,7 @@ pub struct Former<'a> {
     pub values: &'a ValueNames,
     /// The paths on the hosts of their golden files that the site no longer has.
     pub removed: &'a BTreeSet<BString>,
-    /// Calls the visitor with the directory of each revision, or with `None` if that is not available. It makes no calls if the site
-    /// is an existing revision, so that giving a revision to further hosts introduces no findings.
+    /// Calls the visitor with the directory of each revision, or with `None` if that is not available. It makes no calls without
+    /// staging, nor if the pushed tree is an existing revision, so that giving a revision to further hosts introduces no findings.
     pub visit: &'a dyn Fn(&mut Visitor<'_>),
 }
