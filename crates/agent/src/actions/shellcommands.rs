@@ -34,8 +34,10 @@ pub static ACTION: Action = Action {
     ..Action::DEFAULT
 };
 
-/// The commands of a rule. If the list separator splits the text into parts that are not all commands, none of them may run:
-/// the result is one job, whose second value is the first such part.
+/// The commands of a rule, each with an empty second value.
+///
+/// The list separator may split a command by mistake, as it does with `/bin/echo a:b`. If a part is not a command, none may run. The
+/// result is then one job with the whole text, and with that part as its second value, which [`work`] reports as an error.
 fn commands(query: &Query<'_>, rule: &Rule) -> Vec<(BString, BString)> {
     let text = query.current_context().command_text(rule.promiser.as_bstr());
     let parts: Vec<_> = query
@@ -86,6 +88,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
         }
     };
 
+    // Run the test, even in a dry run. The command is needed if there is no test, or if the test exits with a status other than 0.
     let test_line = test_line(&run.query, job);
     let is_planned = |path: &Path| run.effects.files.changed(path).is_some();
     let reads_planned = test_line
@@ -128,14 +131,16 @@ fn work(run: &mut Run<'_>, job: &Job) {
             return;
         }
     } else if owed::is_triggered(run, &job.rule) {
+        // A withdrawal may have run the command with the restored files already. Unless this run has triggered it again, it is done.
         if run.effects.state.trial.has_repeated(&job.object) && !owed::may_be_triggered_anew(run, &triggers) {
             owed::conclude(run, job, None);
             run.effects.mark(job, Outcome::Kept);
             note_triggers(run, job);
             return run.define_all(job, "define");
         }
+        // Record the command before it starts: as owed, in case the run is killed, and with the revision, for a withdrawal.
         owed::announce(run, std::slice::from_ref(job));
-        // After a withdrawal, the restored rule runs with its own test and secrets.
+        // A command with a test or secrets is not saved. After a withdrawal, the restored policy runs it instead.
         let saved = if owed::needs_policy(&job.rule) {
             None
         } else {
@@ -186,6 +191,7 @@ fn execute(run: &mut Run<'_>, job: &Job, command: &Command, test: Option<Test>, 
     run.note_command_rewrites(&before, job, triggers);
 
     let exit = report_end(run, job, command, result, test.is_some());
+    // After a success, the test must confirm that nothing is left to do.
     if exit.is_none()
         && let Some(test) = test
         && let Err(failed) = test.run()
@@ -320,9 +326,11 @@ fn owe_loads(run: &mut Run<'_>, rule: &Rule) {
     }
 }
 
-/// Called before a service reverts these paths. A path for which [`repeat_triggered`] will repeat a command must get a new modification
-/// time, so that the command sees a change. `removed` returns the paths that the revert removes; for those, the other sources of the
-/// command are touched instead.
+/// Called before a service reverts these paths. Returns those that must get a new modification time when they are restored.
+///
+/// [`repeat_triggered`] will repeat the commands that these paths have triggered. A command such as make(1) does nothing unless its
+/// sources are newer than what it has built, and a restored file is older. A file that the revert removes cannot get a new time, so the
+/// other sources of its command are touched here instead. `removed` returns such files.
 pub(super) fn renewal(
     run: &Run<'_>,
     reverted: &BTreeSet<PathBuf>,
@@ -333,6 +341,7 @@ pub(super) fn renewal(
         .iter()
         .flat_map(|path| run.query.changed_classes(path))
         .collect();
+    // The classes of the commands that will be repeated.
     let mut triggers = HashSet::<&BStr>::new();
     for (number, rule) in run.query.all_rules().iter().enumerate() {
         if !triggered_jobs(run, number, &classes, is_resumed).is_empty() {
@@ -370,7 +379,8 @@ pub(super) fn unfinished_step(run: &Run<'_>, mut classes: HashSet<BString>, is_r
     None
 }
 
-/// The commands of a rule that these classes have triggered.
+/// The commands of a rule that these classes have triggered, and that this run has started. With `is_resumed`, an interrupted run may
+/// have started them instead, so all valid ones count.
 fn triggered_jobs(run: &Run<'_>, number: usize, classes: &HashSet<BString>, is_resumed: bool) -> Vec<Job> {
     let rule = &run.query.all_rules()[number];
     if rule.section != Section::ShellCommands || !owed::is_triggered_by(run, rule, classes) {
@@ -441,6 +451,7 @@ fn test_line(query: &Query<'_>, job: &Job) -> Option<BString> {
     let [command, test] = [job.rule.promiser.as_bstr(), written].map(|text| query.current_context().command_text(text));
     let mut pairs = query.iterate_tied(command.as_bstr(), test.as_bstr());
     pairs.retain(|(command, _)| *command == job.object);
+    // That works only if exactly one test belongs to this command, and the text of the test has no separator of its own.
     match pairs.pop() {
         Some((_, line)) if pairs.is_empty() && !query.splits_itself(test.as_bstr()) => Some(line),
         _ => Some(query.expand(written)),

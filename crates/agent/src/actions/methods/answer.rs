@@ -25,7 +25,8 @@ pub fn serve_call(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job, rul
     }
 
     let peers: Vec<BString> = peers::listed(&run.query);
-    // The arguments are those of the callers, so lists in the rule do not count.
+    // A list among the arguments expands the rule to several promises. The callers bring their own arguments, so only the first one
+    // serves them. A policy that is itself running as a method serves nobody.
     let is_further_expansion = job.id.1 > 0;
     if is_further_expansion || run.effects.called.is_some() {
         run.effects.left(job);
@@ -61,9 +62,9 @@ fn serve_peer(run: &mut Run<'_>, job: &Job, rule: &MethodRule, own: &BStr, peer:
     };
     let now = run.query.now.timestamp().as_second();
     let dir = peers::left_for(&run.query, own);
-    let fits = |name: &BStr| digest_in(name, rule).is_some_and(|digest| !done.contains_key(digest));
+    let is_new_call = |name: &BStr| digest_in(name, rule).is_some_and(|digest| !done.contains_key(digest));
 
-    for (name, content) in peers::calls(run, peer, &dir, &fits)? {
+    for (name, content) in peers::calls(run, peer, &dir, &is_new_call)? {
         let refused = |why: &str| format!("call {name} from {peer} rejected: {why}");
         let result = content
             .map_err(|why| refused(&why))
@@ -77,7 +78,7 @@ fn serve_peer(run: &mut Run<'_>, job: &Job, rule: &MethodRule, own: &BStr, peer:
     Ok(())
 }
 
-/// The digest in the name of a call, if it is one of this method.
+/// The digest in the file name of a call, `CLIENT_SERVER_METHOD_DIGEST`, if the call is for the method of this rule.
 fn digest_in<'n>(name: &'n BStr, rule: &MethodRule) -> Option<&'n str> {
     // The name of a file has at most this much of the name of the method; see `spool::file_name`.
     let method = rule.name.get(..60).unwrap_or(&rule.name);
@@ -191,12 +192,14 @@ fn answer_call(
 /// Records a call before it runs.
 fn record_call(run: &mut Run<'_>, digest: &str, until: i64) -> Result<(), String> {
     let now = run.query.now.timestamp().as_second();
-    let mut fits = false;
+    let mut is_recorded = false;
     results::try_change(run, |methods| {
         methods.answered.retain(|_, until| *until + SKEW >= now);
-        fits = methods.answered.len() < MAX_ANSWERED && methods.answered.insert(digest.into(), until).is_none();
+        if methods.answered.len() < MAX_ANSWERED {
+            is_recorded = methods.answered.insert(digest.into(), until).is_none();
+        }
     })?;
-    if fits {
+    if is_recorded {
         Ok(())
     } else {
         Err("another run is handling it, or the limit of answered calls has been reached".into())

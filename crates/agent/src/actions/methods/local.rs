@@ -63,6 +63,7 @@ pub(crate) fn execute(run: &mut Run<'_>, call: &Call) -> Result<Reply, String> {
         &call.client
     };
     let name = spool::file_name(client, b"localhost", &call.name, &digest);
+    // The method is another process. Record what it must know of the accounts and services here, and lend it their journals.
     users::announce_sources(run);
 
     let id = run.agent_id().call(&call.name, &call.args);
@@ -81,6 +82,7 @@ pub(crate) fn execute(run: &mut Run<'_>, call: &Call) -> Result<Reply, String> {
         services::watch_after_method(run, begun);
     }
 
+    // The files are removed even after a failure.
     let answer = spool_dir.read(spool::reply_name(name.as_bstr()).as_bstr());
     spool_dir.remove(name.as_bstr());
     spool_dir.remove(spool::reply_name(name.as_bstr()).as_bstr());

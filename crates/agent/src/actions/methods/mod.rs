@@ -89,25 +89,25 @@ fn all(run: &mut Run<'_>, promises: &mut dyn Promises) {
     }
 }
 
-/// Forgets the services of earlier calls of a method that the policy calls only with other arguments. Otherwise the checks of a call
-/// whose arguments were corrected would still judge the changes that it has left.
+/// The service rules of each call of a method are remembered between runs. If the policy has changed `Site(old)` to `Site(new)`, this
+/// forgets those of `Site(old)`. Otherwise their checks would still judge the changes that the old call has left.
 fn forget_old_arguments(run: &mut Run<'_>) {
-    let own = run.agent_id();
+    let caller = run.agent_id();
     let rules = run.query.rules(Section::Methods);
     let mut calls = BTreeSet::new();
     let mut unknown = Vec::new();
     for (name, args) in rules.iter().flat_map(|rule| expand(&run.query, rule)) {
         // Another method may set an unexpanded variable, so the arguments are not known yet.
         if args.contains(&b'$') {
-            unknown.push(own.call(&name, &[]));
+            unknown.push(caller.call(&name, &[]));
         }
-        calls.insert(own.call(&name, &bundle::split(args.as_bstr())));
+        calls.insert(caller.call(&name, &bundle::split(args.as_bstr())));
     }
 
     let is_obsolete = |old: &AgentId| {
-        !calls.contains(old)
-            && calls.iter().any(|call| call.is_same_method(old))
-            && !unknown.iter().any(|call| call.is_same_method(old))
+        let is_method_called = calls.iter().any(|call| call.is_same_method(old));
+        let has_unknown_arguments = unknown.iter().any(|call| call.is_same_method(old));
+        is_method_called && !calls.contains(old) && !has_unknown_arguments
     };
     if let Err(error) = services::forget_calls(run, &is_obsolete) {
         let text = format_args!("Cannot remove the rules of former method calls: {error}");
@@ -148,6 +148,7 @@ fn call_method(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job) {
             return;
         }
     };
+    // A rule that names this host as its server answers the calls of others.
     if let MethodServer::Host(host) = &rule.server {
         return if peers::is_own_name(&run.query, host.as_bstr()) {
             answer::serve_call(run, promises, job, &rule, host.as_bstr())

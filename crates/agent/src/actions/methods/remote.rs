@@ -20,7 +20,7 @@ pub const MAX_WAIT: i64 = 7 * 24 * 3600;
 /// Publishes a new call, or looks for the answer to the pending one. Until the answer arrives, the last result counts.
 pub fn call_remote(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job, rule: &MethodRule, host: &BStr) {
     let waiting = results::waiting(run, &rule.key).filter(|waiting| waiting.server.as_bytes() == host.as_bytes());
-    // The lock begins with the answer, not with the call.
+    // The lock (`IfElapsed`) is set only when the answer arrives, so it never keeps a run from looking for an answer.
     let begun = match waiting {
         Some(_) => promises.begin_unlocked(run, job),
         None => promises.begin(run, job),

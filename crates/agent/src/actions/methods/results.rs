@@ -67,20 +67,23 @@ impl Methods {
         self.given.insert(key.to_string(), kept);
         self.given.retain(|_, kept| kept.at > now - FORGET);
 
-        // The newest first.
-        let mut ages: Vec<(i64, usize, &String)> = self
+        // The time, size and key of each result, the newest first.
+        let mut results: Vec<(i64, usize, &String)> = self
             .given
             .iter()
             .map(|(key, kept)| (kept.at, key.len() + kept.size(), key))
             .collect();
-        ages.sort_unstable_by(|a, b| b.cmp(a));
+        results.sort_unstable_by(|a, b| b.cmp(a));
 
         let mut bytes = 0;
-        let kept = ages.iter().take(MAX_RESULTS).take_while(|(_, size, _)| {
+        let mut gone = Vec::new();
+        for (index, (_, size, key)) in results.into_iter().enumerate() {
             bytes += size;
-            bytes <= MAX_BYTES
-        });
-        let gone: Vec<String> = ages[kept.count()..].iter().map(|(_, _, key)| (*key).clone()).collect();
+            if index >= MAX_RESULTS || bytes > MAX_BYTES {
+                gone.push(key.clone());
+            }
+        }
+
         for key in gone {
             self.given.remove(&key);
         }
@@ -156,7 +159,9 @@ pub fn has_failed(run: &Run<'_>, rule: &MethodRule) -> bool {
 pub fn note_outcome(run: &mut Run<'_>, rule: &MethodRule, is_failure: bool) {
     if has_failed(run, rule) != is_failure {
         change(run, |methods| {
-            if !methods.failed.remove(&rule.key) && methods.failed.len() < MAX_RESULTS {
+            // The stored outcome is the opposite one, so toggle it.
+            let had_failed = methods.failed.remove(&rule.key);
+            if !had_failed && methods.failed.len() < MAX_RESULTS {
                 methods.failed.insert(rule.key.clone());
             }
         });

@@ -99,6 +99,7 @@ impl Fstab {
         let mut changed = BString::default();
         let mut rest = line.as_slice();
         let mut field = 0;
+        // Each round copies the blanks before a field, and then the field or its replacement.
         while !rest.is_empty() {
             let blank = rest
                 .iter()

@@ -1,5 +1,8 @@
 //! The file systems that the policy wants on this machine: `mountables:` of our home and binary servers, and all of
 //! `miscmounts:`.
+//!
+//! As in cfengine 2, `mountables:` lists the exports of all servers. A host mounts those with home directories from its `homeservers:`, and
+//! the others from its `binservers:`.
 
 use bstr::{BStr, BString, ByteSlice};
 
@@ -58,6 +61,7 @@ pub(crate) fn want(query: &Query<'_>, job: &Job) -> Result<Option<WantedMount>, 
         return Ok(None);
     }
 
+    // An export has home directories if its last component matches `HomePattern`.
     let home = query.list("HomePattern");
     let last = path.rsplit_str("/").next().unwrap_or_default();
     let servers = if any_matches(&home, last.as_bstr()) {
@@ -132,12 +136,12 @@ fn combine(base: Option<BString>, more: Option<impl AsRef<[u8]>>) -> BString {
     let base = base.unwrap_or_default();
     let more = more.as_ref().map(AsRef::as_ref).unwrap_or_default();
     for option in base.split_str(",").chain(more.split_str(",")) {
-        let other: &[u8] = match option {
+        let opposite: &[u8] = match option {
             b"ro" => b"rw",
             b"rw" => b"ro",
             _ => b"",
         };
-        all.retain(|known| known != option && known != other);
+        all.retain(|known| known != option && known != opposite);
         if !option.is_empty() {
             all.push(option.into());
         }

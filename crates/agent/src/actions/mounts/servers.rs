@@ -61,8 +61,9 @@ fn is_there(run: &mut Run<'_>, path: &BString) -> bool {
     }
 }
 
-/// The directory whose children are linked into `from`. It is on the first file system of a binary server, in the order of
-/// `mountables:`, whose path ends in a component of `from`; the last component is tried first.
+/// Finds the directory on a binary server whose children are linked into `from`. For `/usr/local/bin`, that is an export that ends in
+/// `bin`, or else `bin` in one that ends in `local`, or else `local/bin` in one that ends in `usr`. The exports are tried in the order of
+/// `mountables:`.
 pub(crate) fn children_of(run: &mut Run<'_>, from: &BStr) -> Result<PathBuf, String> {
     let servers = binary_servers(&run.query);
     let mut resources = mountables(&run.query);
@@ -73,7 +74,8 @@ pub(crate) fn children_of(run: &mut Run<'_>, from: &BStr) -> Result<PathBuf, Str
         .collect();
     for at in (0..parts.len()).rev() {
         for (_, path) in &resources {
-            if path.trim_end_with(|c| c == '/').rsplit_str("/").next() != Some(parts[at]) {
+            let last_component = path.trim_end_with(|c| c == '/').rsplit_str("/").next();
+            if last_component != Some(parts[at]) {
                 continue;
             }
             let mut whole = path.as_path().to_path_buf();

@@ -60,9 +60,10 @@ impl Address {
     }
 }
 
-/// Replaces an address without ever leaving the interface without one, which would remove its routes: a second form of the
-/// address is added first. After an error the old address is restored. The kernel removes further addresses of the same
-/// network with the first one; they are added again.
+/// Gives an address another netmask and broadcast address, by deleting it and adding it again. After an error the old one is restored.
+///
+/// An interface that has no address, even for a moment, loses its routes. So a *stand-in*, the same address with a third netmask, is added
+/// for the time of the exchange.
 pub(crate) fn exchange(
     old: &Address,
     mask: Ipv4Addr,
@@ -92,6 +93,7 @@ pub(crate) fn exchange(
             Err(again) => format!("{why}; the old address cannot be restored either: {again}"),
         })
     });
+    // With the first address of a network, the kernel has removed the further ones. Add them again.
     for other in all
         .iter()
         .filter(|other| other.device() == old.device() && other.ip != old.ip)

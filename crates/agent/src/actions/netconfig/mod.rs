@@ -92,8 +92,8 @@ fn usual_interface(run: &mut Run<'_>, addresses: &[Address], broadcast: Option<&
 
     // If the policy does not set `netmask`, the variable has the mask of the first interface, which asks for no change.
     let mask = run.query.get("netmask").map(|mask| run.query.expand(mask.as_bstr()));
-    let usual = first.map(|first| BString::from(first.mask.to_string()));
-    let mask = mask.filter(|mask| Some(mask) != usual.as_ref());
+    let mask_of_first = first.map(|first| BString::from(first.mask.to_string()));
+    let mask = mask.filter(|mask| Some(mask) != mask_of_first.as_ref());
     let cast = broadcast.map(|job| job.object.clone());
     if named.is_none() && mask.is_none() && cast.is_none() {
         return;

@@ -135,7 +135,7 @@ impl Database {
                     .collect();
             }
             PackageSystem::Portage => {
-                // `category/name-1.2-r3`
+                // In `category/name-1.2-r3`, the version begins after the first dash that a digit follows.
                 for line in self.query(&["-ICve"], Some(name))? {
                     let dash = line
                         .windows(2)

@@ -154,7 +154,8 @@ impl Frontend {
             return Err(PackageError::Command(output));
         };
 
-        // A new kernel pushes out the oldest one, and dnf5 lists the old version of every upgrade.
+        // A removal does not count if another version of the package is installed in its place: a new kernel pushes out the oldest one,
+        // and dnf5 lists the old version of every upgrade.
         let stays = |name: &BString| steps.iter().any(|step| step.name == *name && !step.is_removal());
         Ok(steps
             .iter()
@@ -198,7 +199,7 @@ impl Frontend {
 fn apt_argument(database: &Database, rule: &PackageRule) -> Result<BString, PackageError> {
     let name = without_release(&rule.name);
     let ask = |arguments: &[&str], name: &[u8]| capture([words(arguments), vec![name.into()]].concat());
-    // apt-get(8) takes a name that it does not know for a regular expression, and one that ends in "-" for a removal.
+    // apt-get(8) takes an unknown name for a regular expression, or for a removal if it ends in "-". So such a name must be known.
     let bare = rule.package();
     if bare.find_byteset(b".+^").is_some() || bare.ends_with(b"-") {
         let known = ask(&[APT_CACHE, "pkgnames", "--all-names", "--"], bare)?;
@@ -207,7 +208,7 @@ fn apt_argument(database: &Database, rule: &PackageRule) -> Result<BString, Pack
         }
     }
 
-    // For a lower bound the candidate is taken, so that the priorities of apt_preferences(5) hold.
+    // Without a version, or with a lower bound, apt chooses the version, so that the priorities of apt_preferences(5) hold.
     let target = rule.target();
     let Some(target) = target.filter(|target| !matches!(target.comparison, Comparison::Gt | Comparison::Ge)) else {
         return Ok(rule.name.clone());

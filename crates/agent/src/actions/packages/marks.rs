@@ -142,6 +142,7 @@ fn locked_name(line: &[u8]) -> Option<BString> {
     if let Some(name) = line.strip_prefix(b"Package name: ") {
         return Some(name.into());
     }
+    // The name may have dashes too, so the version and the release are cut off from the end.
     let name = line.rsplitn_str(3, "-").nth(2)?;
     Some(name.split_once_str(":").map_or(name, |(_epoch, name)| name).into())
 }

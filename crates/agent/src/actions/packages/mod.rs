@@ -84,6 +84,7 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
     let lock = LockWait::default();
     let mut protection = Protection::new(&lock);
     let mut holds = Vec::new();
+    // Compare each rule with the database. One that needs a command joins a batch, and its promise stays open.
     for job in promises.due(run) {
         if run.effects.stop.is_some() {
             break;
@@ -118,6 +119,7 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
     for batch in batches.values_mut() {
         batch.retain(|pending| pending.lift_hold(run, promises, &mut protection));
     }
+    // Run one command for each batch.
     for (key, batch) in batches.into_iter().filter(|(_, batch)| !batch.is_empty()) {
         run.effects.report.forget_heard();
         let database = Database::new(&run.query, key.system);
@@ -147,6 +149,7 @@ fn compare(run: &mut Run<'_>, job: &Job) -> Result<(Option<BatchKey>, Pending), 
     run.effects
         .report
         .verbose(format_args!("Package {} is {before}", rule.name));
+    // As in cfengine 2, a match sets the classes of `define=`, and no match those of `elsedefine=`.
     run.record_match(job, if matches { Outcome::Repaired } else { Outcome::Kept });
 
     let system = database.system;
@@ -200,6 +203,7 @@ fn run_batch(
     }
 
     let is_dry = transaction.run.effects.dry;
+    // Runs the package manager for some rules. A dry run simulates it, and returns the steps if they are known.
     let call = |transaction: &mut Transaction<'_, '_>, part: &[Pending]| {
         let rules: Vec<&PackageRule> = part.iter().map(|pending| &pending.rule).collect();
         if let Some(first) = part.first() {
@@ -211,6 +215,7 @@ fn run_batch(
             transaction.apply(&rules).map(|()| None)
         }
     };
+    // The joint call. Its error is dropped if there are several rules, because it does not say which of them has caused it.
     let mut steps = None;
     let mut failure = None;
     let result = call(&mut transaction, batch);
@@ -225,11 +230,11 @@ fn run_batch(
     protection.invalidate();
     for pending in batch {
         let database = transaction.database;
+        // A joint call that has failed may have done the work of this rule all the same.
+        let is_repaired = || !is_dry && matches!(pending.verify(database), Ok(Outcome::Repaired));
         let result = match failure.take() {
             Some(error) => Err(error),
-            None if succeeded || (!is_dry && matches!(pending.verify(database), Ok(Outcome::Repaired))) => {
-                Ok(steps.clone())
-            }
+            None if succeeded || is_repaired() => Ok(steps.clone()),
             None => {
                 protection.invalidate();
                 call(&mut transaction, std::slice::from_ref(pending))
@@ -282,6 +287,7 @@ impl Pending {
         promises.end(run, &self.job);
     }
 
+    /// Fails unless the rule is met. The outcome says whether the package has changed since the rule was compared.
     fn verify(&self, database: &Database) -> Result<Outcome, PackageError> {
         let after = self.rule.state(database)?;
         self.rule.verify(database, &after)?;
@@ -292,7 +298,8 @@ impl Pending {
         })
     }
 
-    /// Whether the exit status decides: a site's script was to install a package, in any version.
+    /// Whether the exit status of the command decides instead of the database. That is so if the rule accepts any version, and the
+    /// command is a script of the site, which may install software without the database.
     fn relies_on_status(&self, run: &Run<'_>, database: &Database) -> bool {
         let package_command = PackageCommand::of(database.system, &run.query, Operation::Install);
         self.rule.action == rule::PackageAction::Install
@@ -339,13 +346,16 @@ impl Pending {
 
         // The reason why the result cannot be predicted, if there is one.
         let doubt = match steps {
+            // The command cannot be simulated, and is assumed to succeed.
             Ok(None) => None,
             Ok(Some(steps)) => {
-                let own = steps.iter().find(|step| step.name == self.rule.package());
-                let is_reached = match (own, self.rule.target()) {
+                let step_of_package = steps.iter().find(|step| step.name == self.rule.package());
+                let is_reached = match (step_of_package, self.rule.target()) {
+                    // The package is the newest already.
                     (None, _) if self.rule.wants_newest() => return Ok(Outcome::Kept),
                     (Some(step), Some(target)) => target.accepts(database, step.version.as_bstr())?,
                     (None, Some(_)) => false,
+                    // Any step will do, because a package of another name may provide this one.
                     (_, None) => is_removal || !steps.is_empty(),
                 };
                 if is_reached {

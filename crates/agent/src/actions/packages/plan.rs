@@ -54,6 +54,7 @@ pub(super) fn of_apt(output: &Output) -> Option<Vec<Step>> {
         let replaces = rest.first().is_some_and(|field| field.starts_with(b"["));
         match *word {
             b"Remv" | b"Purg" => steps.push(Step::new(ChangeKind::Removed, name, b"")),
+            // A package usually has both lines, and counts once.
             b"Inst" | b"Conf" if !steps.iter().any(|step| step.name == name && !step.is_removal()) => {
                 steps.push(Step::installing(name, version, replaces));
             }
@@ -66,6 +67,7 @@ pub(super) fn of_apt(output: &Output) -> Option<Vec<Step>> {
 /// The table of `dnf --assumeno`: headings, and below them rows of name, architecture and version. yum continues a row
 /// with a long name in the next line.
 pub(super) fn of_dnf(output: &Output) -> Option<Vec<Step>> {
+    // Without a table, there is either nothing to do or an error. With one, the status says nothing: `--assumeno` makes dnf fail.
     if !output.contains("Transaction Summary") {
         return (output.status == 0).then(Vec::new);
     }
@@ -75,6 +77,7 @@ pub(super) fn of_dnf(output: &Output) -> Option<Vec<Step>> {
     for line in &output.lines {
         let mut fields: Vec<&[u8]> = line.fields().collect();
         if !line.starts_with(b" ") {
+            // A line that is not indented ends a section. If it is a heading such as `Installing dependencies:`, it begins the next.
             let word = if line.ends_with(b":") { fields.first() } else { None };
             heading = match word.map(|word| word.strip_suffix(b":").unwrap_or(word)) {
                 Some(b"Installing") => Some(ChangeKind::Installed),
@@ -92,6 +95,7 @@ pub(super) fn of_dnf(output: &Output) -> Option<Vec<Step>> {
                     };
                     rows.push((ChangeKind::Removed, vec![name]));
                 }
+                // A line that is indented further continues the last row.
                 (_, Some((_, row))) if line.starts_with(b"  ") => row.append(&mut fields),
                 _ => rows.push((kind, fields)),
             }

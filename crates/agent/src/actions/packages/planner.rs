@@ -1,4 +1,7 @@
 //! Chooses the command for several rules. It is simulated first, and refused if it would do more than the policy allows.
+//!
+//! A *front end* is apt, dnf, yum or zypper. A simulation gives *steps*, one for each package that would be installed, upgraded or removed.
+//! The steps are checked against the *demands*: what all other rules of this host install, remove or hold.
 
 use bstr::{BString, ByteSlice};
 
@@ -73,6 +76,7 @@ impl Planner<'_, '_> {
             },
             PackageCommand::BuiltIn(frontend) => self.resolve(*frontend, &demands, &rules, &names)?,
         };
+        // A command that cannot be simulated is checked by an estimate of its steps.
         if prepared.steps.is_none() {
             let frontend = if package_command.is_site_script() {
                 None
@@ -95,12 +99,17 @@ impl Planner<'_, '_> {
     }
 
     fn request(&self, rules: &[&PackageRule]) -> Request {
-        let mut targets = rules.iter().filter_map(|rule| rule.target());
+        // Any target but a lower bound may lie below the installed version.
+        let may_downgrade = rules
+            .iter()
+            .filter_map(|rule| rule.target())
+            .any(|target| !matches!(target.comparison, Comparison::Gt | Comparison::Ge));
+
         Request {
             operation: self.operation,
             // The solver may then propose removals, which are checked afterwards.
             may_remove: self.allows_removal(rules) || !self.unwanted.is_empty(),
-            may_downgrade: targets.any(|target| !matches!(target.comparison, Comparison::Gt | Comparison::Ge)),
+            may_downgrade,
             wants_newest: rules.iter().any(|rule| rule.wants_newest()),
             keeps_unused: false,
         }
@@ -163,7 +172,8 @@ impl Planner<'_, '_> {
                 });
             }
             Err(error @ PackageError::Command(_)) if frontend != Frontend::Apt && !request.may_remove => {
-                // dnf and zypper list the packages that are in the way only if they may remove them.
+                // The command fails in any case, but a contradiction with another rule would be the better message. dnf and zypper
+                // list the packages that are in the way only if they may remove them.
                 request.may_remove = true;
                 let steps = self.simulate(frontend, request, names).ok().flatten();
                 demands.check(self.database, &steps.unwrap_or_default())?;
@@ -172,7 +182,8 @@ impl Planner<'_, '_> {
             Err(error) => return Err(error),
         };
 
-        // An unwanted package may only be recommended, or be one of several alternatives.
+        // The steps may install a package that another rule removes. It may only be recommended, or be one of several alternatives,
+        // so exclude it and simulate again. If it still comes, or the command needs it, the two rules contradict each other.
         while let Some(remover) = demands.remover(self.database, &steps)? {
             let exclusion = frontend.exclusion(&remover.name);
             if arguments.contains(&exclusion) || rules.iter().any(|rule| rule.package() == remover.name) {
@@ -185,11 +196,12 @@ impl Planner<'_, '_> {
             };
         }
 
+        // The steps may remove or change a package that another rule wants. There are two ways to avoid that.
         if demands.check(self.database, &steps).is_err() {
-            // A wanted package may be among the steps only because nothing depends on it any more.
+            // The package may only be removed because nothing depends on it any more, so keep such packages.
             request.keeps_unused = true;
             steps = self.simulate(frontend, request, &arguments)?.unwrap_or_default();
-            // An installation that a dry run has planned may provide what the wanted package needs.
+            // In a dry run, an installation that was only planned may provide what the package needs, so simulate both together.
             let planned = &self.forecast.installations;
             if !planned.is_empty()
                 && matches!(frontend, Frontend::Apt | Frontend::Zypper)
@@ -226,11 +238,11 @@ impl Planner<'_, '_> {
         let others = others
             .iter()
             .filter_map(|rule| frontend.argument(self.database, rule).ok());
-        let own = names.iter().map(|name| match self.operation {
+        let this_change = names.iter().map(|name| match self.operation {
             Operation::Install => name.clone(),
             Operation::Remove => frontend.removal_argument(name),
         });
-        let arguments: Vec<_> = others.chain(own).collect();
+        let arguments: Vec<_> = others.chain(this_change).collect();
         self.simulate(frontend, request, &arguments)
     }
 
@@ -266,8 +278,9 @@ impl Planner<'_, '_> {
             ));
         }
 
-        let mut changed = steps.iter().filter(|step| step.kind != ChangeKind::Installed);
-        if let Some(step) = changed.find(|step| CLUSTER_PACKAGES.iter().any(|name| step.name == *name))
+        let changes_cluster_package =
+            |step: &&Step| step.kind != ChangeKind::Installed && CLUSTER_PACKAGES.iter().any(|name| step.name == *name);
+        if let Some(step) = steps.iter().find(changes_cluster_package)
             && procfs::daemon_runs("pacemakerd")
         {
             return Err(PackageError::WouldRestartCluster(step.name.clone()));

@@ -15,7 +15,8 @@ use super::system::PackageSystem;
 use crate::reporting::event::ChangeKind;
 use crate::{Level, Run};
 
-/// Caches the marks, so that a run without changes reads each kind once.
+/// Sets the *marks* of the package manager: whether a package was installed automatically, and whether it is held. Caches them, so that a
+/// run without changes reads each kind once.
 pub(super) struct Protection<'a> {
     lock: &'a LockWait,
     automatic: BTreeMap<PackageSystem, Vec<BString>>,
@@ -88,8 +89,9 @@ impl<'a> Protection<'a> {
             {
                 return Ok(true);
             }
-            // Putting back a lifted hold is no change, but leaving it lifted is one.
-            result => result? != self.lifted.contains(name),
+            // Compare with the state before `lift`. Putting back a lifted hold is no change, but leaving it lifted is one.
+            Ok(is_changed_now) if self.lifted.contains(name) => !is_changed_now,
+            result => result?,
         };
 
         if has_changed {
@@ -127,14 +129,15 @@ impl<'a> Protection<'a> {
         };
         let automatic = cached(&mut self.automatic, database.system, || marks.automatic())?;
 
-        // Only in these cases may the name of the rule differ from that of the package.
+        // The rule may name a virtual package, or with rpm add an architecture (`glibc.i686`). Only then is the database asked.
         let names = if may_be_virtual || (database.system == PackageSystem::Rpm && rule.name.contains(&b'.')) {
             database.packages_for(rule.name.as_bstr())?
         } else {
             vec![without_release(&rule.name).into()]
         };
+        // An entry of apt may have an architecture: `libc6:i386`.
         let is_of = |entry: &BString, name: &BString| entry == name || entry.split_str(":").next() == Some(name);
-        // One manually installed provider is enough.
+        // `autoremove` could take the package away only if all its providers are marked as automatic.
         let is_exposed = names
             .iter()
             .all(|name| automatic.iter().any(|entry| is_of(entry, name)));
@@ -180,7 +183,9 @@ impl<'a> Protection<'a> {
         };
 
         let mut packages = database.packages_for(rule.name.as_bstr())?;
-        if packages.is_empty() && (!hold || (is_dry && rule.action == PackageAction::Install)) {
+        // A package that is not installed may still have a hold to release. In a dry run, it would have been installed by now.
+        let would_be_installed = is_dry && rule.action == PackageAction::Install;
+        if packages.is_empty() && (!hold || would_be_installed) {
             packages.push(rule.package().into());
         }
         packages.retain(|package| held.contains(package) != hold);

@@ -184,6 +184,7 @@ impl PackageRule {
     }
 
     pub fn state(&self, database: &Database) -> Result<Installed, PackageError> {
+        // Another package that provides the name counts only if the rule names no version, and neither removes nor upgrades.
         let by_provider = self.constraint.is_none() && self.needs_working_package();
         database.installed(self.name.as_bstr(), by_provider)
     }
@@ -218,8 +219,9 @@ impl PackageRule {
         }
     }
 
-    /// The version that an installation must reach. An upgrade must leave the range of versions that causes it; where newer
-    /// versions are in that range too, it only asks for the newest one.
+    /// The versions that an installation must reach. With `action=upgrade`, `cmp=` and `version=` describe the versions to get away
+    /// from, so `cmp=lt version=2.0` has the target `>= 2.0`. With `gt` or `ge` no upgrade can get away, so there is no target, and the
+    /// rule asks for the newest version.
     pub fn target(&self) -> Option<Constraint> {
         let Constraint { comparison, version } = self.constraint.clone()?;
         let comparison = match (self.action, comparison) {

@@ -27,8 +27,8 @@ const ZYPPER_ADVICE: std::ops::RangeInclusive<i32> = 100..=103;
 pub(super) struct History {
     /// See [`Planner::unwanted`].
     pub unwanted: Vec<BString>,
-    /// The remedies that have run: commands that repair the database or refresh the package lists. Each has the length that `reported`
-    /// had when it ended.
+    /// The remedies that have run: commands that repair the database or refresh the package lists. Each is stored with the number of
+    /// changes in `reported` at its end, which tells later whether a package has changed since.
     remedies: BTreeMap<Vec<BString>, usize>,
     /// The changes that have been reported so far.
     reported: Vec<Step>,
@@ -47,7 +47,8 @@ impl Transaction<'_, '_> {
     /// Reports what [`Transaction::apply`] would do. `None`: the command cannot be simulated.
     pub fn preview(&mut self, rules: &[&PackageRule]) -> Result<Option<Vec<Step>>, PackageError> {
         let Prepared { words, steps } = self.prepare(rules)?;
-        if steps.as_ref().is_none_or(|steps| !steps.is_empty()) {
+        let has_nothing_to_do = steps.as_ref().is_some_and(Vec::is_empty);
+        if !has_nothing_to_do {
             let text = format!("execute script {}", bstr::join(" ", &words).as_bstr());
             self.run.effects.report.say(Level::Silent, text);
         }
@@ -91,6 +92,8 @@ impl Transaction<'_, '_> {
 
         loop {
             let result = self.prepare(rules).and_then(|prepared| self.execute(prepared));
+            // While a rule is not met, look for a remedy and try again. After a success, only old package lists can be the cause. After
+            // a failure, the output may show a specific remedy.
             let remedy = match &result {
                 _ if rules.iter().all(|rule| rule.is_met(self.database)) => None,
                 Ok(()) => refresh.clone(),

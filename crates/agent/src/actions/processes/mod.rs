@@ -91,6 +91,7 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
         }
         run.effects.report.rule = run.rule_switches(&job);
 
+        // ps(1) runs once for each option string.
         let table = match tables.get(&options) {
             Some(table) => Ok(Rc::clone(table)),
             None => ps(&options).map(|table| {
@@ -141,6 +142,7 @@ fn look_after(run: &mut Run<'_>, job: &Job, table: &Table) {
 }
 
 fn execute(run: &mut Run<'_>, job: &Job, table: &Table) -> Result<(), String> {
+    // Read the rule.
     let ere = Ere::new(&job.object).map_err(|e| e.to_string())?;
     let written = &job.rule.promiser;
     if ere.found_in(b"") && run.query.has_empty_variable(written.as_bstr()) {
@@ -203,6 +205,7 @@ fn execute(run: &mut Run<'_>, job: &Job, table: &Table) -> Result<(), String> {
         }
     }
 
+    // With `restart`, the command runs if no process was found or the signal ends them; with `bymatch`, whenever the number is wrong.
     let kills = matches!(signal, Some(Signal::SIGKILL | Signal::SIGTERM));
     let needs_restart = response == Response::ByMatch || count == 0 || kills;
     if let Body::Restart(command) = &job.rule.body
@@ -223,6 +226,7 @@ fn execute(run: &mut Run<'_>, job: &Job, table: &Table) -> Result<(), String> {
     } else {
         run.effects
             .mark(job, if has_acted { Outcome::Repaired } else { Outcome::Kept });
+        // The percentages at the end of the phase count only rules that have sent a signal.
         if count > 0 && acts && signal.is_some() {
             run.effects.report.tally.repaired += 1;
         }
@@ -256,7 +260,8 @@ fn matching(run: &mut Run<'_>, job: &Job, ere: &Ere, table: &Table) -> Result<Ve
 
 /// Sends a signal to one process. Returns false if that has failed.
 fn send(run: &mut Run<'_>, job: &Job, signal: Signal, pid: i32, line: &BString) -> bool {
-    if pid < FIRST_PID && !(pid == 1 && signal == Signal::SIGHUP) {
+    let reloads_init = pid == 1 && signal == Signal::SIGHUP;
+    if pid < FIRST_PID && !reloads_init {
         run.effects
             .report
             .verbose(format_args!("Process {pid} is protected and was not signaled"));

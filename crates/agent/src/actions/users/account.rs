@@ -92,6 +92,7 @@ impl User<'_, '_> {
     }
 
     pub(super) fn remove(&mut self, database: &Database, account: &Account) -> Result<(), UserError> {
+        // This fails for an account that is not local, or if shadow(5) cannot be read.
         account.login()?;
         let removed = self.delete(database, account);
         // userdel(8) refuses while the user has processes. Until they end, no new login is allowed.
@@ -131,8 +132,8 @@ impl User<'_, '_> {
         }
     }
 
-    /// For an account that a withdrawn revision has removed: the ID that its home directory still has. Any other account of that
-    /// name may be another person's, who must not get these files.
+    /// If a withdrawn revision has removed this account, returns the user ID that its home directory still has, so that the account is
+    /// created again with it. In any other case an existing home may be that of another person, whose files the new account must not get.
     fn former_uid(&self, home: &Path) -> Option<u32> {
         let subject = Subject::Account(self.job.object.to_string());
         let was_removed = leftovers::not_undone(&self.run.query.paths.state())
@@ -144,7 +145,8 @@ impl User<'_, '_> {
 
         let uid = home.symlink_metadata().ok()?.uid();
         let database = self.database().ok()?;
-        (!database.has_uid(uid) && database.directory_account(uid).ok()?.is_none()).then_some(uid)
+        let is_free = !database.has_uid(uid) && database.directory_account(uid).ok()?.is_none();
+        is_free.then_some(uid)
     }
 
     /// Creates the account and its groups, and returns it. `None` in a dry run or with `action=warn`.
@@ -226,6 +228,7 @@ impl User<'_, '_> {
             self.database()?
         };
         let mut edit = wanted.edit(&database, &self.job.object, Some(&account))?;
+        // `state=present` lifts a lock. The old expiry date comes back, and a password that was locked before stays locked.
         let unlocks = state == Some(State::Present) && account.is_local() && account.login()?.has_locked_expiry();
         if unlocks {
             let before = BeforeLock::read(self.run, &account)?;
@@ -249,7 +252,7 @@ impl User<'_, '_> {
             return Ok(account);
         }
 
-        // The earlier rule of the account does not take a group away again, unless it has `purgegroups=`.
+        // A withdrawal of this revision does not undo a new membership, unless the earlier rule has `purgegroups=`.
         for group in &self.database()?.groups_of(&account.name) - &database.groups_of(&account.name) {
             self.run
                 .effects
@@ -307,11 +310,11 @@ impl User<'_, '_> {
     /// created.
     pub(super) fn create_groups(&mut self, wanted: &Attributes, is_new: bool) -> Result<Database, UserError> {
         let mut database = self.database()?;
-        let own = self.job.object.clone();
+        let user = self.job.object.clone();
         // useradd(8) creates the group with the name of a new user.
-        let is_created_by_useradd = |group: &BString| is_new && *group == own;
-        let primary = wanted.group.iter().filter(|group| !is_created_by_useradd(group));
-        for name in primary.chain(&wanted.groups) {
+        let is_created_by_useradd = |group: &BString| is_new && *group == user;
+        let primary = wanted.group.as_ref().filter(|group| !is_created_by_useradd(group));
+        for name in primary.into_iter().chain(&wanted.groups) {
             match database.group(name)? {
                 Some(group) if group.is_local => continue,
                 Some(_) => {
@@ -332,6 +335,7 @@ impl User<'_, '_> {
                 database.plan_group(name);
             }
 
+            // In a dry run several rules miss the same group, but only the first would create it.
             if self.warns || self.shared.new_groups.insert(name.clone()) {
                 self.report_on(format!("group {name}"), CREATE, "");
             }
@@ -355,6 +359,7 @@ impl User<'_, '_> {
             return Ok(());
         }
         if self.makes_changes() {
+            // `!*` is the field of an account that was created locked; `!HASH` is a locked password.
             let is_barred =
                 |old: &Login| old.password == "!*" || (old.has_password() && old.password.starts_with(b"!"));
             let is_locked = locks || old.is_some_and(|old| old.is_locked() || is_barred(old));

@@ -106,8 +106,8 @@ impl Keys {
         why
     }
 
-    /// Spares those of another rule's lines that have a key of this rule with other options: neither rule may change these options.
-    /// Returns whether there is such a line.
+    /// `lines` are the keys of another rule. If one of them is a key of this rule with other options, neither rule may change these
+    /// options, so the line is spared. Returns whether there is such a line.
     pub fn spare_options<'l>(&mut self, lines: impl Iterator<Item = &'l String>) -> bool {
         let others = lines.filter_map(|line| Key::parse(line.as_bytes()).ok());
         let differs = |key: &Key| {
@@ -131,13 +131,15 @@ impl Keys {
                 .chain(&self.spared)
                 .any(|key| key.line == line.trim_ascii());
             let old = Key::parse(line).ok();
-            let newer = old.and_then(|old| self.named.iter().find(|key| key.is_same(&old)));
-            if is_comment(line) || is_listed || !(self.purge || newer.is_some()) {
+            let replacement = old.and_then(|old| self.named.iter().find(|key| key.is_same(&old)));
+            // A line that no rule has in this form goes if the rule purges, or names the same key with other options.
+            let is_unwanted = !is_listed && (self.purge || replacement.is_some());
+            if is_comment(line) || !is_unwanted {
                 lines.push(line);
             } else {
                 merged.removed += 1;
                 // Without `adds`, the loop below does not put the key back, and a named key must not be lost.
-                if let Some(key) = newer
+                if let Some(key) = replacement
                     && !adds
                     && !lines.contains(&key.line.as_slice())
                 {

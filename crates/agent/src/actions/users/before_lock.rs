@@ -1,4 +1,5 @@
-//! What a lock overwrites in an account. It is kept here until the lock is lifted.
+//! Locking an account (`state=locked`) overwrites its expiry date and locks its password. The old state of both is kept here, so that
+//! `state=present` can restore it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -49,6 +50,7 @@ impl BeforeLock {
         };
 
         let saved: io::Result<_> = store.update(FILE, |all: &mut ByName| {
+            // The account may have an entry under an earlier name.
             all.retain(|_, before| before.uid != account.uid);
             all.insert(account.name.to_string(), self);
             all.retain(|_, before| *before != BeforeLock::default());

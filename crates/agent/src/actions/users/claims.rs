@@ -111,18 +111,19 @@ pub fn needs_call(run: &Run<'_>, call: &AgentId) -> bool {
     let claims = Claims::read(run).unwrap_or_default();
     let id = run.id();
     claims.by_account.values().any(|all| {
-        let (own, others): (Vec<&Claim>, Vec<&Claim>) = all.iter().partition(|claim| is_reached(claim, call));
+        let (of_method, others): (Vec<&Claim>, Vec<&Claim>) = all.iter().partition(|claim| is_reached(claim, call));
         let is_outdated = |claim: &Claim| claim.sources.iter().any(|(path, digest)| digest_of(path) != *digest);
         let contradicts = |claim: &Claim| {
             others
                 .iter()
                 .any(|other| other.run == id && claim.conflict(other).is_some())
         };
-        !others.is_empty() && own.iter().any(|claim| contradicts(claim) || is_outdated(claim))
+        !others.is_empty() && of_method.iter().any(|claim| contradicts(claim) || is_outdated(claim))
     })
 }
 
-/// The claims of a method hold while it is not due, and end with its next call.
+/// To be called when the turn of a method comes. If it is due, its claims are dropped, because it will make them anew. Otherwise they
+/// are renewed for this run, together with those of the methods that it calls.
 pub fn note_call(run: &mut Run<'_>, call: &AgentId, is_due: bool) {
     let Some(mut claims) = Claims::read(run) else { return };
     let before = claims.by_account.clone();

@@ -34,6 +34,7 @@ pub fn is_outdated(run: &mut Run<'_>) -> bool {
     if run.effects.accounts.applied.is_empty() {
         return false;
     }
+    // If this run has changed the files of sshd, give the daemon a moment to act on its reload.
     if run.effects.accounts.sshd.is_some() {
         let is_final = |sshd: &Sshd| sshd.loaded != Loaded::Pending;
         let mut sshd = wait::poll(RELOAD_TIMEOUT, RELOAD_INTERVAL, || current_sshd(run), is_final);
@@ -73,7 +74,8 @@ pub(super) fn diagnose(
     sshd: Option<&mut Sshd>,
     applied: &mut Applied,
 ) -> Vec<UserError> {
-    // Changes that were not made may remove an obstacle.
+    // In a dry run or with `action=warn`, the changes of the account or of sshd_config were not made. They might remove an obstacle,
+    // so the logins are only checked if there are none.
     if let Some(access) = &mut applied.expected.access
         && (run.effects.dry || warns(run, &applied.job))
     {
@@ -88,6 +90,7 @@ fn conclude(run: &mut Run<'_>, promises: &mut dyn Promises) {
         return;
     }
 
+    // The accounts that a dry run would have changed, by any of their rules.
     let planned: HashSet<_> = all
         .values()
         .filter(|applied| run.effects.dry && applied.differs && !warns(run, &applied.job))

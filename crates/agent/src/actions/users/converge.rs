@@ -7,7 +7,8 @@ use crate::accounts::Access;
 use crate::accounts::database::{self, Account, Database};
 
 impl User<'_, '_> {
-    /// Access is taken away first, and a step that fails there does not stop the next.
+    /// Makes the account match its rule. Access is taken away first, and a step that fails there does not stop the next. Only then is the
+    /// account created or changed, and given its password.
     pub(super) fn converge(&mut self) -> Result<(), UserError> {
         let name = &self.job.object;
         if !rule::is_name(name) {
@@ -17,6 +18,7 @@ impl User<'_, '_> {
 
         let database = self.database()?;
         let account = database.account(name)?;
+        // Remember an account of a directory service. Make sure that a missing one is not only hidden by an outage of that service.
         match &account {
             Some(account) if account.is_local() => {}
             Some(_) => {
@@ -30,6 +32,7 @@ impl User<'_, '_> {
         let state = self.attempt(State::of(&self.run.query, self.job));
         self.attempt(rule::check_switches(&self.run.query, self.job));
         let others = self.other_rules();
+        // The outer `None` of `state` is an invalid value; the inner one is a rule without `state=`.
         let is_agreed = self.check_conflicts(&others) && state.is_some_and(|state| self.claim(state));
         let state = state.flatten();
         let closes = matches!(state, Some(State::Locked | State::Absent));
@@ -42,10 +45,11 @@ impl User<'_, '_> {
 
         let keys = self.keys(&others);
         let home = self.run.query.value(self.job, "home");
-        let moves = matches!((&account, home), (Some(account), Some(home)) if account.home != home);
+        let changes_home = matches!((&account, home), (Some(account), Some(home)) if account.home != home);
+        // Remove unwanted keys and lock the account. The named keys are added at once only if the rule is agreed and the home stays.
         if let Some(account) = &account {
             if let Some(keys) = keys.as_ref().filter(|keys| keys.is_managed()) {
-                self.converge_keys(&database, account, keys, is_agreed && !moves);
+                self.converge_keys(&database, account, keys, is_agreed && !changes_home);
             }
             if closes {
                 self.lock(account)
@@ -53,6 +57,7 @@ impl User<'_, '_> {
             }
         }
 
+        // The remaining steps may give access, so they need an agreed rule whose keys are known.
         let wanted = Attributes::of(self.run, self.job)?;
         let keys = match keys {
             Some(keys) if is_agreed => keys,
@@ -60,7 +65,7 @@ impl User<'_, '_> {
         };
 
         if let Some(account) = account.as_ref()
-            && moves
+            && changes_home
             && !keys.named.is_empty()
         {
             self.check_new_home(&database, account, &wanted)?;
@@ -72,6 +77,7 @@ impl User<'_, '_> {
             None => self.create(&wanted, state)?,
         };
         if let Some(hash) = &wanted.password {
+            // The rule may be applied again after its password file has been removed.
             if let Some(file) = self.inputs.password_file.clone() {
                 self.run
                     .effects
@@ -84,7 +90,7 @@ impl User<'_, '_> {
         }
 
         let account = match account {
-            Some(account) if self.makes_changes() || !moves => account,
+            Some(account) if self.makes_changes() || !changes_home => account,
             // The account or its new home is only planned, so all keys count as added.
             _ => {
                 let added = keys.merge(b"", true).added;
@@ -154,6 +160,7 @@ impl User<'_, '_> {
             self.converge_keys(database, account, &Keys::none(), false);
         }
         self.remove(database, account).inspect_err(|_| {
+            // If the account could be neither removed nor locked, at least its keys are revoked.
             let now = self.database().and_then(|database| database.account(&account.name));
             if matches!(now, Ok(Some(now)) if now.login().is_ok_and(|login| !login.is_locked())) {
                 self.revoke_all(database, account);

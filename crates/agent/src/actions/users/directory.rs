@@ -1,5 +1,7 @@
 //! Whether "not found" from the name service can be believed. The modules of systemd and SSSD also give that answer during an
 //! outage, and a local account that is created then hides the real one for good.
+//!
+//! In this file, a *directory* is a directory service such as LDAP.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -74,6 +76,7 @@ impl Directory {
     /// The sources of a database besides the local file.
     fn sources(&self, database: &str) -> Vec<&str> {
         let mut sources = self.listed(database);
+        // With `compat`, a line `+...` in the local file includes the sources of `passwd_compat` or `group_compat`, by default NIS.
         let includes = |text: Vec<u8>| text.lines().any(|line| line.starts_with(b"+"));
         if sources.contains(&"compat") && fs::read(Path::new("/etc").join(database)).is_ok_and(includes) {
             let behind = self.listed(&format!("{database}_compat"));
@@ -164,6 +167,7 @@ impl Directory {
             );
         }
 
+        // Every daemon that could know the name must be listening.
         let services = self.services(database);
         let mut sockets: Vec<PathBuf> = services
             .iter()
@@ -210,6 +214,7 @@ impl Directory {
         }
 
         let owner = fs::metadata(home).ok().map(|meta| meta.uid());
+        // A home whose owner is no local account, and is not the ID that the new one will get, points to an account of a directory.
         let is_unknown = |owner: u32| !database.has_uid(owner) && owner != uid.unwrap_or_else(|| database.next_uid());
         match owner {
             Some(owner) if is_unknown(owner) && !self.sources("passwd").is_empty() => {

@@ -1,6 +1,6 @@
 //! Creates an account ahead of the rest of its rule, so that files can belong to it. It gets neither keys nor a password yet.
 
-use bstr::ByteSlice;
+use bstr::{BString, ByteSlice};
 
 use super::rule::{self, Attributes, State};
 use super::{User, UserError};
@@ -36,8 +36,9 @@ impl User<'_, '_> {
             wanted.groups.clear();
         }
 
-        let mut groups = wanted.group.iter().chain(&wanted.groups);
-        let is_complete = owner::uid(name.as_bstr()).is_ok() && groups.all(|group| owner::gid(group.as_bstr()).is_ok());
+        let group_exists = |group: &BString| owner::gid(group.as_bstr()).is_ok();
+        let is_complete =
+            owner::uid(name.as_bstr()).is_ok() && wanted.group.iter().chain(&wanted.groups).all(group_exists);
         if is_complete || self.warns || state == Some(State::Absent) || !rule::is_name(name) {
             return Ok(());
         }

@@ -34,13 +34,15 @@ impl User<'_, '_> {
             return refuse(format!("its files are also mounted at {}", mount.target));
         }
 
+        // Collect the homes of all other accounts: the local ones, and those of the directory service that own something in this home.
         let mut others: Vec<Account> = database.others(account).collect();
         for uid in directory_owners(&resolved) {
             others.extend(database.directory_account(uid)?);
         }
 
         let homes = others.into_iter().map(|other| (other.home_below(paths), other.name));
-        // userdel(8) also deletes the mailbox of this name.
+        // The local account may hide one of the directory service with the same name or user ID. That one must not have its home in this
+        // one, nor the same name, because userdel(8) also deletes the mailbox.
         let mut hidden = self.shared.directory.hidden_by(account)?;
         hidden.retain(|(name, home)| *name == account.name || is_within(&database::below(paths, home), &resolved));
         if let Some((other, _)) = hidden.first() {
@@ -52,6 +54,7 @@ impl User<'_, '_> {
 
         for (path, other) in homes.chain(self.homes_of_other_rules(database)?) {
             if is_within(&path, &resolved) {
+                // Remember an account of the directory service, so that the home is also safe while that service is down.
                 if database.account(&other)?.is_some_and(|other| !other.is_local()) {
                     self.shared.directory.remember(self.run, (SHARED, &account.name))?;
                 }
@@ -108,12 +111,11 @@ fn is_within(path: &Path, directory: &Path) -> bool {
 
 /// A bind mount of the directory, or of something in it.
 fn mount_of_part<'a>(mounts: &'a Mounts, directory: &Path) -> Option<&'a Mount> {
-    let own = mounts.holding(directory)?;
-    let source = own
-        .root
-        .as_path()
-        .join(directory.strip_prefix(own.target.as_path()).ok()?);
-    let shows_part = |mount: &&Mount| mount.device == own.device && mount.root.as_path().starts_with(&source);
+    let holder = mounts.holding(directory)?;
+    let below_mount_point = directory.strip_prefix(holder.target.as_path()).ok()?;
+    // The path of the directory within its file system, which a bind mount has as its root.
+    let source = holder.root.as_path().join(below_mount_point);
+    let shows_part = |mount: &&Mount| mount.device == holder.device && mount.root.as_path().starts_with(&source);
     mounts.0.iter().find(shows_part)
 }
 

@@ -37,7 +37,8 @@ impl User<'_, '_> {
 
         let mut files = self.key_files(database, account).own;
         let grants = grants && !files.is_empty();
-        // A daemon that has not read its current configuration may still use the default files.
+        // An sshd that has not read its current configuration may still use the default files, so they are purged too. That is not done
+        // in a home that belongs to another account.
         if keys.purge
             && self.sshd().loaded != Loaded::Proved
             && !database.is_guest_in_home(account, self.run.query.paths)
@@ -60,6 +61,7 @@ impl User<'_, '_> {
             }
 
             let file = KeyFile::new(self.run.query.paths, account, path.clone());
+            // New keys go to the first file only.
             let grants = grants && index == 0 && !keys.named.is_empty();
             if self.makes_changes() {
                 managed_files::note_key_file(self.run, path);
@@ -75,6 +77,7 @@ impl User<'_, '_> {
                     total_removed += removed;
                     done.extend(fs::canonicalize(path));
                 }
+                // A further file matters only if it has to be purged.
                 Err(error) if index == 0 || keys.purge => self.fail(error),
                 Err(_) => {}
             }

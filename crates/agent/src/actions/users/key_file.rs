@@ -84,6 +84,7 @@ impl<'a> KeyFile<'a> {
     fn directory(&self, creates: bool) -> io::Result<Dir> {
         let mut dir = Dir::open(&self.base)?;
         for name in self.directories.iter().map(|name| name.as_bstr()) {
+            // A link is followed only if root owns it, and nobody else can write to its directory.
             let is_roots = dir
                 .self_meta()
                 .map(|meta| meta.uid() == 0 && meta.mode() & 0o022 == 0)?;
@@ -141,13 +142,17 @@ impl<'a> KeyFile<'a> {
     /// The mode that the file needs. sshd reads the file as the user, and ignores one that others can write.
     fn usable_mode(&self, old: &Existing) -> u32 {
         let mode = old.meta.mode() & 0o644;
+        let is_readable_by_group = old.meta.gid() == self.account.gid && mode & 0o040 != 0;
+
         if old.meta.uid() == self.account.uid {
             mode | 0o400
-        } else if (old.meta.gid() == self.account.gid && mode & 0o040 != 0) || !old.has_only_keys() {
-            // The user can read it already, or it is not a key file: the user may have renamed another file of root.
+        } else if is_readable_by_group {
             mode
-        } else {
+        } else if old.has_only_keys() {
             mode | 0o044
+        } else {
+            // The user may have renamed another file of root to this name, so it must not be made readable.
+            mode
         }
     }
 
@@ -224,6 +229,7 @@ impl<'a> KeyFile<'a> {
         let path = &self.path;
         let write = Operation::write(At { dir, name, path }, content, &wanted, None);
         let written = run.effects.change(FileChange::step(write)).map(drop);
+        // Even on a full disk, keys must be revoked.
         if let (Err(error), Some(old)) = (&written, old)
             && matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
         {

@@ -1,4 +1,8 @@
 //! The files that decide who can log in. The revert of a service leaves them alone: it could bring back a revoked key.
+//!
+//! For example, the service sshd watches `/etc/ssh`, and one run both breaks `sshd_config` and removes a key from `/etc/ssh/keys/anna`. The
+//! service then reverts the changes in its *journal*, but the key must stay removed. So must the links and renamed directories on the way
+//! to the file stay, where reverting them would make its path lead to other content.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
@@ -79,7 +83,7 @@ pub fn managed_files(run: &Run<'_>, journal: &Journal) -> Scope {
     let mut files = recorded_key_files(run);
     let accounts = &run.effects.accounts;
     files.extend(accounts.files.iter().cloned());
-    // Without its list, sshd refuses all keys.
+    // A list of revoked keys is protected only if it exists. A missing one must come back, because without it sshd refuses all keys.
     let store = run.effects.state.store();
     let mut lists = store.map(|store| recorded(store, REVOCATIONS)).unwrap_or_default();
     lists.extend(accounts.revocations.iter().cloned());
@@ -87,7 +91,7 @@ pub fn managed_files(run: &Run<'_>, journal: &Journal) -> Scope {
     files.extend(sources_of_all_rules(query));
     files.retain(|path| path.is_absolute() && !path.is_dir());
 
-    // The old name of a key file would bring its old keys again.
+    // If `disable:` renames a file to one of these, its old name is protected too. Restored, it would be renamed again, with its old keys.
     for rule in query.rules(Section::Disable) {
         let destination = rule.destination().map(|text| query.expand(text));
         for origin in query.iterate(rule.promiser.as_bstr()) {
@@ -101,8 +105,8 @@ pub fn managed_files(run: &Run<'_>, journal: &Journal) -> Scope {
 
     let old_links = journal.old_links();
     let moves = journal.moves();
-    let protected = |file: &PathBuf| [protected(file, &old_links), protected_moves(file, &moves)].concat();
-    Scope::below(files.iter().flat_map(protected))
+    let paths_for = |file: &PathBuf| [protected(file, &old_links), protected_moves(file, &moves)].concat();
+    Scope::below(files.iter().flat_map(paths_for))
 }
 
 fn sources_of_all_rules(query: &Query<'_>) -> Vec<PathBuf> {
@@ -143,12 +147,14 @@ fn state(path: &Path) -> Option<(u32, u32, [u8; 32])> {
     Some((meta.mode(), meta.uid(), at::open_plain(path).and_then(digest_of).ok()?))
 }
 
-/// The directories that were renamed above a file or a link to it, with all below them, if the file had another content before.
+/// The renamed directories that a revert must not rename back, because the path `file` would then lead to another content, mode or
+/// owner. `moves` are the renames in the journal, each with the old and the new path.
 fn protected_moves(file: &Path, moves: &[(PathBuf, PathBuf)]) -> Vec<PathBuf> {
     let resolved = |path: &PathBuf| resolve_parent(path).unwrap_or_else(|| path.clone());
     let moves: Vec<_> = moves.iter().map(|(from, to)| (resolved(from), resolved(to))).collect();
     let route = Route::of(file);
     let is_above = |dir: &Path| route.links.iter().chain([&route.end]).any(|path| path.starts_with(dir));
+    // What was at an old path is at the new one now. So the former file is found by treating each rename as a link.
     let as_links: BTreeMap<_, _> = moves
         .iter()
         .rev()
@@ -159,7 +165,8 @@ fn protected_moves(file: &Path, moves: &[(PathBuf, PathBuf)]) -> Vec<PathBuf> {
         return Vec::new();
     }
 
-    // Each rename of a rotation has made room for another.
+    // Renames may form a chain, as in a rotation: `keys` to `keys.old`, then `keys.new` to `keys`. If one end of a rename stays,
+    // the other must stay too.
     let mut staying = BTreeSet::from_iter(as_links.into_keys());
     while let Some((from, to)) = moves
         .iter()
@@ -172,12 +179,16 @@ fn protected_moves(file: &Path, moves: &[(PathBuf, PathBuf)]) -> Vec<PathBuf> {
 
 /// The files and links that a revert must leave alone, so that `path` keeps its content. `old_links` are those that it would restore.
 fn protected(path: &Path, old_links: &BTreeMap<PathBuf, Option<PathBuf>>) -> Vec<PathBuf> {
+    // A route has the links on the way to a file, and the file at its end.
     let now = Route::of(path);
     let before = Route::with(path, old_links);
     // Where a link has replaced a directory, the old file is no longer at its path.
     let is_old_file_in_place = Route::of(&before.end).links.is_empty();
     let old = if is_old_file_in_place { state(&before.end) } else { None };
-    if now.end == before.end || (old.is_some() && old == state(&now.end)) {
+    let is_same_file = now.end == before.end;
+    let has_same_state = || old.is_some() && old == state(&now.end);
+    if is_same_file || has_same_state() {
+        // The old links lead to the same keys, so they may be restored. The files stay, and so do the unchanged links to files.
         let is_to_file = |link: &PathBuf| !link.is_dir() && !old_links.contains_key(link);
         return now
             .links
@@ -187,7 +198,8 @@ fn protected(path: &Path, old_links: &BTreeMap<PathBuf, Option<PathBuf>>) -> Vec
             .collect();
     }
 
-    // The files behind a link that stays belong together: one of them may name the list of revoked keys.
+    // The old links lead to other keys, so the changed links on both routes stay, and so does the file. Each link stays with all files
+    // behind it. These belong together: one of them may name the list of revoked keys.
     now.links
         .iter()
         .chain(&before.links)

@@ -120,7 +120,7 @@ struct User<'a, 'r> {
 
 fn keep_all(run: &mut Run<'_>, promises: &mut dyn Promises) {
     let is_repeated = run.effects.accounts.is_repeated;
-    // Another agent may have undone what a rule has made.
+    // A method or its caller may have changed these accounts in this run, so their rules are applied whatever their locks say.
     let claimed = claims::claimed_by_others(run);
     let mut shared: Option<Shared> = None;
     'rules: for rule in promises.rules(run) {
@@ -226,8 +226,9 @@ pub fn account_error(rule: &Rule, context: &Context) -> Option<String> {
     Some(format!("user {}: {}", names.first()?, UserError::Key { place, why }))
 }
 
-/// Records the settings that sshd has read, before a rule changes its files. A later account rule needs that too if the service
-/// reverts a change, which leaves files that are newer than the daemon.
+/// Records the settings that the running sshd has read, before a rule changes its files. That is done even without account rules, if
+/// the policy manages the service sshd: a revert leaves files that are newer than the daemon, and an account rule of a later revision
+/// could then not tell what the daemon has read.
 pub fn note_sshd(run: &mut Run<'_>) {
     let is_sshd = |rule: &Rc<Rule>| rule.promiser.to_str().ok().and_then(key_of_name) == Some("sshd");
     if !run.query.rules(Section::Users).is_empty() {
@@ -289,6 +290,7 @@ fn apply(run: &mut Run<'_>, job: &Job, shared: &mut Shared) -> Option<Applied> {
         user.attempt(revoked);
     }
 
+    // The account has been changed. What follows only records the result.
     let mut is_reversible = !user.is_irreversible;
     let User {
         differs,
@@ -314,6 +316,7 @@ fn apply(run: &mut Run<'_>, job: &Job, shared: &mut Shared) -> Option<Applied> {
         accounts.changed.insert(change_of(job));
     }
 
+    // In a dry run, an earlier package or command may bring all that is missing. The rule has not failed then.
     if let Some(first) = errors.first()
         && errors.iter().all(UserError::is_missing_object)
         && run.may_follow(
@@ -366,6 +369,7 @@ fn record_or_postpone(
 
 /// Counts a change, and defines the classes. A promise is counted as kept only after its diagnosis.
 fn record_success(run: &mut Run<'_>, job: &Job, differs: bool) {
+    // A rule may be applied several times in a run. It counts as repaired once, but each new change defines its classes.
     if !differs && !run.effects.accounts.changed.contains(&change_of(job)) {
         run.define_all(job, "elsedefine");
     } else if !is_repaired(run, job) {
