@@ -64,7 +64,8 @@ pub struct Inputs {
     pub account: Option<Digest>,
     /// The digest of the settings of sshd, if the rule has used them.
     pub sshd: Option<String>,
-    /// Set if the rule lacks something that any later rule may provide: the number of promises that had changed something or failed.
+    /// Set if the rule lacks something that any later rule may provide. It counts the changes and failures of the run so far, so that
+    /// each further one makes the rule due again.
     pub activity: Option<u64>,
 }
 
@@ -90,7 +91,8 @@ impl Inputs {
         let mut has_changed = false;
         for (path, seen) in &mut self.files {
             let current = version(path);
-            has_changed |= *seen != current && (current.is_some() || self.password_file.as_ref() != Some(path));
+            let is_removed_password = current.is_none() && self.password_file.as_ref() == Some(path);
+            has_changed |= *seen != current && !is_removed_password;
             *seen = current;
         }
         has_changed

@@ -25,6 +25,7 @@ pub const LOCKED_EXPIRY: &str = "1";
 /// The directory of `DSAU_ROOT`, if it is set. Accounts are then those below it, and the machine's own are not changed.
 pub fn prefix(paths: &Paths) -> Option<PathBuf> {
     let root = std::path::absolute(paths.at("/")).ok()?;
+    // Only `/` has no parent. Collecting the components drops a trailing slash.
     root.parent().is_some().then(|| root.components().collect())
 }
 
@@ -254,7 +255,8 @@ impl Database {
         })
     }
 
-    /// Whether another account has the same home directory, and `account` is not the first one with the owner's user ID.
+    /// Whether the account shares its home directory with another one, and is not the owner. Of several accounts with the user ID of
+    /// the directory, the first in passwd(5) counts as the owner.
     pub fn is_guest_in_home(&self, account: &Account, paths: &Paths) -> bool {
         let identity = |account: &Account| {
             let meta = fs::metadata(account.home_below(paths)).ok()?;
@@ -269,6 +271,7 @@ impl Database {
             .find(|owner| owner.uid == uid && identity(owner) == Some(home));
         match owner {
             Some(owner) => owner.name != account.name,
+            // No local account with this home owns the directory.
             None => account.uid != uid && self.others(account).any(|other| identity(&other) == Some(home)),
         }
     }

@@ -98,6 +98,7 @@ impl Key {
         }
         let strings = strings(&self.data)?;
         let modulus = strings.get(2)?;
+        // The number is big-endian. Its leading zero bytes do not count, nor the leading zero bits of the next byte.
         let zeros = modulus.iter().take_while(|byte| **byte == 0).count();
         Some((modulus.len() - zeros) * 8 - modulus.get(zeros)?.leading_zeros() as usize)
     }
@@ -121,6 +122,7 @@ impl Key {
             return None;
         };
         let kind = [b"ecdsa-sha2-", curve].concat();
+        // Encode the three strings as key data; see `strings`.
         let framed = [&kind[..], curve, point].map(|string| [&(string.len() as u32).to_be_bytes(), string].concat());
         let line = format!("{} {}", kind.as_bstr(), digest::base64(&framed.concat(), true));
         Some(line.into())
@@ -147,24 +149,36 @@ fn is_type(text: &[u8]) -> bool {
         .any(|start| text.starts_with_str(start))
 }
 
-/// Whether every option has a name and a form that sshd(8) lists.
+/// Whether sshd(8) accepts each of these options, and their combination.
 fn are_options(text: &[u8]) -> bool {
-    const FLAGS: &str = "agent-forwarding port-forwarding pty user-rc x11-forwarding touch-required verify-required";
-    const VALUES: &str = "command environment expiry-time from permitlisten permitopen principals tunnel";
-    let is_in = |list: &str, name: &[u8]| list.split(' ').any(|known| known.as_bytes() == name);
     let options = split_options(text);
     let count = |start: &str| options.iter().filter(|option| option.starts_with_str(start)).count();
-    let is_valid = |option: &Vec<u8>| match option.split_once_str("=") {
-        Some((name, value)) => {
-            let inner = value.strip_prefix(b"\"").and_then(|value| value.strip_suffix(b"\""));
-            is_in(VALUES, name)
-                && inner.is_some_and(|inner| !inner.replace("\\\"", "").contains(&b'"') && is_value(name, inner))
-        }
-        None => is_in("restrict cert-authority", option) || is_in(FLAGS, option.strip_prefix(b"no-").unwrap_or(option)),
-    };
-    options.iter().all(is_valid)
-        && ["command=", "from=", "principals="].iter().all(|name| count(name) <= 1)
-        && count("principals=") <= count("cert-authority")
+
+    // sshd allows each of these only once, and `principals=` only for the key of a certificate authority.
+    let has_repetition = ["command=", "from=", "principals="].iter().any(|name| count(name) > 1);
+    let lacks_authority = count("principals=") > count("cert-authority");
+    options.iter().all(|option| is_option(option)) && !has_repetition && !lacks_authority
+}
+
+/// Whether one option, a flag or `NAME="VALUE"`, has a name and a form that sshd(8) lists.
+fn is_option(option: &[u8]) -> bool {
+    const PLAIN_FLAGS: &str = "restrict cert-authority";
+    const NEGATABLE_FLAGS: &str =
+        "agent-forwarding port-forwarding pty user-rc x11-forwarding touch-required verify-required";
+    const WITH_VALUE: &str = "command environment expiry-time from permitlisten permitopen principals tunnel";
+    let is_in = |list: &str, name: &[u8]| list.split(' ').any(|known| known.as_bytes() == name);
+
+    match option.split_once_str("=") {
+        Some((name, quoted)) => is_in(WITH_VALUE, name) && unquoted(quoted).is_some_and(|value| is_value(name, value)),
+        None => is_in(PLAIN_FLAGS, option) || is_in(NEGATABLE_FLAGS, option.strip_prefix(b"no-").unwrap_or(option)),
+    }
+}
+
+/// The text between double quotes. `None` if they are missing, or if a quote inside has no backslash.
+fn unquoted(text: &[u8]) -> Option<&[u8]> {
+    let inner = text.strip_prefix(b"\"")?.strip_suffix(b"\"")?;
+    let has_bare_quote = inner.replace("\\\"", "").contains(&b'"');
+    if has_bare_quote { None } else { Some(inner) }
 }
 
 fn is_value(option: &[u8], value: &[u8]) -> bool {
@@ -189,6 +203,7 @@ fn is_value(option: &[u8], value: &[u8]) -> bool {
 
 /// `*`, a number, or the name of a TCP service.
 fn is_port(text: &[u8]) -> bool {
+    // A line of /etc/services has the form `NAME PORT/PROTOCOL [ALIAS...] [# COMMENT]`.
     let is_named = |line: &[u8]| {
         let entry = line.split_str("#").next().unwrap_or_default();
         let words: Vec<_> = entry.fields_with(char::is_whitespace).collect();

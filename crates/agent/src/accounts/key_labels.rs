@@ -11,7 +11,8 @@ use dsau_base::sys::selinux::{self, Label};
 const SSHD: &str = "sshd_t";
 const KEYS: &str = "ssh_home_t";
 
-/// A label that lets sshd use a key file or its directory, if the present one does not. The configured label comes first.
+/// If the present label of a key file or its directory stops sshd, returns a label that does not: the one that is configured for the
+/// path, or else `ssh_home_t`.
 pub fn needed(object: &Object) -> io::Result<Option<Label>> {
     let is_dir = object.meta()?.is_dir();
     let permits = |label: &Label| selinux::may_read(SSHD, label, is_dir);

@@ -44,7 +44,7 @@ pub fn files(sshd: &mut Sshd, paths: &Paths, database: &Database, account: &Acco
         let base: &[u8] = if name.starts_with(b"/") { b"" } else { &account.home };
         let path = below(paths, &[base, name.as_slice()].join(&b'/').into());
 
-        // A fixed path that sshd reads for another account too.
+        // The file is shared if its path is absolute, has no token such as `%u`, and sshd reads it for another account too.
         let is_shared = pattern.starts_with(b"/")
             && name == pattern
             && database.others(account).any(|other| {
@@ -52,10 +52,13 @@ pub fn files(sshd: &mut Sshd, paths: &Paths, database: &Database, account: &Acco
                 settings.variants("authorizedkeysfile").concat().contains(&pattern)
             });
 
-        // A file in a home directory that belongs to another account.
-        let is_borrowed = pattern.find("%u").is_none()
+        // Two accounts with one home directory get the same file, unless the pattern has the user name. The file is then left to the
+        // account that owns the directory.
+        let has_user_name = pattern.contains_str("%u");
+        let depends_on_home = !pattern.starts_with(b"/") || pattern.contains_str("%h");
+        let is_borrowed = !has_user_name
+            && depends_on_home
             && path.starts_with(account.home_below(paths))
-            && (!pattern.starts_with(b"/") || pattern.contains_str("%h"))
             && database.is_guest_in_home(account, paths);
         let list = if is_shared || is_borrowed {
             &mut files.shared
@@ -131,6 +134,7 @@ fn command_keys(
 ) -> Result<Vec<BString>, String> {
     let words: Option<Vec<BString>> = words.iter().map(|word| sshd::expand(word, account)).collect();
     let mut words = words.ok_or("it depends on the offered key or the connection")?;
+    // A command without arguments gets the user name.
     if words.len() == 1 {
         words.push(account.name.clone());
     }

@@ -109,6 +109,7 @@ pub(super) fn check_shell(account: &Account, is_named: bool, settings: &Settings
         format!("shell {shell} does not exist or is not executable; set shell=")
     })?;
 
+    // The shell, or a directory above it, belongs to someone else, and neither its group nor others may execute it.
     let is_closed =
         |path: &&Path| fs::metadata(path).is_ok_and(|meta| meta.uid() != account.uid && meta.mode() & 0o011 == 0);
     if let Some(closed) = shell.as_path().ancestors().find(is_closed)
@@ -158,6 +159,7 @@ pub(super) fn check_settings(settings: &Settings, identity: &Identity, account: 
         |list: &BString| list == "any" || (1..=keys.len().max(1)).contains(&list.find_iter("publickey").count());
     refuse("AuthenticationMethods", lacks("authenticationmethods", &takes_keys))?;
 
+    // With `forced-commands-only`, each key of root needs the option `command=`.
     let is_unforced = || {
         keys.iter()
             .any(|key| !key.line.to_ascii_lowercase().contains_str("command=\""))
@@ -199,6 +201,7 @@ fn check_revocations(file: &BString, keys: &[Key]) -> Checked {
         .ok()
         .filter(|text| !text.starts_with(b"SSHKRL"))
         .unwrap_or_default();
+    // Check the lines here first. ssh-keygen then finds damaged keys, which it omits, and the keys of certificates.
     let is_certificate = |line: &[u8]| {
         let mut fields = line.fields();
         fields.next().is_some_and(|kind| kind.contains_str("-cert-"))
@@ -215,7 +218,7 @@ fn check_revocations(file: &BString, keys: &[Key]) -> Checked {
         }
 
         let parsed = Key::parse(line);
-        // sshd skips short RSA keys, which ssh-keygen omits.
+        // ssh-keygen omits short RSA keys too, but they do no harm: sshd skips them.
         let bits = parsed.as_ref().ok().and_then(Key::rsa_bits);
         if bits.is_none_or(|bits| bits >= 1024) {
             count += 1;

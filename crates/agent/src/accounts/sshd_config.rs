@@ -108,6 +108,7 @@ impl Config {
         }
 
         for link in path.ancestors() {
+            // If this ancestor is a link, continue with the path in which its target takes its place.
             if let (Ok(target), Some(dir), Ok(rest)) = (link.read_link(), link.parent(), path.strip_prefix(link)) {
                 self.changed = self.changed.max(change_time(link).unwrap_or_default());
                 self.note_change(&dir.join(target).iter().chain(rest).collect::<PathBuf>(), depth + 1);

@@ -88,7 +88,10 @@ impl Daemon {
 /// Whether the process has another `/etc` than the agent, and thus other accounts. False if that cannot be found out.
 fn is_in_container(pid: u32) -> bool {
     let identity = |root: &str| fs::metadata(format!("{root}/etc")).map(|meta| (meta.dev(), meta.ino()));
-    matches!((identity(&format!("/proc/{pid}/root")), identity("")), (Ok(other), Ok(own)) if other != own)
+    match (identity(&format!("/proc/{pid}/root")), identity("")) {
+        (Ok(of_process), Ok(of_agent)) => of_process != of_agent,
+        _ => false,
+    }
 }
 
 /// Finds the options `-f` and `-o`. sshd replaces its arguments with a title, in which only blanks separate them.

@@ -58,6 +58,7 @@ pub(super) fn loaded(host: Host<'_>, config: &Config, daemons: &[Daemon]) -> Loa
     let known: BTreeMap<String, String> = store
         .and_then(|store| Store::peek(&store.dir().join(FILE)).ok().flatten())
         .unwrap_or_default();
+    // The digest of what a daemon has loaded: from the record, or that of the files if they are not newer than the load.
     let settings_of = |daemon: &Daemon| {
         let (load, time) = daemon.last_load(pid_file(config));
         match known.get(&load) {

@@ -62,12 +62,13 @@ pub fn is_triggered(run: &Run<'_>, rule: &Rule) -> bool {
 
 /// Whether a rule holds only because of changes, and uses one of `classes`, which count as defined by changes.
 pub fn is_triggered_by(run: &Run<'_>, rule: &Rule, classes: &HashSet<BString>) -> bool {
-    let others = &run.effects.state.triggers.classes;
-    rule.class.names().iter().any(|name| classes.contains(*name))
-        && rule.class.eval(&|name| run.query.has(name) || classes.contains(name))
-        && !rule
-            .class
-            .eval(&|name| run.query.has(name) && !classes.contains(name) && !others.contains(name))
+    let known_triggers = &run.effects.state.triggers.classes;
+    let with_changes = |name: &BStr| run.query.has(name) || classes.contains(name);
+    let without_changes =
+        |name: &BStr| run.query.has(name) && !classes.contains(name) && !known_triggers.contains(name);
+
+    let uses_classes = rule.class.names().iter().any(|name| classes.contains(*name));
+    uses_classes && rule.class.eval(&with_changes) && !rule.class.eval(&without_changes)
 }
 
 /// Whether a rule would hold if all `_changed` classes of golden files, and all classes that rules define, were defined.
@@ -115,6 +116,7 @@ fn is_owed(run: &Run<'_>, job: &Job) -> bool {
 
 /// After an action has changed files: the classes that it has defined trigger commands.
 pub fn note_classes(run: &mut Run<'_>, before: &[BString]) {
+    // The classes of `elsedefine=` and `failover=` mean that nothing has changed, so they are no triggers.
     let without_change: Vec<BString> = run
         .query
         .all_rules()
@@ -125,7 +127,7 @@ pub fn note_classes(run: &mut Run<'_>, before: &[BString]) {
         .collect();
 
     let mut classes = run.query.classes();
-    // Each file of a large tree has a class.
+    // A set is needed for speed: each file of a large tree has a class.
     let before: HashSet<&BString> = before.iter().collect();
     classes.retain(|class| !before.contains(class) && !without_change.contains(class));
     if run.query.phase == Phase::Main {
@@ -235,7 +237,10 @@ pub fn report(run: &mut Run<'_>) {
     let rules = run.query.rules(Section::ShellCommands);
     let mut obsolete = Vec::new();
     for (id, owed) in known.into_iter().filter(|(id, _)| id.policy == policy) {
-        if triggers.announced.contains(&id) || !rules.iter().any(|rule| key_of(&rule.promiser) == id.written) {
+        // A command that is still only announced was not due any more when its turn came.
+        let was_not_needed = triggers.announced.contains(&id);
+        let is_in_policy = rules.iter().any(|rule| key_of(&rule.promiser) == id.written);
+        if was_not_needed || !is_in_policy {
             obsolete.push(id);
         } else if !triggers.started.contains(&id) {
             report_one(run, &owed);

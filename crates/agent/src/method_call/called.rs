@@ -202,8 +202,8 @@ fn has_content(place: &Place, content: &[u8]) -> bool {
         return false;
     };
     let is_shared = || place.dir.self_meta().map_or(true, |dir| dir.mode() & 0o002 != 0);
-    let is_own = |meta: Meta| meta.is_file() && (is_protected(&meta) || !is_shared());
-    dsau_base::sys::at::file_meta(&file).is_ok_and(is_own)
+    let is_trusted = |meta: Meta| meta.is_file() && (is_protected(&meta) || !is_shared());
+    dsau_base::sys::at::file_meta(&file).is_ok_and(is_trusted)
         && read_to_limit(file, content.len() as u64).is_ok_and(|old| old == content)
 }
 

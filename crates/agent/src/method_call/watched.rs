@@ -1,5 +1,8 @@
 //! Lends the journals of the caller's services to a method, through a file beside the call. The method returns the paths that it
 //! has changed in the same file.
+//!
+//! A *journal* records the old state of the files that a service watches, so that the service can revert them. A method runs in another
+//! process, and its changes of these files must be recorded too.
 
 use std::ffi::OsString;
 use std::path::PathBuf;

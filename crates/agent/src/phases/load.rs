@@ -44,6 +44,7 @@ impl AgentRun<'_> {
         if parts.options.is_named() {
             return Err(EarlyExit::FAILED);
         }
+        // Read the saved files of the last good policy instead.
         let kept = parts
             .state
             .store()
@@ -77,7 +78,12 @@ impl AgentRun<'_> {
     /// Checks the policy that the update phase has just fetched, so that a broken `update.conf` is reported by the run
     /// that received it. `before` has the files that the phase was read from, and `reported` their errors.
     pub(super) fn check_fetched(&mut self, before: &PolicySnapshot, reported: &[PolicyError], context: Context) {
-        if !self.duties.keeps_policy || (reported.is_empty() && before.is_current(self.parts.machine)) {
+        if !self.duties.keeps_policy {
+            return;
+        }
+
+        let is_valid_and_unchanged = reported.is_empty() && before.is_current(self.parts.machine);
+        if is_valid_and_unchanged {
             return;
         }
 

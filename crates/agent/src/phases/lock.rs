@@ -76,10 +76,11 @@ impl AgentRun<'_> {
         let mut may_terminate = true;
         loop {
             let now = jiff::Timestamp::now().as_second();
+            // A run without locks, such as a dry run, takes none. It only looks for a holder if it is the preview of a push.
             let holder = if options.uses_locks() {
                 self.admission.try_lock(store.dir(), now)
             } else if options.pushed && !options.no_locks {
-                // A preview would show what the other run is about to change.
+                // Without waiting, the preview would show the changes that the other run is about to make.
                 AgentLock::holder(store.dir())
             } else {
                 Ok(None)
@@ -96,6 +97,7 @@ impl AgentRun<'_> {
             };
 
             let minutes = (now - since) / 60;
+            // A stuck agent is terminated once; a preview just goes on. The IDs up to 1 are not those of an agent.
             if minutes >= expire && pid > 1 && may_terminate {
                 if !options.uses_locks() {
                     return Ok(());

@@ -103,6 +103,7 @@ pub(super) fn run(setup: Setup<'_>, actions: &'static ActionTable) -> FinishedRu
         Err(EarlyExit(status)) => status,
     };
 
+    // With `keep_text`, the caller only wants the parsed policy, so nothing is recorded.
     if !options.keep_text {
         let is_recorded = run.close_logs();
         if !is_recorded {
@@ -116,6 +117,7 @@ pub(super) fn run(setup: Setup<'_>, actions: &'static ActionTable) -> FinishedRu
         run.conclude(status, began);
     }
 
+    // Collect the result for the caller. If this run has not examined the leftovers, the stored list applies.
     let mut trial = std::mem::take(&mut run.parts.state.trial);
     let examined_leftovers = run.parts.state.leftovers.take();
     let rewritten = std::mem::take(&mut run.parts.state.rewrites.new);
@@ -285,7 +287,8 @@ impl<'a> AgentRun<'a> {
             }
         }
 
-        // The policy of a withdrawn revision must not run again.
+        // After an unfinished revert, the policy on the disk may still be that of the withdrawn revision, which must not run again.
+        // The main phase then runs only if the update phase has fetched a revision without a failure.
         let has_fetched = self.parts.state.trial.revision().is_some() && self.results.counts.failed == failed_before;
         if options.update_only || (self.results.may_have_withdrawn_policy && !has_fetched) {
             return (self, Ok(()));

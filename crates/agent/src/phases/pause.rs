@@ -41,6 +41,7 @@ impl AgentRun<'_> {
             return Ok(());
         }
 
+        // Even a paused host reverts a revision that it had on trial, and that the master has withdrawn.
         let on_trial = trial::withdrawn_trials(&paths.state(), &options.withdraw);
         if !on_trial.is_empty() {
             self.lock_agent(context)?;

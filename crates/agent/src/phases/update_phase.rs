@@ -21,6 +21,7 @@ impl AgentRun<'_> {
             return (self, Ok(main_context(after, &before)));
         }
 
+        // The preview of a push shows the effects of the new policy, not its transfer.
         let levels = self.parts.report.levels;
         self.parts.report.levels.silent |= self.duties.previews_push;
         let (mut run, result) = self.phase(loaded.program, Phase::Update);

@@ -37,8 +37,8 @@ impl Sink for Discard {
     fn syslog(&mut self, _priority: &str, _line: &str) {}
 }
 
-/// Adds the copies and commands of a phase that has ended to what the dry run has promised. A command counts even if its class does not
-/// hold: an earlier run of that command may be the reason.
+/// In the dry run before a shortcut, at the end of a phase: notes in `promised` which files the next revision copies, and which commands
+/// it has. A command counts even if its class does not hold now, because it may already have done its work.
 pub(super) fn add_policy(promised: &mut Promised, query: &Query<'_>, ledger: &Ledger) {
     promised.copies.clone_from(&ledger.observed.borrow().provided);
     for rule in query
@@ -68,15 +68,15 @@ impl AgentRun<'_> {
     /// Makes a silent dry run of the withdrawal and of the revision that follows it.
     fn forecast(&mut self, way: Way) -> Forecast {
         let parts = &mut self.parts;
-        let own = parts.options;
+        let real = parts.options;
         let options = RunOptions {
             dry_run: true,
             no_locks: true,
             no_preconf: true,
-            withdraw: own.withdraw.clone(),
-            define: own.define.clone(),
-            force_net_copy: own.force_net_copy,
-            program: own.program.clone(),
+            withdraw: real.withdraw.clone(),
+            define: real.define.clone(),
+            force_net_copy: real.force_net_copy,
+            program: real.program.clone(),
             ..RunOptions::default()
         };
 
@@ -141,17 +141,20 @@ impl AgentRun<'_> {
         let served = ended_trial.revision();
 
         undo.set_digests(parts.state.digests());
+        // Choose between a revert and a shortcut. A shortcut needs a forecast of the next revision.
         let way = trial::way(paths, &undo, &options.withdraw, served, options.withdraw_to);
         let mut forecast = (way != Way::Revert).then(|| self.forecast(way));
         if matches!((way, &forecast), (Way::Shortcut { .. }, Some(Forecast::CannotFetch))) {
-            // The `update.conf` of the withdrawn revision may be the cause.
+            // The `update.conf` of the withdrawn revision may be why nothing can be fetched. Try again with the earlier one.
             trial::revert_update_conf(paths, &undo, &options.withdraw);
             forecast = Some(self.forecast(way));
         }
 
+        // Take the shortcut if its forecast is complete. Otherwise revert, unless that would not lead to the wanted revision.
         let withdrawal = match (forecast, way) {
             (Some(Forecast::Shortcut(shortcut)), _) => match shortcut.take(paths, &undo, &options.withdraw) {
-                // Unlike a shortcut, a revert gets along without room in the work directory.
+                // The disk may be full. The host has had this revision, so a revert leads there too, and that needs no room in
+                // the work directory.
                 Err(error) if shortcut.is_known && trial::is_transient(&error) => {
                     trial::withdraw(paths, &undo, &options.withdraw, served)
                 }
@@ -206,6 +209,7 @@ impl AgentRun<'_> {
         };
         report_finding(&mut parts.report, "withdrawn revision", failure, false);
 
+        // A rule of the policy may remove a transient cause, such as a full disk. On a paused host no rule runs.
         if trial::is_transient(&error) && self.results.pause.is_none() {
             Ok(())
         } else {
@@ -227,7 +231,9 @@ fn report_changes(report: &mut Report<'_>, withdrawal: &Withdrawal, options: &Ru
     }
 
     for (object, kind) in &withdrawal.changes {
-        if report.itemizes(object.as_ref()) || !matches!(kind, ChangeKind::Removed | ChangeKind::Reverted) {
+        // The files of a download get one summary instead of a line each.
+        let is_file_change = matches!(kind, ChangeKind::Removed | ChangeKind::Reverted);
+        if report.itemizes(object.as_ref()) || !is_file_change {
             report.inform(format_args!("{object}: {}", kind.name()));
         }
         let change = Change {
@@ -247,7 +253,7 @@ fn report_changes(report: &mut Report<'_>, withdrawal: &Withdrawal, options: &Ru
 
 /// Reports what was not undone, what has failed with the previous files, and the warnings.
 fn report_problems(report: &mut Report<'_>, withdrawal: &Withdrawal, options: &RunOptions) {
-    // In a push, cfrun lists the remains at the end.
+    // In a push, cfrun itself lists what was not undone.
     if !options.pushed {
         for line in &withdrawal.remains {
             report.error(format_args!("Not undone: {line}"));

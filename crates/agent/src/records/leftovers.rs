@@ -92,6 +92,7 @@ impl Leftover {
         }
     }
 
+    /// The entry for something that a withdrawal has not taken back. It is about the first path of the remnant that exists, if any.
     fn not_undone(remnant: &Remnant) -> Leftover {
         let file = remnant
             .paths
@@ -111,7 +112,8 @@ impl Leftover {
     }
 }
 
-/// Something that a withdrawal does not take back. The record of a generation stores only its line.
+/// Something that the withdrawal of a revision does not take back, such as an installed package. [`add_not_undone`] turns it into a
+/// [`Leftover`], which runs keep reporting. Only its line of text is stored; `from_stored` derives the other fields again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(transparent)]
 pub struct Remnant {
@@ -142,6 +144,7 @@ impl Remnant {
 
     /// Decodes a stored line: `PATH: WHY`, `packages NAME`, `users NAME`, a [`membership`], a [`stopped_unit`], or anything else.
     pub(crate) fn from_stored(line: String) -> Remnant {
+        // A path may itself contain `: `, so the text before each occurrence is a candidate.
         let paths = line
             .match_indices(": ")
             .map(|(end, _)| PathBuf::from(&line[..end]))

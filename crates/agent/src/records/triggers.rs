@@ -1,6 +1,8 @@
-//! Commands that a changed file triggers through a class, such as a reload behind `define=`. The class is gone in the next run,
-//! so a command that failed or was cut off is recorded, and reported until it succeeds or is dismissed. It is not repeated, which
-//! may be unsafe, unless the revert of a service has done so already.
+//! The record of *owed* commands: those that a changed file has triggered, and that have not succeeded.
+//!
+//! For example, the copy of `/etc/aliases` defines a class, which runs `newaliases`. In the next run the file is unchanged and the class is
+//! gone. So a command that has failed or was cut off is recorded, and reported until it succeeds or is dismissed. It is not repeated,
+//! because that may be unsafe. The exception is a command that the revert of a service has repeated already.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
@@ -34,6 +36,7 @@ pub struct Owed {
     pub is_repeated: bool,
 }
 
+/// What the current run knows about triggered commands. It is not stored.
 #[derive(Debug, Default)]
 pub struct Triggers {
     /// The classes that changes of this run have defined.

@@ -29,10 +29,13 @@ pub struct Downloads {
     pending: BTreeMap<String, Summary>,
 }
 
+/// The changes in one download so far.
 struct Summary {
+    /// The finding of the first change, which serves as the model for that of the summary.
     first: ActionFinding,
     is_shown: bool,
     kind: ChangeKind,
+    /// The number of files for each word, such as `added`.
     counts: BTreeMap<&'static str, usize>,
     /// The path of the last change. A file may get content and mode in a row, and is counted once.
     last_object: String,
@@ -97,9 +100,10 @@ impl Downloads {
 
     /// The top of the download that a path belongs to. The nearest known place at or above the path decides.
     pub fn top_of<'p>(&self, path: &'p str) -> Option<&'p str> {
+        let parents = path.rmatch_indices('/').map(|(end, _)| &path[..end]);
         let (top, is_download) = [path]
             .into_iter()
-            .chain(path.rmatch_indices('/').map(|(end, _)| &path[..end]))
+            .chain(parents)
             .find_map(|top| Some((top, *self.places.get(top)?)))?;
         is_download.then_some(top)
     }
@@ -128,12 +132,13 @@ impl Downloads {
             counts: BTreeMap::new(),
             last_object: String::new(),
         });
-        if kind == ChangeKind::Reverted
-            || (finding.object == top && matches!(kind, ChangeKind::Created | ChangeKind::Removed))
-        {
+        // The download counts as updated, unless it is reverted, or its top itself is created or removed.
+        let is_top = finding.object == top;
+        let comes_or_goes = is_top && matches!(kind, ChangeKind::Created | ChangeKind::Removed);
+        if kind == ChangeKind::Reverted || comes_or_goes {
             summary.kind = kind;
         }
-        if finding.object != top && finding.object != summary.last_object {
+        if !is_top && finding.object != summary.last_object {
             *summary.counts.entry(word).or_default() += 1;
             summary.last_object.clone_from(&finding.object);
         }
@@ -152,6 +157,7 @@ impl Downloads {
 impl Summary {
     /// A single changed file is named, so that drift can be traced. Several are counted.
     fn into_finding(mut self, top: String) -> (ActionFinding, bool) {
+        // `name` is the path of the last file, without the top and its slash. There is none if only the top has changed.
         if let What::Change(change) = &mut self.first.what
             && let Some(name) = self.last_object.get(top.len() + 1..)
         {

@@ -20,7 +20,8 @@ const FILES: &str = "secret-files";
 const MIN_LENGTH: usize = 4;
 /// The minimum for the lines of a file and their parts, most of which are no secret.
 const MIN_LENGTH_IN_FILE: usize = 8;
-/// Output is cut at some length, so the start of a secret that is longer than a line of PEM is also searched for in pieces.
+/// A line of a secret that is longer than this may be cut off in the output of a program, and would not be found as a whole. So its
+/// beginning is also searched for in short pieces. The lines of a PEM file are shorter.
 const LONG: usize = 80;
 const MAX_PIECES: usize = 1024;
 const MAX_FILE: u64 = 1 << 20;
@@ -43,6 +44,7 @@ pub struct Redaction {
 
 /// The two keys of a path: as it is written, and with its links resolved.
 fn keys_of(path: &Path) -> [String; 2] {
+    // The file may not exist yet, so the links are resolved in the longest part of the path that does.
     let resolve = |above: &Path| Some(above.canonicalize().ok()?.join(path.strip_prefix(above).ok()?));
     let real = path.ancestors().find_map(resolve).unwrap_or_else(|| path.into());
     [path, real.components().as_path()].map(|path| key_of(path.as_os_str().as_encoded_bytes()))
@@ -78,6 +80,7 @@ pub fn remove_secret_files(output: &mut [String], max_length: usize) {
     for line in output {
         let is_cut = line.len() >= max_length;
         *line = redaction.text(std::mem::take(line));
+        // A line that was cut may end with the first part of a secret.
         if let Some(length) = redaction.start_at_end(line.as_bytes())
             && is_cut
         {
@@ -98,6 +101,7 @@ impl Redaction {
             .map(str::trim);
         let separators = ['=', ' ', '\t', '"', '\'', ';', ',', ':', '@'];
         let is_plain = |word: &&str| word.chars().all(|c| c.is_ascii_lowercase() || "_-/.".contains(c));
+        // `url = db://app:S3cretPw9@host` gives the whole line, `db://app:S3cretPw9@host`, and the word `S3cretPw9`.
         let parts = lines.flat_map(|line| {
             let setting = line.split_once(separators).map_or(line, |(_, rest)| rest);
             line.split(separators)
@@ -150,6 +154,7 @@ impl Redaction {
             }
         }
 
+        // The longest come first, so that a secret is masked as a whole before its parts are.
         self.lines
             .sort_by(|one, other| (other.len(), other).cmp(&(one.len(), one)));
         self.lines.dedup();

@@ -30,11 +30,11 @@ pub struct FileRule {
 pub struct FileRules(Vec<FileRule>);
 
 impl FileRules {
-    /// The rules that repair, and whose classes hold. Those with filters, or that skip directories, depend on the disk and are left out.
+    /// The rules that repair, and whose classes hold. Those with filters depend on the disk, and are left out.
     pub fn of<'r>(rules: impl Iterator<Item = &'r Rule> + Clone, context: &Context) -> FileRules {
         let holding =
             rules.filter(|rule| matches!(rule.section, Section::Files | Section::Ignore) && context.holds(&rule.class));
-        let ignores = holding.clone().any(|rule| rule.section == Section::Ignore);
+        let has_ignore_section = holding.clone().any(|rule| rule.section == Section::Ignore);
         let mut all = Vec::new();
         for rule in holding.filter(|rule| rule.section == Section::Files) {
             let values = |name| Vec::from_iter(rule.attrs.all(name).map(|attr| context.expand(attr.value.as_bstr())));
@@ -46,8 +46,11 @@ impl FileRules {
                 _ => continue,
             };
 
+            // If the rule may skip directories, what it reaches depends on the disk, and only its top is certain.
+            let skips_directories =
+                has_ignore_section || ["ignore", "xdev"].iter().any(|name| rule.attrs.get(name).is_some());
             let recurse = match value("recurse").to_ascii_lowercase().as_slice() {
-                _ if ignores || ["ignore", "xdev"].iter().any(|name| rule.attrs.get(name).is_some()) => 0,
+                _ if skips_directories => 0,
                 b"inf" | b"*" => usize::MAX,
                 levels => levels.to_str_lossy().trim().parse().unwrap_or(0),
             };
@@ -129,6 +132,7 @@ impl FileRule {
             return false;
         }
 
+        // A path is also excluded if a directory above it is.
         let is_excluded = rest
             .find_iter("/")
             .map(|end| &rest[..end])

@@ -54,6 +54,7 @@ impl ModeChange {
             .take_while(|byte| matches!(byte, b'u' | b'g' | b'o' | b'a'))
             .count();
         let (letters, mut rest) = part.split_at(letter_count);
+        // The bits that belong to these classes of users, including setuid, setgid and sticky.
         let scope = letters.iter().fold(0, |mask, letter| {
             mask | match letter {
                 b'u' => 0o4700,
@@ -107,6 +108,7 @@ impl ModeChange {
         Ok(())
     }
 
+    /// Applies `+`, `-` or `=` with these bits. `=` clears the other bits of `scope`. A later part overrides an earlier one.
     fn change(&mut self, operator: u8, bits: u32, scope: u32) {
         let (set, clear) = match operator {
             b'+' => (bits, 0),

@@ -29,7 +29,7 @@ pub fn contains(path: &Path) -> bool {
 
 /// Whether a path is a prerequisite, or a directory above one.
 pub fn overlaps(path: &Path) -> bool {
-    // This is asked for each file of a tree, and its first name rules out most.
+    // This is asked for each file of a tree. For speed, the first component (`etc` in `/etc/apt`) is compared first, as bytes.
     let first = path.iter().nth(1).unwrap_or_default().as_encoded_bytes();
     PATHS
         .iter()

@@ -55,7 +55,7 @@ impl Effects<'_> {
         Ok(())
     }
 
-    /// Before a service reverts these paths, which other services may watch too.
+    /// To be called before a service reverts these paths. Drains every service that the revert will interrupt.
     pub(crate) fn drain_before_revert(&mut self, reverted: &BTreeSet<PathBuf>) {
         for drainer in Rc::clone(&self.state.drainers).iter() {
             if reverted.iter().any(|path| drainer.is_interrupted_by(path)) {
@@ -74,15 +74,17 @@ impl Effects<'_> {
         files: Files,
     ) -> Result<(), Failure> {
         let drainers = Rc::clone(&self.state.drainers);
+        // If the service is to be stopped, and a drainer is registered for that stop, its settings are used instead of the caller's.
+        let is_same_stop = |registered: &&Spec| !spec.running && !registered.running && registered.key() == spec.key();
         let spec = drainers
             .iter()
             .map(|drainer| &drainer.spec)
-            .find(|other| !spec.running && !other.running && other.key() == spec.key())
+            .find(is_same_stop)
             .unwrap_or(spec);
         if self.state.drains.has_drained(spec.key()) || !needs_drain(spec, paths, change) {
             return Ok(());
         }
-        // A restart without new files loads restored ones.
+        // If a service is restarted although it has no new files, it is going back to restored ones.
         let is_way_back = spec.running && files != Files::New;
         self.drain(spec, paths, is_way_back)
     }
@@ -116,6 +118,7 @@ impl Effects<'_> {
             _ => {}
         }
 
+        // A drain is tried once in a run, so the result may be that of an earlier call.
         if is_way_back {
             Ok(())
         } else {

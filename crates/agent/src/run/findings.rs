@@ -57,9 +57,10 @@ impl Effects<'_> {
         (diff, private): ShownDiff,
     ) {
         let may_follow = self.is_tentative;
+        // The trial of the revision must know of reverts, and of changes that a withdrawal cannot undo.
         match (kind, self.report.action()) {
             (ChangeKind::Reverted, _) => self.state.trial.note_revert(&object),
-            // Access lists and compression are not in the journal.
+            // These actions report access lists and compression as `Changed`. The journal has neither.
             (ChangeKind::Changed, Some("copy" | "directories" | "files" | "tidy")) => {
                 self.state.trial.note_irreversible(|| format!("{object}: {detail}"));
             }

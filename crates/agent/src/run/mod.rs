@@ -74,7 +74,7 @@ pub struct RunParts<'a> {
 }
 
 impl<'a> Run<'a> {
-    /// Whether methods or callers take part in this run, which know nothing of each other's rules.
+    /// Whether this agent is a method, or calls methods. Each method is an agent of its own, and knows only its own rules.
     pub fn has_other_agents(&self) -> bool {
         self.effects.called.is_some() || !self.query.rules(dsau_policy::Section::Methods).is_empty()
     }
@@ -99,8 +99,9 @@ impl<'a> Run<'a> {
     /// Whether the class of a rule holds, or would hold with the classes of the changes that its service has yet to load.
     pub fn applies(&self, rule: usize) -> bool {
         let class = &self.query.all_rules()[rule].class;
-        let holds_with =
-            |classes: &Vec<BString>| class.eval(&|name| self.query.has(name) || classes.iter().any(|own| own == name));
+        let holds_with = |further: &Vec<BString>| {
+            class.eval(&|name| self.query.has(name) || further.iter().any(|added| added == name))
+        };
         self.query.holds(class) || self.effects.state.services.resumed.get(&rule).is_some_and(holds_with)
     }
 
@@ -291,6 +292,7 @@ impl Run<'_> {
         }
         let triggers = &mut self.effects.state.triggers;
         triggers.of_files.extend(classes.iter().cloned());
+        // The first class is that of the file itself.
         triggers.of_directories.extend(classes.into_iter().skip(1));
     }
 
@@ -298,6 +300,7 @@ impl Run<'_> {
     /// completes the download defines them again.
     pub(crate) fn undefine_incomplete(&mut self) {
         for (path, depth) in &self.effects.state.services.missing_members {
+            // The classes of the missing file and of the `depth` directories above it. Higher directories are not in the download.
             let of_download: Vec<_> = crate::records::triggers::changed_classes(path)
                 .take(depth + 1)
                 .collect();
@@ -368,6 +371,7 @@ impl Run<'_> {
         }
         self.effects.report.tally.add(outcome);
         let attribute = match outcome {
+            // An object whose change is held back only looks unchanged.
             Outcome::Kept if self.effects.state.services.is_held(job.id) => return,
             Outcome::Kept => "elsedefine",
             Outcome::Repaired => "define",

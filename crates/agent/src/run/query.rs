@@ -146,12 +146,15 @@ impl Query<'_> {
         let mut written = written.as_bytes();
         let mut expanded = expanded.as_bytes();
         loop {
+            // Compare the last components of both paths, and go up one level in each round.
             let (above, name) = written.rsplit_once_str("/")?;
             let (expanded_above, chosen) = expanded.rsplit_once_str("/")?;
             if chosen.iter().all(|byte| *byte == b'*') && self.has_empty_variable(name.into()) {
                 return Some(name.into());
             }
-            if name != chosen || !(is_pattern(name.into()) || name.is_empty() || name == b".") {
+            // A plain name, or a variable with a value, limits the path. Only a literal pattern, an empty name or `.` does not.
+            let is_unspecific = name == chosen && (is_pattern(name.into()) || name.is_empty() || name == b".");
+            if !is_unspecific {
                 return None;
             }
             written = above;
@@ -248,8 +251,8 @@ impl Query<'_> {
 
     /// The directory of backups and the character that stands for `/` in their names, from the rule or from `control:`;
     /// `off` and `none` mean none.
-    pub fn repository(&self, own: Option<&BString>) -> Option<(PathBuf, u8)> {
-        let dir = own.cloned().or_else(|| self.setting("Repository"))?;
+    pub fn repository(&self, of_rule: Option<&BString>) -> Option<(PathBuf, u8)> {
+        let dir = of_rule.cloned().or_else(|| self.setting("Repository"))?;
         if !dir.starts_with(b"/") {
             return None;
         }
@@ -281,10 +284,12 @@ impl Query<'_> {
         if let Some(error) = rule.origin.as_ref().and_then(|origin| origin.error.as_ref()) {
             return Some(error.to_string());
         }
+        // Without values, only a strict site refuses an unknown variable.
         if context.values().is_empty() && !context.site_rules().refuses_unknown_names {
             return None;
         }
 
+        // The selectors are the rules that choose the files of this one: its filters, and `ignore:`. Only a strict site checks them.
         let names: Vec<_> = rule
             .attrs
             .all("filter")

@@ -48,7 +48,8 @@ pub(crate) struct BeforeStep {
     present: BTreeSet<PathBuf>,
 }
 
-/// A test for the files whose changes may define one of these classes. `None` if none is the class of a golden file.
+/// Returns a test for the files whose changes may define one of the classes in `triggers`. For `etc_nginx_changed`, it accepts
+/// `/etc/nginx/nginx.conf`. `None` if no trigger is such a `_changed` class.
 fn sources_of(triggers: &[BString]) -> Option<impl Fn(&Path) -> bool> {
     let stems: Vec<_> = triggers
         .iter()
@@ -182,7 +183,8 @@ impl Run<'_> {
         };
         let has_test = job.rule.attrs.get("unless").is_some();
         for (path, version) in &found {
-            // The repair of such a file would trigger the command again, unless a test prevents that.
+            // If the file is one of the triggers of the command, each repair of it would run the command, which rewrites it again.
+            // Only a test with `unless=` breaks that circle.
             let is_trigger = self
                 .query
                 .changed_classes(path)
@@ -226,6 +228,7 @@ impl Run<'_> {
             paths.extend(copies.into_iter().flatten().map(|(path, _)| path));
         }
 
+        // Keep the files that the step has touched. Those in `origins` were rewritten before, and `follow_rewrites` handles them.
         let is_removed = |path: &PathBuf| before.present.contains(path) && !path.exists();
         paths.retain(|path| (has_changed_since(path, before.time) || is_removed(path)) && !before.origins.has(path));
 
@@ -248,6 +251,8 @@ impl Run<'_> {
         let observed = self.effects.ledger.observed.borrow();
         let services = &self.effects.state.services;
 
+        // The file may differ from the ledger if its copy has not run or any copy has failed, if a service has reverted it for good,
+        // or if another rule has edited it.
         let has_run = observed.providers.contains(&entry.provider) && observed.failed.is_empty();
         let is_rejected = services.has_reverted_below(path) && !services.may_revert(path);
         if !has_run || is_rejected || self.effects.conflicts.is_edited(path) {

@@ -1,6 +1,9 @@
-//! A command or a service may rewrite a copied file that the revision has left unchanged, as `npm install` does with its lock file. That is
-//! a part of the revision's change, so the journals get the old content. It is not known beforehand which files a step will
-//! rewrite, so the likely ones are read into memory before it.
+//! Saves copied files before a *step* (a command, or the activation of a service), in case the step rewrites them.
+//!
+//! For example, a revision changes `package.json`. That triggers `npm install`, which rewrites `package-lock.json`, a copied file that the
+//! revision has left unchanged. A revert must restore both files, so the journals, from which changes are reverted, need the old content of
+//! the second one too. It is not known beforehand which files a step will rewrite. So the likely ones are read into memory before the step,
+//! and those that differ afterwards are written to the journals.
 
 use std::collections::HashSet;
 use std::io::{self, Read};
@@ -52,13 +55,16 @@ impl SavedCopies {
 }
 
 impl Run<'_> {
-    /// Reads the related copies that this run has not changed. Those that are known to be rewritten come first.
+    /// Before a step: reads the copied files that pass `is_related`, as many as the limits allow. The ledger lists all copied files.
     ///
     /// A file that no copy would repair is left out. It may hold the data of its service, which a revert must not take back.
     pub(super) fn save_copies(&self, is_related: impl Fn(&Path) -> bool) -> SavedCopies {
         let ledger = &self.effects.ledger;
-        let providers = &self.effects.state.rewrites.exact_providers;
+        let repairing_rules = &self.effects.state.rewrites.exact_providers;
+
+        // The files that this run has installed are in the journals already.
         let mut left_out = HashSet::<PathBuf>::from_iter(self.effects.conflicts.copied_files().map(PathBuf::from));
+        // No copy repairs a file that the policy has ceased to provide, whether an earlier run or this one has noticed that.
         left_out.extend(
             ledger
                 .progress()
@@ -69,11 +75,12 @@ impl Run<'_> {
         left_out.extend(ledger.observed.borrow().unwanted.iter().cloned());
 
         let copies = ledger.select(|path, entry| {
-            !entry.is_dir && providers.contains(&entry.provider) && !left_out.contains(path) && is_related(path)
+            !entry.is_dir && repairing_rules.contains(&entry.provider) && !left_out.contains(path) && is_related(path)
         });
         let mut paths: Vec<_> = copies.into_iter().flatten().map(|(path, _)| path).collect();
-        let known = &self.effects.state.rewrites.known;
-        paths.sort_by_cached_key(|path| (known.get(path).is_none(), path.components().count()));
+        // The likeliest files come first: those that were rewritten before, and then those with the shortest paths.
+        let rewritten_before = &self.effects.state.rewrites.known;
+        paths.sort_by_cached_key(|path| (rewritten_before.get(path).is_none(), path.components().count()));
 
         let mut saved = SavedCopies::default();
         let mut room = MAX_BYTES;
@@ -100,13 +107,16 @@ impl Run<'_> {
         let digests = self.effects.state.digests();
         let digest = match place.look()? {
             Some(now) if now.is_file() => Some(digests.of(&place.dir, place.name(), &now, &mut || Ok(()))?.digest),
+            // Another kind of object has taken the place of the file.
             Some(_) => return Ok(()),
+            // The step has removed the file.
             None => None,
         };
         if digest == Some(*blake3::hash(&copy.content).as_bytes()) {
             return Ok(());
         }
 
+        // Record the change as if the agent had made it: first the old state, then the result.
         let undo = self.effects.undo();
         let at = (&*place.dir, place.name(), path.as_path());
         let entry = undo.record_rewritten(at, &copy.meta, &copy.content, &copy.xattrs);

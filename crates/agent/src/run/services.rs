@@ -1,5 +1,10 @@
-//! Acts on a service, so that a withdrawal of the revision can restore it and the units around it. Holds back the changes
-//! that a service has rejected, and the removal of a file that it needs to stop.
+//! Starts, stops and reloads services, and holds back the changes of files that would harm them.
+//!
+//! Before a service is acted on, its status is recorded, and afterwards that of related units. If the master withdraws the revision,
+//! the agent restores them from that record.
+//!
+//! Two kinds of change are *held back*, that is, not made. One is a change that a service has *rejected*: it was reverted earlier,
+//! because the service failed with it. The other is the removal of a file that a service needs in order to stop, if that stop has failed.
 
 use std::path::Path;
 
@@ -10,7 +15,7 @@ use crate::services::links::with_links;
 use crate::services::{self, Activated, ConfigChange, Failure, Files, Retiring, Spec, Status, Step};
 use dsau_base::sys::Paths;
 
-/// Promises of these actions may be open while others run, and must not run twice.
+/// Promises of these actions may be open while others run. A held change is not theirs, and they must not be repeated for it.
 const BACKGROUND_ACTIONS: [&str; 3] = ["shellcommands", "packages", "methods"];
 
 impl Effects<'_> {
@@ -27,6 +32,7 @@ impl Effects<'_> {
         self.state.services.has_rejections() && self.hold(path, None)
     }
 
+    /// Returns whether the change is held back. If so, the promises that are making it count as skipped.
     fn hold(&mut self, path: &Path, intent: Option<Intent<'_>>) -> bool {
         if self.state.services.by_key.is_empty() {
             return false;
@@ -82,6 +88,7 @@ impl Effects<'_> {
             return services::forecast(spec, manager.as_mut(), change, files);
         }
 
+        // Before a service loads a change, it is claimed: while the claim is held, no cluster package reacts if the service is down.
         let claims = &mut self.state.services.claims;
         if change.is_some()
             && !claims.contains_key(spec.key())
@@ -121,8 +128,10 @@ impl Effects<'_> {
         }
     }
 
-    /// Before a path is removed: of the services that the policy stops, stops those that need the path to do so, and all
-    /// whose rules come earlier.
+    /// To be called before a path is removed. Services are normally stopped after all files have changed, but a service may need
+    /// the path in order to stop, for example its init script. So if the policy stops such a service, it is stopped here. To keep the
+    /// order of the rules, the services that the policy stops before it are stopped too.
+    ///
     /// Returns a service that still needs the path, because its stop has failed.
     fn stop_users_of(&mut self, path: &Path) -> Option<String> {
         let mut all = std::mem::take(&mut self.state.services.retiring);
@@ -187,5 +196,6 @@ fn needs(Retiring { spec, paths, needs }: &mut Retiring, path: &Path) -> bool {
                 .chain(directories.into_iter().map(Into::into)),
         )
     });
+    // The path may be one of the needed files, or a directory that has one.
     scope.contains(path) || scope.is_inside(path)
 }

@@ -1,4 +1,6 @@
 //! What one run leaves for the next: the locks of promises, digests, the undo log.
+//!
+//! The *lock* of a promise is the time of its last check. Runs skip the promise for `IfElapsed` minutes after that time.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -43,7 +45,8 @@ pub struct RunState {
     durability: Durability,
     /// Locks to remove.
     released: Vec<String>,
-    /// The locks that would hide a failure since the last [`RunState::save`].
+    /// The locks of the promises that have failed since the last [`RunState::save`], and of those that triggered them. If the failures
+    /// cannot be written down, these locks are removed, so that the next run finds the failures again.
     pub(crate) failed: Vec<String>,
     /// The digests of `checksum=`.
     pub watched: WatchedDigests,
@@ -51,7 +54,7 @@ pub struct RunState {
     pub history: RunRecord,
     /// The services that this phase watches.
     pub(crate) services: Watches,
-    /// By their keys: the services for which a shortcut has changed files. The run goes on with their journals.
+    /// The services, by their keys, for which a [`Shortcut`] has changed files. The run goes on with their journals.
     pub(crate) begun_services: BTreeMap<String, Watch>,
     /// The services that this phase drains before it interrupts them.
     pub(crate) drainers: Rc<[Drainer]>,
@@ -61,7 +64,7 @@ pub struct RunState {
     pub(crate) trial: Trial,
     /// The policy of the main phase is the one that this run has fetched.
     pub(crate) has_current_policy: bool,
-    /// No whole run has followed the end of a pause, so locks count no more than in a push.
+    /// A pause has ended, and no complete run has taken place since. Like a push, this run then ignores most locks.
     pub(crate) is_resumed: bool,
     /// This dry run has shown a revert, which a real one would have carried out first.
     pub(crate) has_planned_withdrawal: bool,
@@ -264,6 +267,7 @@ impl RunState {
     pub fn save(&mut self, report: &mut Report<'_>) {
         let Some(store) = &self.store else { return };
         self.watched.save(store, report);
+        // The results are written first. Without them, the new locks stay in memory, so the next run checks those promises again.
         if let Err(error) = report.before_locks() {
             let dir = store.dir().display();
             let text = format_args!("Cannot write the results of promises in {dir}: {error}; no locks are set");

@@ -55,9 +55,10 @@ impl Run<'_> {
         self.effects.conflicts.enter(&job.rule.pos);
         self.effects.report.redaction.expire();
         self.query.has_class_dirs = self.query.flag(job, "classdirs", false);
-        let depends = !self.query.tentative.is_empty() && !self.query.is_certain(&job.rule.class);
-        self.effects.is_tentative = depends;
-        self.effects.report.set_tentative(depends);
+        // In a dry run, the promise is tentative if its class holds only with some results of earlier commands.
+        let is_tentative = !self.query.tentative.is_empty() && !self.query.is_certain(&job.rule.class);
+        self.effects.is_tentative = is_tentative;
+        self.effects.report.set_tentative(is_tentative);
     }
 
     /// In a dry run, in place of a command or a package manager: any file or user may exist afterwards, and the classes of

@@ -1,5 +1,7 @@
-//! The main phase after withdrawn revisions were reverted. A dry run shows what the revert would do, and its rules see the files
-//! as that would leave them.
+//! What the main phase does about a *withdrawal*: the master has taken a revision back, and the host reverts its changes.
+//!
+//! In a real run the revert has already happened, and the rules only have to react to the restored files. A dry run reverts nothing. It
+//! shows what the revert would do, and its rules see the files as the revert would leave them.
 
 use std::io::{self, Read};
 
@@ -27,6 +29,7 @@ impl Run<'_> {
             return self.plan_withdrawal();
         }
 
+        // If this run has not reached the master, its changes are added to the record of the last revision.
         let undo = self.effects.state.undo();
         let options = self.query.options;
         if !self.effects.dry
@@ -41,6 +44,7 @@ impl Run<'_> {
                 .error(format_args!("Cannot record the changes of this revision: {error}"));
         }
 
+        // The reverted changes had defined these classes. They hold again, so that the same commands run with the restored files.
         for class in self.effects.state.trial.begin_main(&undo) {
             self.define(class.as_bstr());
             self.effects.state.triggers.classes.insert(class);
@@ -109,7 +113,7 @@ impl Effects<'_> {
 fn plan_revert(effects: &mut Effects<'_>, change: &NetChange) -> io::Result<()> {
     let path = change.path();
     let Some(was) = change.was().rights() else {
-        // The path was free.
+        // Nothing was at this path before, so the revert removes it.
         let _ = effects.foresee(&path, None, ShownDiff::default());
         return Ok(());
     };
@@ -117,6 +121,7 @@ fn plan_revert(effects: &mut Effects<'_>, change: &NetChange) -> io::Result<()> 
     let owned = |new: NewObject| new.owned_by(Some(was.uid), Some(was.gid));
     let now = effects.files.node(&path)?;
     match (change.was(), now) {
+        // The object stays in place, and only gets its old mode and owner back.
         (kind, Some(now))
             if change.is_of_permissions() || (matches!(kind, ObjectState::Dir(_)) && now.meta.is_dir()) =>
         {

@@ -1,7 +1,8 @@
 //! Rules that did not run for lack of a class that another promise defines.
 //!
-//! The report of a host keeps the last failure of each promise. A promise that depends on a class of another one, its *definer*, does not
-//! run while the definer is locked, but its failure must not disappear for that. So the end of a phase names these dependents.
+//! Suppose that a test with `define=disk_full`, the *definer*, triggers a cleanup, its *dependent*, and that the cleanup fails. In the next
+//! run the lock of the test (`IfElapsed`) skips it, so the cleanup does not run either. The report of the host must keep the failure of the
+//! cleanup all the same. So the end of a phase names the dependents that have not run, and says whether their definer was locked.
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -74,6 +75,7 @@ impl Schedule {
         let mut names = rule.class.names();
         let mut locks = Vec::new();
         names.extend(self.entry_class.names());
+        // A definer has run before its dependents, so one walk backwards finds the whole chain.
         for definer in self.definers.iter().rev() {
             if definer.defined.iter().any(|class| names.contains(&class.as_bstr())) {
                 names.extend(definer.rule.class.names());
@@ -93,6 +95,7 @@ impl Schedule {
         }
 
         let mut waiting = self.waiting(run);
+        // Each dependent that is found adds its own classes, until no further rule waits for any of them.
         for (mut classes, is_locked) in [(locked, true), (checked, false)] {
             loop {
                 let found: Vec<_> = waiting.extract_if(.., |rule| rule.waits_for(run, &classes)).collect();
@@ -123,6 +126,7 @@ impl Schedule {
 
         for rule in self.ordered(run, action) {
             let class = &run.query.all_rules()[rule].class;
+            // The command is not triggered now, but would be if all `_changed` classes held.
             if !run.query.holds(class) && class.eval(&|name| run.query.has(name) || name.ends_with(b"_changed")) {
                 for job in expand(run, action, rule) {
                     let key = RunState::key(run.query.phase, action.name, &job);
@@ -147,7 +151,7 @@ impl Schedule {
         waiting
     }
 
-    /// The same for one entry.
+    /// The rules of one entry of the action sequence that have not run for lack of a class.
     fn waiting_in(
         &self,
         run: &Run<'_>,
@@ -178,6 +182,7 @@ impl WaitingRule {
         let (possible, certain) = possible_and_certain(class, &holds, &may_hold);
         let (entry_possible, entry_certain) =
             possible_and_certain(&self.entry_class, &|name| run.query.has(name), &may_hold);
+        // If the rule and its entry hold whatever these classes are, the rule does not depend on them.
         possible && entry_possible && !(certain && entry_certain)
     }
 }

@@ -223,6 +223,7 @@ impl Schedule {
     /// another service may change the files or the state of a service again, which needs a further round.
     fn service_rounds(&mut self, run: &mut Run<'_>) {
         let action = self.actions.services;
+        // The extra round at the end only reports the work that is left.
         for round in 0..=SERVICE_ROUNDS {
             if run.effects.stop.is_some() || self.jobs(run, action).is_empty() {
                 return;
@@ -333,6 +334,7 @@ impl Schedule {
         let Some(action) = self.actions.find(word) else {
             return unknown_action(run, entry, word);
         };
+        // Services are carried out after all passes, wherever the action sequence names them.
         if action.section == Section::Services {
             return;
         }
@@ -357,6 +359,7 @@ impl Schedule {
             let report = &mut run.effects.report;
             report.verbose(format_args!("{} is disabled by an option", action.name));
         } else if self.pass == 1 || !action.once || self.has_released(run, action) {
+            // An action with `once` runs only in the first pass, unless one of its held promises was released.
             self.run_action(run, action);
         }
 
@@ -490,9 +493,9 @@ impl Schedule {
     /// Whether a rule under `before_packages` holds by now, although it has missed that stage.
     fn has_early_rule(&self, run: &Run<'_>) -> bool {
         run.query.all_rules().iter().enumerate().any(|(number, rule)| {
-            !self.done.contains(&(number, 0))
-                && !run.query.holds(&rule.class)
-                && rule.class.eval(&|name| name == BEFORE_PACKAGES || run.query.has(name))
+            let has_begun = self.done.contains(&(number, 0));
+            let holds_in_stage = || rule.class.eval(&|name| name == BEFORE_PACKAGES || run.query.has(name));
+            !has_begun && !run.query.holds(&rule.class) && holds_in_stage()
         })
     }
 }

@@ -102,6 +102,8 @@ impl Schedule {
         let key = lock_key(run, action.operator, job);
         let now = run.query.now.timestamp().as_second();
         let is_urgent = run.is_pushed() || run.effects.state.is_resumed || run.effects.state.trial.is_due();
+        // A recent lock skips the promise, with three exceptions: the run is urgent, the promise copies files of a revision, or it is
+        // a release step. The functions below give the reasons.
         if let Some(elapsed) = run.effects.state.elapsed(&key, now)
             && elapsed < minutes
             && !(is_urgent && self.is_due_when_pushed(run, action, job))
@@ -240,14 +242,15 @@ impl Schedule {
         }
 
         let took = begun.since.elapsed();
-        // The next run retries a failure whatever its locks say, if nothing would keep that failure (in a method), or if the revision is
-        // new, and so may be withdrawn and repaired.
+        // A failed promise normally keeps its lock, and the report of the host remembers the failure. In two cases the next run retries
+        // it at once: a method has no such report, and a new revision may be withdrawn and repaired.
         let is_retried = run.query.options.method.is_some() || run.effects.state.trial.is_first_run();
         if let Some(key) = begun.key.take() {
             let now = run.query.now.timestamp().as_second();
             run.effects.state.record(key, now, durability_of(job, &begun));
         }
         if begun.objects.failed > 0 && !run.effects.dry {
+            // The promise can only run again if those that define its classes do, so their locks are treated alike.
             let mut keys = self.locks_of_definers(&job.rule);
             keys.push(lock_key(run, begun.operator, job));
             if is_retried {

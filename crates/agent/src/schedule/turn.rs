@@ -1,5 +1,8 @@
-//! How much of a promise is carried out when the action sequence reaches it. The rule: no promise fails for the lack of something
-//! that the same run provides.
+//! How much of a promise is carried out when the action sequence reaches it. No promise is to fail for the lack of something that the
+//! same run provides: the edit of `/etc/nginx/nginx.conf`, for example, waits until the package nginx is installed.
+//!
+//! An *entry* is one item of the action sequence. On a strict site the entries form three *stages*: one that prepares the installation of
+//! packages, one that creates missing accounts, and the main one.
 
 use std::collections::HashSet;
 
@@ -28,7 +31,7 @@ pub(super) fn of(run: &Run<'_>, job: &Job, stage: Stage, providers_follow: bool)
         // The class of this rule holds at no other time.
         Stage::BeforePackages if job.rule.class.names().contains(&BEFORE_PACKAGES.into()) => return Turn::Whole,
         Stage::BeforePackages => before_packages(job),
-        // The files that follow must get the new ID.
+        // If the rule changes the ID of an account, that is done now, so that the files of later rules get the new ID.
         Stage::Accounts if has_other_uid(query, job) => Turn::Whole,
         Stage::Accounts => Turn::Only(Part::Account),
         Stage::Main => Turn::Whole,
@@ -127,6 +130,8 @@ fn lacks_file(run: &Run<'_>, job: &Job) -> bool {
     let query = &run.query;
     let rule = &job.rule;
     let is_missing = |name: &BStr| {
+        // A relative name, such as the target of a link, is taken from the directory of the promiser. In a dry run, a file that
+        // an earlier rule would have created is not missing.
         let path = job.path().with_file_name(name.as_path());
         path.is_absolute()
             && !is_pattern(name)

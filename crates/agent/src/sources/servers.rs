@@ -199,6 +199,7 @@ impl Sources for Servers {
         if !self.open.contains_key(name) {
             let is_own_name = || kernel_host_name().eq_ignore_ascii_case(name);
             let addresses = match sync::addresses_of_server(name, self.port, &self.paths) {
+                // The name of this machine need not resolve. Without addresses, `is_here` takes it for this machine.
                 Err(_) if is_own_name() => Vec::new(),
                 resolved => resolved?,
             };

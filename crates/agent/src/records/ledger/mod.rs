@@ -21,7 +21,7 @@ use dsau_transfer::fsx::{self, Dir, Meta};
 use dsau_transfer::state::{Durability, Store, Version, key_of};
 pub use progress::{Progress, Promised};
 
-/// The directory of the ledger, in the state directory. A generation saves it, and its withdrawal restores it.
+/// The directory of the ledger, in the state directory. It is saved with the changes of each revision, and a withdrawal restores it.
 pub const DIR: &str = "classdirs";
 const ENTRIES: &str = "ledger";
 /// The suffix of a provider that copies the elements of a list. Version 0.4 keeps a file for each provider, named after it.
@@ -55,6 +55,7 @@ impl Copied {
         self.digests.is_empty()
     }
 
+    /// Records that a copy has provided the path. `is_new` says that nothing was there before.
     pub fn note(&mut self, is_new: bool, digest: Option<[u8; 32]>) {
         self.created |= is_new;
         if let Some(digest) = digest.as_ref().map(short_digest) {
@@ -264,6 +265,8 @@ impl Ledger {
         };
 
         let store = Store::open(self.dir())?;
+        // If nobody else has written the file since it was read, replace it as a whole. Otherwise no version results, and the changed
+        // keys are merged into the stored entries.
         if let Some(version) = loaded.version {
             loaded.version = store.put_over(ENTRIES, version, &loaded.entries)?;
         }
@@ -301,6 +304,7 @@ impl Ledger {
         self.save_entries()?;
         if let Some((old, new)) = self.progress.borrow().as_ref().filter(|(old, new)| old != new) {
             let store = Store::open(self.dir())?;
+            // The lasting fields must survive a power cut, so a change of them is synced. The others only save work.
             let lasting = new.without_revision();
             if lasting != old.without_revision() {
                 store.update(Progress::FILE, |stored| *stored = lasting)?;
@@ -324,6 +328,7 @@ impl Loaded {
         true
     }
 
+    /// Merges the file that version 0.4 has kept for one provider. Its paths are relative to `top`.
     fn import(&mut self, store: &Store, provider: String, top: &Path) -> io::Result<()> {
         if self.imported.contains(&provider) {
             return Ok(());

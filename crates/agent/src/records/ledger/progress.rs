@@ -1,4 +1,6 @@
 //! How far this host has got with removing what its revision no longer has.
+//!
+//! A *provider* is a copy rule, by its name in the ledger. A *leftover* is something that the agent cannot remove, and only reports.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -55,7 +57,7 @@ impl Progress {
         lasting
     }
 
-    /// Whether the ledger is up to date for a provider. If that then changes nothing, the run need not read the entries.
+    /// Whether the ledger is up to date for a provider. If so, and its copy changes no file, the run need not read the ledger.
     pub fn is_current(&self, provider: &str) -> bool {
         self.is_swept && self.settled.contains(provider)
     }
@@ -73,6 +75,7 @@ impl Progress {
         let mut new = Leftover::behind(subject, why);
         let has_room = self.leftovers.len() < MAX_LEFTOVERS;
         match self.leftovers.iter_mut().find(|old| old.subject == new.subject) {
+            // Only an entry that this run has added has a `detail`.
             Some(old) if old.is_new => {
                 old.text = new.text;
                 old.detail = new.detail;

@@ -356,6 +356,7 @@ impl PendingRename<'_> {
 impl BatchFile {
     /// Whether the file replaces an object, or may do so. The object that the copy saw in its comparison may be gone by now.
     fn is_replacement(&self) -> bool {
+        // If the undo log has just looked at the place, its result saves a system call.
         match self.logged.as_ref().and_then(PendingChange::seen) {
             Some(seen) => seen.is_some(),
             None => !matches!(self.place.look(), Ok(None)),

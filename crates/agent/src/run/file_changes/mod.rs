@@ -104,9 +104,9 @@ impl Effects<'_> {
         let Operation::Permissions { path, .. } = operation else {
             return false;
         };
-        self.report.action() != Some("copy")
-            && self.report.downloads.top_of(&path.to_string_lossy()).is_some()
-            && matches!(self.ledger.get(path), Ok(None))
+        let is_in_download = || self.report.downloads.top_of(&path.to_string_lossy()).is_some();
+        let was_never_copied = || matches!(self.ledger.get(path), Ok(None));
+        self.report.action() != Some("copy") && is_in_download() && was_never_copied()
     }
 
     /// Applies a change without recording it in the journals of services.
@@ -165,6 +165,7 @@ impl Effects<'_> {
             self.remove_stale_temporaries(dir);
         }
 
+        // Record the old state, apply the operation if the record allows that, and record the result.
         let renamed = operation.open_renamed()?;
         let entries = operation.record(&undo);
         let result = operation.admit(&undo, &entries).and_then(|()| {
@@ -179,6 +180,7 @@ impl Effects<'_> {
         });
         operation.record_result(&undo, &entries, result.is_ok());
 
+        // Report the backup, a missing record, and a conflict with another rule.
         if let Some(saved) = result?
             && let Some(moved) = saved.moved
             && reports_backup
