@@ -148,7 +148,7 @@ pub struct SshRemote {
     progress: Option<Progress>,
     pinned: OnceCell<Pinned>,
     /// Hosts whose key is pinned under their short name.
-    short: RefCell<HashSet<String>>,
+    pinned_as_short: RefCell<HashSet<String>>,
     /// For each host that was looked up, whether its short name means another machine.
     namesakes: RefCell<HashMap<String, bool>>,
     ports: RefCell<HashMap<String, u16>>,
@@ -187,8 +187,8 @@ impl SshRemote {
         self
     }
 
-    /// Prepares a connection. With `short`, ssh gets the short name, because the key may be pinned under it in a file that
-    /// ssh reads for that name only. It still connects to the full name, and only if the key matches.
+    /// Prepares a connection. With `short`, ssh is started with the short name, because the key may be pinned under that name, even in a
+    /// file that ssh reads only for it. `HostName` still makes ssh connect to the full name, or to the address that the host has moved to.
     fn ssh_call<'a>(&'a self, call: &'a ScriptCall, short: bool) -> SshCall<'a> {
         let mut ssh = self.ssh.clone();
         let mut host = self.login(&call.host);
@@ -226,7 +226,12 @@ impl SshRemote {
                 Ok(Some(user)) => Pinned::look(&user.dir),
                 _ => Pinned::default(),
             });
-        self.short.borrow().contains(host) || (pinned.has(short) && !pinned.has(host) && !self.has_namesake(host))
+        if self.pinned_as_short.borrow().contains(host) {
+            return true;
+        }
+
+        let only_short_is_pinned = pinned.has(short) && !pinned.has(host);
+        only_short_is_pinned && !self.has_namesake(host)
     }
 
     /// Whether the resolver takes the short name for a machine in another domain. The key under that name is not this host's.
@@ -261,10 +266,10 @@ impl SshRemote {
 
     /// Runs each script under the name of its host that is likely to have a pinned key, and if that fails, under the other name.
     fn log_in(&self, scripts: &[ScriptCall], before: usize, total: usize) -> Vec<Result<ScriptOutput, RemoteError>> {
-        let short: Vec<bool> = scripts.iter().map(|call| self.short_first(&call.host)).collect();
+        let uses_short_name: Vec<bool> = scripts.iter().map(|call| self.short_first(&call.host)).collect();
         let calls: Vec<SshCall<'_>> = scripts
             .iter()
-            .zip(&short)
+            .zip(&uses_short_name)
             .map(|(call, &short)| self.ssh_call(call, short))
             .collect();
         let on_done = |done: usize| {
@@ -276,7 +281,8 @@ impl SshRemote {
         on_done(0);
         let mut results = fan_out(&calls, &on_done);
 
-        // Hosts with an unknown key are tried again under their other name.
+        // Hosts with an unknown key are tried again under their other name. A host has none if its name has no domain, or if ssh gets an
+        // alias for it. `places` has the index in `scripts` of each call in `again`.
         let mut places = Vec::new();
         let mut again = Vec::new();
         for (place, (call, result)) in scripts.iter().zip(&results).enumerate() {
@@ -286,20 +292,21 @@ impl SshRemote {
                 && self.alias(&call.host).is_none()
             {
                 places.push(place);
-                again.push(self.ssh_call(call, !short[place]));
+                again.push(self.ssh_call(call, !uses_short_name[place]));
             }
         }
 
         if !again.is_empty() {
             for (place, result) in places.into_iter().zip(fan_out(&again, &|_| {})) {
                 let host = &scripts[place].host;
-                if short[place] {
-                    // If no name has a key, the error for the full name is reported.
+                if uses_short_name[place] {
+                    // The second attempt used the full name. Its result counts even if it failed, so that an error names the full name.
                     results[place] = result;
-                    self.short.borrow_mut().remove(host);
+                    self.pinned_as_short.borrow_mut().remove(host);
                 } else if !matches!(result, Err(RemoteError::Unreachable(_))) {
+                    // The second attempt used the short name and has logged in, so later calls try that name first.
                     results[place] = result;
-                    self.short.borrow_mut().insert(host.clone());
+                    self.pinned_as_short.borrow_mut().insert(host.clone());
                 }
             }
         }

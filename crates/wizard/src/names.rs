@@ -197,13 +197,15 @@ pub fn find(names: &dyn NameService, name: &str, own: bool) -> Result<ResolvedHo
         return Err(NameError::Unknown(name.to_string()));
     }
 
+    // The canonical name is preferred to the given one, but only if it has a domain.
     let full = [names.canonical(name), Some(name.to_string())]
         .into_iter()
         .flatten()
         .map(|name| name.trim_end_matches('.').to_ascii_lowercase())
         .find(|name| domain_of(name).is_some())
         .unwrap_or_else(|| name.to_ascii_lowercase());
-    let mut addresses = unique(found.into_iter().filter(|address| is_reachable_by_others(*address)));
+    let reachable = found.into_iter().filter(|address| is_reachable_by_others(*address));
+    let mut addresses = unique(reachable);
     if addresses.is_empty() && own {
         addresses = names.interfaces();
     }

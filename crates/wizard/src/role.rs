@@ -28,10 +28,12 @@ pub(crate) fn refuse_on_client(env: Environment<'_>) -> Result<(), WizardError> 
     if CurrentConfig::read(env.paths)?.policy_host.is_some() || lookup::ended_package(env.paths, env.names)?.is_some() {
         return Ok(());
     }
+    // On a member of a cluster that has the master's package, the error says where that runs.
     match lookup::not_master(env) {
         WizardError::NotMaster => {}
         elsewhere => return Err(elsewhere),
     }
+    // `own_master` fails if the name is not one of this system.
     match followed_master(env.paths) {
         Some(other) if own_master(env.paths, env.names, Some(&other)).is_err() => {
             Err(WizardError::ManagedElsewhere(other))

@@ -142,7 +142,7 @@ fn unknown_key_is_reported_for_the_full_name() {
         let home = tempfile::tempdir().unwrap();
         ssh.pinned.set(Pinned::look(home.path())).unwrap();
         if short {
-            ssh.short.borrow_mut().insert("h.example.com".into());
+            ssh.pinned_as_short.borrow_mut().insert("h.example.com".into());
         }
         let call = ScriptCall {
             host: "h.example.com".into(),

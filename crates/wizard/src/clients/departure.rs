@@ -29,8 +29,10 @@ pub(crate) fn unconfigure(
     master: &ResolvedHost,
     fleet: &mut Fleet<'_>,
 ) -> Result<(), WizardError> {
-    let own = own_clients(paths, names, dialog, master, fleet)?;
-    let is_own = |member: &Member| own.contains_key(&member.host.name);
+    let still_ours = own_clients(paths, names, dialog, master, fleet)?;
+    let is_own = |member: &Member| still_ours.contains_key(&member.host.name);
+
+    // Each step has two closures: the first gives the script for a host, or `None` to skip it, and the second stores the result.
     fleet.run_optional(
         |member| Ok(is_own(member).then(|| client::forget(&member.host.name, master))),
         |member, rc| member.rc = rc,
@@ -68,8 +70,10 @@ pub(crate) fn own_clients(
         .unwrap_or_default();
 
     let leaving: Vec<String> = fleet.members.iter().map(|member| member.host.name.clone()).collect();
-    let stays =
-        |name: &&str| !leaving.iter().any(|other| other == name) && site.clients.iter().any(|client| client == name);
+    let stays_client = |name: &&str| {
+        let is_leaving = leaving.iter().any(|other| other == name);
+        !is_leaving && site.clients.iter().any(|client| client == name)
+    };
     let mut own = BTreeMap::new();
     let mut notes = Vec::new();
     // For each client of another master: this master, with the addresses at which that client may still trust it.
@@ -79,9 +83,9 @@ pub(crate) fn own_clients(
         |member, (standing, key)| {
             let name = &member.host.name;
             // If another listed client has this host's key, the host was renamed.
-            let new_name = key.and_then(|key| trust.other_owner(name, &key)).filter(stays);
+            let new_name = key.and_then(|key| trust.other_owner(name, &key)).filter(stays_client);
             match (standing, new_name) {
-                (Standing::Follows(other, addresses), _) => {
+                (Standing::Follows(other_master, addresses), _) => {
                     to_distrust.insert(
                         name.clone(),
                         ResolvedHost {
@@ -90,11 +94,11 @@ pub(crate) fn own_clients(
                         },
                     );
                     notes.push(format!(
-                        "The system {name} is set to fetch from {other}, which is not an address of this master. \
+                        "The system {name} is set to fetch from {other_master}, which is not an address of this master. \
                          Its policy, cfservd and scheduled runs are left as they are."
                     ));
                 }
-                (_, Some(other)) => notes.push(format!("The system {name} is now the client {other}, and stays one.")),
+                (_, Some(new_name)) => notes.push(format!("The system {name} is now the client {new_name}, and stays one.")),
                 (Standing::Own { was_scheduled }, None) => {
                     own.insert(name.clone(), was_scheduled);
                 }
@@ -103,7 +107,10 @@ pub(crate) fn own_clients(
     );
 
     // A client of another master stops trusting this one.
-    let distrust = |member: &Member| Some(client::distrust(&member.host.name, to_distrust.get(&member.host.name)?));
+    let distrust = |member: &Member| {
+        let former_master = to_distrust.get(&member.host.name)?;
+        Some(client::distrust(&member.host.name, former_master))
+    };
     fleet.run_optional(|member| Ok(distrust(member)), |_, ()| {});
     for note in &notes {
         dialog.note(note);

@@ -95,7 +95,7 @@ pub(crate) fn check_connections(
     let mut pushes = reach::push_problems(env, &ready);
 
     let mut owners: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    // Members of the master's cluster share its key.
+    // `owners` has the clients that use each key. The master's key is left out, because the members of its cluster share it.
     for health in all.iter().filter(|health| health.key != master.key) {
         if let Some(key) = &health.key {
             owners.entry(key.clone()).or_default().push(health.client.clone());
@@ -112,6 +112,7 @@ pub(crate) fn check_connections(
             health.trouble.extend(location.suspicion(now));
         }
 
+        // A failed fetch is worth naming only if the master's cfservd runs and the keys are right. Otherwise its cause is listed already.
         if !is_down
             && health.keys == Some(true)
             && let Some(failure) = &health.cannot_fetch
@@ -120,6 +121,7 @@ pub(crate) fn check_connections(
         }
 
         let push_problem = pushes.remove(&health.client);
+        // No push was tried to a client that is not ready, so the result is unknown for it.
         health.push = is_ready(health).then_some(push_problem.is_none());
         health.trouble.extend(push_problem);
         health.ok = health.trouble.is_empty();
@@ -244,7 +246,9 @@ pub(crate) fn evaluate(
     }
 
     // Without a count of the drift, it is not known whether the client can fetch.
-    health.fetch = health.drift.map(|_| health.cannot_fetch.is_none());
+    if health.drift.is_some() {
+        health.fetch = Some(health.cannot_fetch.is_none());
+    }
     add_operating_problems(&mut health);
     health.ok = health.trouble.is_empty();
     health

@@ -106,6 +106,7 @@ fn install_programs(
         let path = paths.opt().join(name);
         fs::read(&path).map_err(WizardError::io(format!("cannot read {}", path.display())))
     };
+    // Both programs are sent as one stream, which the client splits at `dsau_size`.
     let mut programs = read("bin/dsau")?;
     let dsau_size = programs.len();
     programs.extend(read("sbin/cfservd")?);
@@ -137,6 +138,7 @@ fn install_packages(fleet: &mut Fleet<'_>, systems: &HashMap<String, System>, pa
         fleet.run_optional(
             |member| {
                 let name = &member.host.name;
+                // The host has not been offered a package yet, or only packages for other architectures.
                 let needs_package = matches!(results.get(name), None | Some(Installed::OtherArchitecture(_)));
                 match systems.get(name) {
                     Some(system) if needs_package && system.format == package.format => Ok(Some(

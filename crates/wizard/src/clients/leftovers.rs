@@ -67,6 +67,7 @@ pub(super) fn report(paths: &Paths, site: &CurrentConfig, name: &str, is_unconfi
         .filter(|path| path.exists())
         .map(|path| format!("  {}", path.display()))
         .collect();
+    // The short name sorts first. A search for it also finds the full name, because `mentions` splits words at dots.
     if let Some(shortest) = own_names.first() {
         on_master.extend(mentions(&paths.master().join("inputs"), shortest));
     }

@@ -51,10 +51,10 @@ pub(crate) fn enable(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Ex
     logins::load_logins(paths, env.names, env.remote);
     leave_package(env, dialog)?;
 
-    let shared = package_log_dir(paths);
+    let package_dir = package_log_dir(paths);
     let store = match log_store(paths) {
         Some(store) => store,
-        None => create(env, dialog, shared.clone())?,
+        None => create(env, dialog, package_dir.clone())?,
     };
 
     let file = clog::switch_file(paths);
@@ -66,7 +66,8 @@ pub(crate) fn enable(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Ex
     local::remove(&clog::request_file(paths))?;
 
     dialog.detail("Log collection is enabled: it follows the hosts as they are added, renamed and removed.")?;
-    if shared.is_some_and(|dir| paths.at(&dir) != store.dir()) {
+    let is_outside_package = package_dir.is_some_and(|dir| paths.at(&dir) != store.dir());
+    if is_outside_package {
         dialog.line(
             "The existing collector is not part of the package csync. It follows only while both run on the same node.",
         )?;
@@ -88,6 +89,7 @@ fn create(env: Environment<'_>, dialog: &mut dyn Dialog, dir: Option<String>) ->
         own_logs: true,
         ..Server::default()
     })?;
+    // The setup has succeeded if there is a store afterwards. If there is none, its last failure says why.
     let failure = collector.failures.pop().unwrap_or(SetupError::NotServer);
     Ok(log_store(env.paths).ok_or(failure)?)
 }
@@ -126,18 +128,19 @@ pub(crate) fn follow_set_up(
 /// Moves the collector of a single master into the package that the master has become, or completes an interrupted move.
 fn enter_package(env: Environment<'_>, dialog: &mut dyn Dialog, is_new_package: bool) -> Result<(), WizardError> {
     let mut collector = collector(env.paths, env.remote, dialog);
-    let Some(own) = collector.store_beside_package()? else {
+    let Some(local_store) = collector.store_beside_package()? else {
         return Ok(());
     };
-    // A collector that runs beside an existing package has been left there on purpose.
+    // If the package existed before this run and this node is still set up as a log server, the collector was left outside the package on
+    // purpose.
     if !is_new_package && Settings::load(env.paths).map_err(SetupError::from)?.server {
         return Ok(());
     }
 
     if let Err(error) = require_of_members(env, client::supports_clog) {
-        return Ok(collector.keep_beside_package(&own, &error.to_string())?);
+        return Ok(collector.keep_beside_package(&local_store, &error.to_string())?);
     }
-    Ok(collector.move_into_package(&own)?)
+    Ok(collector.move_into_package(&local_store)?)
 }
 
 /// Moves the collector of a deleted package to the single master that has succeeded it.

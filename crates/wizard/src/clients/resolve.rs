@@ -59,6 +59,7 @@ pub(crate) fn free_host<'a>(
     let host = client_host(env, name, master)?;
     let mut addresses = AddressOwners::of(master);
     for other in taken.filter(|other| other.name != host.name) {
+        // A conflict between the other hosts is no reason to refuse this one.
         let _ = addresses.take(other);
     }
     addresses.take(&host)?;
@@ -75,6 +76,7 @@ pub(super) fn resolve_client(env: Environment<'_>, name: &str) -> Result<Resolve
     }
 
     let found = names::find(env.names, name, false);
+    // The name service does not know the name, but ssh may: `target` is the host that ssh would connect to.
     if matches!(found, Err(NameError::Unknown(_)))
         && trust::is_roaming(env.paths)
         && let Some(target) = env.remote.target(name)
@@ -98,6 +100,7 @@ pub(crate) fn listed_name(env: Environment<'_>, clients: &[String], name: &str) 
         return Ok(client.clone());
     }
 
+    // A client matches if its name resolves to the address, or if it last connected from there.
     let mut found = Vec::new();
     let mut is_certain = true;
     for client in clients {
@@ -107,7 +110,8 @@ pub(crate) fn listed_name(env: Environment<'_>, clients: &[String], name: &str) 
         };
         let last_address = Location::read(env.paths, client).map(|location| location.address);
         if addresses.contains(&address) || last_address == Some(address) {
-            is_certain &= last_address.is_none_or(|last_address| addresses.contains(&last_address));
+            let sources_agree = last_address.is_none_or(|last_address| addresses.contains(&last_address));
+            is_certain &= sources_agree;
             found.push(client.clone());
         }
     }
@@ -137,7 +141,8 @@ fn host_to_add(
 ) -> Result<ResolvedHost, WizardError> {
     let listed = listed_name(env, known, name)?;
     let host = client_host(env, &listed, master)?;
-    // A new machine at the address of a scrapped client must not get that client's files and secrets.
+    // An address was typed, and belongs to a client that is listed by name. The machine there must confirm that name: a new machine at the
+    // address of a scrapped client must not get that client's files and secrets.
     if listed != name && names::is_name(&listed) {
         let reported_name = client::host_name(&host.name).run(env.remote);
         if !reported_name.is_ok_and(|reported| HostName::new(&reported).is_alike(&host.name)) {
@@ -147,6 +152,7 @@ fn host_to_add(
         }
     }
 
+    // The reverse case: a new name resolves to an address under which a client is listed, and that client has not moved away.
     let is_address_of_host = |client: &&String| {
         client.parse().is_ok_and(|address| host.addresses.contains(&address))
             && logins::moved_to(env.paths, client).is_none()

@@ -107,8 +107,9 @@ pub(crate) fn retry_options(paths: &Paths) -> BTreeMap<String, RetryOptions> {
 
 /// Writes the list anew, with `clients` in it.
 ///
-/// A client in `failed` has failed in this run, and gets the options in that map and the login of this run. The others keep their
-/// options, or get those in `defaults` if they have none. A `no_run` in `defaults` applies in either case.
+/// `failed` has the clients that have failed in this run. They are written with the options in that map, and with the ssh login of this
+/// run. Any other client keeps the options that the list has for it; if it has none, it gets those in `defaults`. A `no_run` in `defaults`
+/// is also added to options that are kept.
 fn store_retries(
     paths: &Paths,
     remote: &dyn ScriptRunner,
@@ -125,7 +126,7 @@ fn store_retries(
     options.extend(failed.clone());
 
     let stored = stored_retries(paths)?;
-    // The user root is written too, because it may have to replace another user that cfrun.hosts has for the client.
+    // Each entry is `[USER@]HOST[:PORT]`. A user `root` is not left out, because it may have to override another user in cfrun.hosts.
     let login = |name: &String| {
         let old = stored.iter().find(|client| client.name == *name);
         let new = Host {
@@ -211,9 +212,13 @@ fn matching_entries(env: Environment<'_>, listed: &[String], names: &[String], m
                     .any(|address| named_host.addresses.contains(address));
                 entry_host.name == named_host.name || (address_counts && shares_address)
             }
+            // Only the name resolves: the entry `web1` may be meant by `web1.example.com`.
             (None, Some(_)) => is_loose && entry == HostName::new(name).short(),
+            // The name does not resolve, and is the entry's short name. It must not be that of other entries too.
             (_, None) if HostName::new(&entry).short() == name => refuse_ambiguous(name, listed).is_ok(),
+            // Only the entry resolves: its resolved name is compared.
             (Some(entry_host), None) => HostName::new(&entry_host.name).is_alike(name),
+            // Neither resolves: the entry may be the short form of the name.
             (None, None) => entry == HostName::new(name).short(),
         })
     };
@@ -241,7 +246,8 @@ pub(crate) fn record_failed(
         .collect();
 
     let mut clients = load_retries(env.paths)?;
-    // A client has one entry, with the name and the options of its last attempt.
+    // A client has one entry, with the name and the options of its last attempt. So the entries of all clients of this run are dropped,
+    // under whatever spelling, except those that have just failed under that very name.
     let mut outdated = matching_entries(env, &clients, &[&done[..], &failed].concat(), Matching::Loose);
     outdated.retain(|name| !failed.contains(name));
     clients.retain(|name| !outdated.contains(name) && *name != master.name && !refused.contains(name));

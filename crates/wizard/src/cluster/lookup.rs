@@ -34,9 +34,9 @@ pub(crate) fn not_master(env: Environment<'_>) -> WizardError {
 
 /// The settings of a deleted package that was the master of this cluster, if this system still has its files and is still its client.
 pub(crate) fn ended_package(paths: &Paths, names: &dyn NameService) -> Result<Option<PackageSettings>, WizardError> {
-    if own_cluster(paths, names)?.is_some_and(|cluster| cluster.has_package())
-        || paths.master().join("inputs/update.conf").exists()
-    {
+    // The package has not ended if it is still configured. If this system has a policy of its own, it is a master itself.
+    let has_package = own_cluster(paths, names)?.is_some_and(|cluster| cluster.has_package());
+    if has_package || paths.master().join("inputs/update.conf").exists() {
         return Ok(None);
     }
     let Some(followed) = followed_master(paths) else {

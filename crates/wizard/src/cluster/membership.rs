@@ -220,6 +220,7 @@ impl Cluster {
             .addresses()
             .filter_map(|(_, address)| host.network_with(address.ip.value))
             .peekable();
+        // If this node knows none of its networks, it cannot tell, and assumes that there is one.
         networks.peek().is_none()
             || networks.any(|network| self.config.nodes.iter().all(|node| in_network(&network, node)))
     }

@@ -52,6 +52,7 @@ pub fn member_files(paths: &Paths) -> Result<Vec<u8>, WizardError> {
     };
     let work = paths.work();
     let package = paths.at("/etc/cmcluster");
+    // Hidden files, a key pair that is not in use yet (`next.*`) and old versions are not shared.
     let is_excluded = |name: &[u8]| name.starts_with(b".") || name.starts_with(b"next.") || name.ends_with(b".old");
     bundle::pack(
         &[(&work, "ppkeys"), (&policy, "inputs"), (&package, "csync")],

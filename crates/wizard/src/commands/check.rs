@@ -29,15 +29,15 @@ impl Wizard<'_> {
         logins::load_logins(self.paths, self.names, self.remote);
         logins::follow_moves(self.paths, self.remote, &site.clients);
         let is_package = package_of(self.paths, &master).is_some();
-        let (own, others) = hosts_to_check(self.paths, self.names, &site, &master)?;
+        let (own_name, others) = hosts_to_check(self.paths, self.names, &site, &master)?;
         let store = KeyStore::at(self.paths.ppkeys());
-        let mut here = health::master_state(self.paths, &store)?;
+        let mut master_state = health::master_state(self.paths, &store)?;
         let this = ThisNode::new(self.host, self.paths);
 
         // This system runs the script directly, and the others over ssh.
         let mut results = Vec::new();
         for mut fleet in [
-            fleet::named(&this, std::slice::from_ref(&own)),
+            fleet::named(&this, std::slice::from_ref(&own_name)),
             fleet::named(self.remote, &others),
         ] {
             let mut outputs = BTreeMap::new();
@@ -52,8 +52,8 @@ impl Wizard<'_> {
             }
         }
 
-        here.now = SystemTime::now();
-        // In a cluster the package has a cfservd of its own.
+        master_state.now = SystemTime::now();
+        // Whether the master's cfservd is down. That is judged only on a single machine: in a cluster, the package watches cfservd.
         let is_down = site.running.is_none() && !is_package;
         let is_staged = staging::staged_master(self.paths).is_some();
 
@@ -62,21 +62,23 @@ impl Wizard<'_> {
             let name = &member.host.name;
             let mut health = match (&member.fault, output) {
                 (None, Some(output)) => {
-                    let addresses = if *name == own {
+                    let addresses = if *name == own_name {
                         master.addresses.clone()
                     } else {
                         self.names.addresses(name)
                     };
                     let known = store.key_of(name, &addresses).map(|key| digest(key.pem().as_bytes()));
                     if is_staged {
-                        here.policy = health::policy_digests(self.paths, Some(name))?;
+                        // With staging, each host is compared with its own revision.
+                        master_state.policy = health::policy_digests(self.paths, Some(name))?;
                     }
-                    evaluate(name, output, &here, known.as_deref())
+                    evaluate(name, output, &master_state, known.as_deref())
                 }
                 (fault, _) => unreachable_client(name, fault.as_ref()),
             };
             // A master on a single machine is not a client, and is listed only if a rule has failed in its last run.
-            if *name == own && !is_package && health.failed.unwrap_or(0) == 0 {
+            let is_single_master = *name == own_name && !is_package;
+            if is_single_master && health.failed.unwrap_or(0) == 0 {
                 continue;
             }
 
@@ -90,11 +92,11 @@ impl Wizard<'_> {
         }
 
         let checked = all.iter_mut().map(|(health, _)| health).collect();
-        health::check_connections(self.env(), checked, &here, is_down);
+        health::check_connections(self.env(), checked, &master_state, is_down);
 
         let mut width = others.iter().map(String::len).max().unwrap_or(0);
         if is_package {
-            width = width.max(own.len());
+            width = width.max(own_name.len());
         }
         self.report_health(all, json, width)
     }

@@ -28,6 +28,7 @@ impl Wizard<'_> {
 
         let uncleaned = departure::uncleaned(self.env());
         let waiting = retry_list::load_retries(self.paths)?;
+        // An address is replaced by the name of its client, unless one of the two lists has that very address.
         let names: Vec<String> = names
             .iter()
             .map(|name| logins::take_login(self.names, self.remote, name))
@@ -43,6 +44,7 @@ impl Wizard<'_> {
             refuse_ambiguous(name, site.hosts().chain(&uncleaned).chain(&waiting))?;
         }
 
+        // Sort the names into the three kinds. A name of no kind is an error.
         let (managed, others): (Vec<_>, Vec<_>) =
             names.into_iter().partition(|name| managed_name(&site, name).is_some());
         let to_clean: Vec<_> = others.iter().filter_map(|name| find_name(&uncleaned, name)).collect();

@@ -29,17 +29,21 @@ impl Wizard<'_> {
         let mut trust = Trust::read(self.paths);
         refuse_ambiguous(old, site.hosts())?;
 
-        // `listed` is the old name in cfrun.hosts, if it is still there. An address that a key is stored under is taken as a name: after
-        // an interrupted rename, it must not be looked up as the address of the client under its new name.
+        // Find the client. `listed` is its old name in cfrun.hosts, if it is still there.
+        //
+        // An address normally means the client that has it. But if a key is stored under `old`, that is the client's name even if it is an
+        // address: after an interrupted rename, a lookup would find the client under its new name.
         let listed = if trust.has_name(old) {
             managed_name(&site, old)
         } else {
             managed_name(&site, &resolve::listed_name(self.env(), &site.clients, old)?)
         };
+        // If cfrun.hosts has the new name already, the old one is known only from the stored key.
         let old = listed
             .clone()
             .or_else(|| trust.name_like(old).filter(|name| !site.clients.contains(name)))
             .ok_or_else(|| WizardError::NotClient(old.into()))?;
+        // The master and the members of its cluster cannot be renamed. Other errors do not matter: the old name need not resolve.
         if let Err(error @ (WizardError::MasterItself(_) | WizardError::ClusterMember(_))) =
             resolve::client_host(self.env(), &old, &master)
         {
@@ -49,12 +53,13 @@ impl Wizard<'_> {
         let resolved = resolve::client_host(self.env(), new, &master);
         let is_unresolved = resolved.is_err();
         let new = match resolved {
-            // The name servers may still have the new name as an alias of the old one.
+            // The canonical name is used, unless that is the old one: the name servers may still have the new name as its alias.
             Ok(host) if host.name != old => host.name,
             Err(error @ (WizardError::MasterItself(_) | WizardError::ClusterMember(_))) => return Err(error),
             Err(error @ WizardError::Name(NameError::LikeMaster { .. })) => return Err(error),
             // The new name need not resolve if the key is stored by name, because the client is then found at its last address.
             Err(error) if !trust.has_name(&old) => return Err(error),
+            // The new name is such an alias, or does not resolve: it is listed as typed.
             _ if is_name(new) => new.to_ascii_lowercase(),
             _ => return Err(NameError::Form(new.into()).into()),
         };
@@ -62,13 +67,14 @@ impl Wizard<'_> {
         // Exactly one of the two names must be listed: the old one, or the new one if the command is repeated.
         let others: Vec<_> = site.clients.iter().filter(|client| **client != old).cloned().collect();
         let meant = resolve::listed_name(self.env(), &others, &new)?;
-        let taken = site.clients.iter().find(|client| **client == meant);
-        match (&listed, taken) {
+        let listed_as_new = site.clients.iter().find(|client| **client == meant);
+        match (&listed, listed_as_new) {
             (Some(_), Some(_)) => return Err(WizardError::NameInUse(meant)),
             (None, None) => return Err(WizardError::NotClient(old)),
             _ => {}
         }
 
+        // The key has both names while cfrun.hosts is changed, so that an interruption does not lock the client out.
         trust.copy_name(&old, &new)?;
         if listed.is_some() {
             let file = self.paths.master().join("inputs/cfrun.hosts");

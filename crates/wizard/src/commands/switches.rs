@@ -50,6 +50,7 @@ impl Wizard<'_> {
         let is_named = |feature: &str| names.iter().any(|name| name == feature);
         let mut examples = names.to_vec();
         examples.retain(|name| ![staging::NAME, roaming::NAME, secrets::NAME, clog::NAME].contains(&name.as_str()));
+        // Refuse impossible requests before anything is changed.
         if !on && is_named(secrets::NAME) {
             return Err(WizardError::CannotDisableSecrets);
         }
@@ -61,6 +62,7 @@ impl Wizard<'_> {
             }
             require_strict_support(self.env())?;
         }
+        // Only a strict site may have downloads.
         if !on && switches_strict && strict::is_enabled(self.paths) {
             let download = secrets::master(self.paths).first_download();
             if let Some(path) = download.map_err(WizardError::io("cannot read the working tree"))? {
@@ -69,13 +71,16 @@ impl Wizard<'_> {
                 });
             }
         }
-        if !on && is_named(staging::NAME) && !switches_strict && strict::is_enabled(self.paths) {
+        // A site that stays strict cannot do without staging.
+        let disables_staging = !on && is_named(staging::NAME);
+        if disables_staging && !switches_strict && strict::is_enabled(self.paths) {
             return Err(WizardError::StrictNeedsStaging);
         }
 
         if !examples.is_empty() {
             examples::edit_examples(self.paths, self.dialog, &examples, on)?;
             let has_policy = self.paths.master().join("inputs/cfagent.conf").exists();
+            // Other lines of the policy may override the example that was just edited.
             if switches_strict && has_policy && strict::is_enabled(self.paths) != on {
                 return Err(WizardError::StrictSettingIgnored);
             }
@@ -88,6 +93,7 @@ impl Wizard<'_> {
 
         // Staging comes after the examples, so that the first revision has them.
         if is_named(staging::NAME) {
+            // If the master is set up and is the package of a cluster, every member must be able to serve revisions.
             if on
                 && CurrentConfig::read(self.paths)?.policy_host.is_some()
                 && staging::find_master(self.paths)?.is_package()

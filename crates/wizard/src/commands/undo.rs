@@ -99,6 +99,7 @@ impl Wizard<'_> {
 
         let deferred_signals = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
         let journal = Journal::new(None, leaving.clone(), site.running.is_some());
+        // The addresses whose key files may change, and are therefore saved first: those in the backup, and those of leaving clients.
         let mut keys: Vec<_> = saved
             .iter()
             .filter_map(|saved| saved.name.strip_prefix(KEY_PREFIX)?.parse().ok())
@@ -131,7 +132,8 @@ impl Wizard<'_> {
 
         retry_list::drop_retries(self.env(), self.dialog, &leaving)?;
         // The returning clients may never have had the policy, so their retry does not apply it.
-        retry_list::add_retries(self.paths, self.remote, &returning, true)?;
+        let no_run = true;
+        retry_list::add_retries(self.paths, self.remote, &returning, no_run)?;
         reports::retire_reports(self.paths, &leaving)?;
         for line in report(&fleet, &returning) {
             self.dialog.say(&line)?;
@@ -201,25 +203,32 @@ fn put_back(
 
     let mut trust = Trust::read(env.paths);
     let was_roaming = trust::is_roaming(env.paths);
-    let own = env.names.interfaces();
+    let own_addresses = env.names.interfaces();
     for member in &fleet.members {
-        // The master may be listed too.
-        if !member.host.addresses.iter().any(|address| own.contains(address)) {
+        // The master may be listed as a client too, and must keep trusting itself.
+        let is_master = member
+            .host
+            .addresses
+            .iter()
+            .any(|address| own_addresses.contains(address));
+        if !is_master {
             trust.remove(&member.host)?;
         }
     }
 
-    let needed = trust.needed_files(&site.clients);
+    let needed_key_files = trust.needed_files(&site.clients);
     for saved in saved {
-        // Keys may have been renewed since the backup: current ones stay, and only unknown ones are removed.
+        // A key that exists both in the backup and now is not restored, because it may have been renewed since. A key that the backup
+        // lacks is removed, unless a client still needs it.
         let is_current_key = saved.name.starts_with(KEY_PREFIX) && saved.content.is_some() && saved.path.exists();
-        if is_current_key || needed.contains(&saved.path) {
+        if is_current_key || needed_key_files.contains(&saved.path) {
             continue;
         }
         saved.put_back().map_err(WizardError::io("cannot restore a file"))?;
     }
 
     staging::follow_restore(env.paths)?;
+    // If this system was a master and still is one, roaming stays as it was before the restore.
     if site.policy_host.is_some() && env.paths.master().join("inputs/cfrun.hosts").exists() {
         roaming::set_roaming(env.paths, was_roaming)?;
     }

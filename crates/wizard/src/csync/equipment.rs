@@ -32,7 +32,7 @@ const COLLECTOR: &str = "clogd";
 const VIEWERS: &str = "dsau-viewers";
 const VIEWER_RULE: &str = "/etc/sudoers.d/dsau-viewers";
 
-/// Something that a member must have, with the same value as the master.
+/// Something that a member must have, with the same value as the master. The two are compared by [`Item::value`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 enum Item {
     /// The master's key.
@@ -172,7 +172,7 @@ pub fn shortfalls(paths: &Paths, node: &str, needs: &[Need]) -> Vec<Shortfall> {
             is_fatal: false,
         });
 
-    let of_package = room::package_shortage(paths).map(|what| Shortfall {
+    let package_shortage = room::package_shortage(paths).map(|what| Shortfall {
         what,
         hint: "make room there; pushes, reports and collected logs need it on any node".into(),
         is_fatal: false,
@@ -181,7 +181,7 @@ pub fn shortfalls(paths: &Paths, node: &str, needs: &[Need]) -> Vec<Shortfall> {
         .keys()
         .map(|item| item.shortfall(node))
         .chain(shortages)
-        .chain(of_package)
+        .chain(package_shortage)
         .collect()
 }
 
@@ -204,6 +204,7 @@ fn active_lines(file: &Path) -> Vec<String> {
 /// The programs that send alerts. They are found in the text of the policy, because loading the policy would run its commands.
 fn alert_programs(paths: &Paths) -> Vec<String> {
     let commands = ["FleetAlertCommand", "FleetHeartbeatCommand"];
+    // In `FleetAlertCommand = ( "/usr/bin/notify -q" )`, the program is the first word after the name. Mail needs sendmail.
     let program = |line: String| match commands.iter().find_map(|name| line.split_once(name)) {
         Some((_, rest)) => rest
             .split(|c: char| c.is_whitespace() || "=()\"'".contains(c))
@@ -241,6 +242,7 @@ impl Item {
             Item::Key => return Some(KeyStore::at(paths.ppkeys()).load_local().ok()?.public().pem()),
             Item::Script => return Some(hex(&sha256(active_lines(&paths.at(SCRIPT)).join("\n").as_bytes()))),
             Item::LogDirectory => {
+                // The directory is on the package if its parent is the mount point that the control script names as `FS[0]`.
                 let is_on_package = |dir: &String| {
                     let mount = Path::new(dir).parent().unwrap_or(Path::new(""));
                     active_lines(&paths.at(SCRIPT)).contains(&format!("FS[0]=\"{}\"", mount.display()))

@@ -72,8 +72,10 @@ impl Probe {
             }
             delay = (delay * 2).min(POLL);
 
+            // Look at the current attempt, and start another if it has failed. `is_absent`: the server cannot be working on an answer.
             let is_absent = match attempt.try_recv() {
                 Ok(Ok(())) => return Liveness::Alive,
+                // The attempt is still waiting. Once the delay has reached its maximum, /proc is searched for a stopped server.
                 Err(TryRecvError::Empty) if delay == POLL && is_server_stopped(&self.paths) => {
                     why = "it is stopped by a signal".into();
                     true
@@ -94,6 +96,7 @@ impl Probe {
                 }
             };
 
+            // Absence is timed from when it was first seen, and silence from the start of the wait.
             if is_absent {
                 let since = absent_since.get_or_insert_with(Instant::now);
                 if since.elapsed() >= patience.absent {

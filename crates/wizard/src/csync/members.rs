@@ -107,7 +107,8 @@ impl Members<'_> {
         let read = |name| staging::served_policy(self.paths, None, name);
         let update = read("update.conf")?;
         let server = read("cfservd.conf")?;
-        self.list(host, true)?;
+        let is_member = true;
+        self.list(host, is_member)?;
 
         let no_run = false;
         let (_, warning) = client::set_up(host, &self.listed_name(host), [&update, &server], &rc, no_run)
@@ -169,7 +170,8 @@ impl Members<'_> {
         if let Err(error) = local::distrust(&store, &member.addresses) {
             errors.push(error.into());
         }
-        errors.extend(self.list(host, false).err());
+        let is_member = false;
+        errors.extend(self.list(host, is_member).err());
         errors.extend(self.run_on_others(host, |other| client::distrust(other, &member)));
         errors.extend(self.follow_with_logs(host));
         errors
@@ -189,8 +191,9 @@ impl Members<'_> {
             .collect()
     }
 
-    /// The addresses of a deleted member: those of its name, and those for which the members' common key is stored although no member
-    /// has them. The name may not resolve any more, and need not have an address in each network of the cluster.
+    /// The addresses of a deleted member. Its name is not enough to find them: it may not resolve any more, or not to an address in each
+    /// network of the cluster. All members share one key, so each address for which that key is trusted counts too. Addresses of the
+    /// remaining members are left out.
     fn former_addresses(
         &self,
         host: &str,

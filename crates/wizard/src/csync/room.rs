@@ -57,7 +57,7 @@ impl Room {
         used
     }
 
-    /// What a node needs to hold `self`, if it has `used` already.
+    /// The free room that a node needs for its files to grow from `used` to `self`, including the [`RESERVE`].
     fn beyond(self, used: Room) -> Room {
         Room {
             bytes: self.bytes.saturating_sub(used.bytes).saturating_add(RESERVE.bytes),

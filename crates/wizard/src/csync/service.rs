@@ -151,10 +151,11 @@ impl<'a> MasterService<'a> {
         let master = Master::on_package(self.paths, &self.mount);
         let mut policy = master.server_policy().map_err(WizardError::from)?;
         let own = self.paths.inputs().join(SERVER_POLICY);
-        let entry = match policy.remove(SERVER_POLICY.as_bytes()) {
+        // `policy` has cfservd.conf and the files that it imports. Take out the former, to install it last.
+        let main_text = match policy.remove(SERVER_POLICY.as_bytes()) {
             Some(text) => text,
             None if own.exists() => return Ok(()),
-            // cfservd waits for this file.
+            // Neither the master's policy nor this node has the file, and cfservd waits for it: use that of the working tree.
             None => {
                 let shared = self.files.join("inputs").join(SERVER_POLICY);
                 fs::read(&shared).map_err(WizardError::io(format!("cannot read {}", shared.display())))?
@@ -165,7 +166,7 @@ impl<'a> MasterService<'a> {
             .into_iter()
             .map(|(name, text)| (self.paths.inputs().join(name.to_path_lossy()), text));
         // The imports come first: cfservd reloads as soon as a file that it has read changes.
-        for (path, text) in imports.chain([(own, entry)]) {
+        for (path, text) in imports.chain([(own, main_text)]) {
             if !fs::read(&path).is_ok_and(|old| old == text) {
                 local::write(&path, &text, files::MODE)?;
                 ::log::info!("installed the master's {}", path.display());

@@ -77,14 +77,16 @@ pub(crate) fn add(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exit, Wiz
 pub(crate) fn add_again(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exit, WizardError> {
     let (_, master) = role::require_master(wizard.env())?;
     let mut fleet = fleet::named(wizard.remote, names);
-    let mut own = departure::own_clients(wizard.paths, wizard.names, wizard.dialog, &master, &mut fleet)?;
+    // For each client that is still this master's: whether the removal has stopped its scheduled runs.
+    let mut clients = departure::own_clients(wizard.paths, wizard.names, wizard.dialog, &master, &mut fleet)?;
     // The clients that could not be asked are added too: `add` reports them, and records them for a retry.
-    own.extend(fleet.failed().map(|(member, _)| (member.host.name.clone(), false)));
+    clients.extend(fleet.failed().map(|(member, _)| (member.host.name.clone(), false)));
 
     let no_run = wizard.options.no_run;
     let mut exit = Ok(Exit::Done);
+    // The clients are added in two groups, because `no_run` applies to a whole run. An error in the first group skips the second.
     for was_scheduled in [true, false] {
-        let names: Vec<String> = own
+        let names: Vec<String> = clients
             .iter()
             .filter(|(_, had_schedule)| **had_schedule == was_scheduled)
             .map(|(name, _)| name.clone())

@@ -104,9 +104,10 @@ fn interrupted(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Option<O
         return Ok(None);
     }
 
-    // Another member may have recovered the run. That cannot be the case for new keys that no system uses yet, because only this member
-    // knows of them.
-    if (has_files || run.journal.switching) && journal_copy::was_recovered(env.remote, &run.journal) {
+    // Another member may have recovered the run, if it knows of it. It does not know of a change of keys before the systems begin to
+    // switch to them.
+    let is_known_to_members = has_files || run.journal.switching;
+    if is_known_to_members && journal_copy::was_recovered(env.remote, &run.journal) {
         if has_files {
             journal_copy::restore_this_member(env, dialog, &run)?;
         } else {

@@ -67,6 +67,7 @@ pub(crate) fn new_keys(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<
     let store = KeyStore::at(env.paths.ppkeys());
     let own_key = discard_next_key(env.paths).and_then(|()| Ok(KeyStore::create(&store.dir().join("next"))?));
     journal.switching = true;
+    // The point of no return: if all clients and the master have a next key, the journal records that the switch has begun.
     let ready = all_or_none(env.names, env.remote, dialog, &fleet, 0)
         .and(own_key)
         .and_then(|_| journal.store(env.paths))
@@ -151,7 +152,8 @@ fn switch(
     }
 
     if !failed.is_empty() {
-        retry_list::add_retries(env.paths, env.remote, &failed, false)?;
+        let no_run = false;
+        retry_list::add_retries(env.paths, env.remote, &failed, no_run)?;
         dialog.say(text::KEYS_RETRY)?;
     }
 

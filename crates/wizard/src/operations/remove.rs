@@ -1,4 +1,7 @@
 //! Choice 3 of the menu: remove clients.
+//!
+//! A client is removed from the master, and then *cleaned* over ssh: it loses its policy and its cfservd. A client with a *fault*, which
+//! is a failed login or script, cannot be cleaned.
 
 use dsau_base::diag::Exit;
 use dsau_base::sys::{DeferredSignals, Paths};
@@ -37,7 +40,7 @@ pub(crate) enum IfUnreachable {
     Remove,
 }
 
-/// Removes clients: first here, which revokes their keys, and then on them.
+/// Removes clients from the master, which revokes their keys, and then cleans them.
 pub(crate) fn remove(
     wizard: &mut Wizard<'_>,
     names: &[String],
@@ -49,6 +52,7 @@ pub(crate) fn remove(
     logins::follow_moves(wizard.paths, wizard.remote, &site.clients);
     fleet.run(|member| client::probe(&member.host.name));
 
+    // A client that has failed the probe may have to stay a client.
     let mut staying = Fleet::new(wizard.remote, Vec::new());
     for member in std::mem::take(&mut fleet.members) {
         let is_removed = may_remove(wizard.paths, wizard.remote, wizard.dialog, &member, unreachable)?;
@@ -62,7 +66,7 @@ pub(crate) fn remove(
         return Ok(staying.exit());
     }
 
-    let failed_before: Vec<_> = fleet.failed().map(|(member, _)| member.host.name.clone()).collect();
+    let failed_in_probe: Vec<_> = fleet.failed().map(|(member, _)| member.host.name.clone()).collect();
     let deferred_signals = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
     let client_names: Vec<_> = fleet.members.iter().map(|member| member.host.name.clone()).collect();
     let known_secrets = leftovers::known_secrets(wizard.paths, &client_names);
@@ -105,12 +109,17 @@ pub(crate) fn remove(
     reports::retire_reports(wizard.paths, &client_names)?;
 
     let log_exit = logs::follow_removal(wizard.env(), wizard.dialog, &client_names)?;
-    // A client that was gone from the start is no error.
-    let has_failed = fleet.failed().any(|(member, fault)| {
-        !failed_before.contains(&member.host.name)
-            || (unreachable != IfUnreachable::Ask && is_still_there(wizard.remote, member, fault))
-    });
-    let exit = if has_failed { Exit::Failed } else { log_exit };
+    // A client that could not be cleaned fails the command, unless that was to be expected after the probe.
+    let is_expected = |member: &Member, fault: &ClientError| {
+        if !failed_in_probe.contains(&member.host.name) {
+            return false;
+        }
+        // Either the administrator has agreed to leave the client as it is, or the machine seems to be gone.
+        let was_confirmed = unreachable == IfUnreachable::Ask;
+        was_confirmed || !is_still_there(wizard.remote, member, fault)
+    };
+    let has_unexpected_fault = fleet.failed().any(|(member, fault)| !is_expected(member, fault));
+    let exit = if has_unexpected_fault { Exit::Failed } else { log_exit };
     Ok(first_failure(exit, staying.exit()))
 }
 
@@ -147,13 +156,14 @@ fn leaving(
 /// Whether the fault of a client shows that the machine still exists: a script has failed there, or the user or password was refused.
 fn is_still_there(remote: &dyn ScriptRunner, member: &Member, fault: &ClientError) -> bool {
     match fault {
+        // A refused login counts only if a user was named for the client, because that name may be mistyped.
         ClientError::Unreachable(_) => fault.needs_login() && remote.user(&member.host.name).is_some(),
         _ => fault.is_sudo() || matches!(fault, ClientError::Step { .. }),
     }
 }
 
-/// Whether a client is to be removed from the master, which is in question only if it has a fault and so cannot be cleaned. With staging,
-/// removal cuts a client off from its private files, so a failed script does not prevent it; a refused user or password does.
+/// Decides whether a client is removed from the master. One without a fault always is. For the others, `unreachable` decides, and the
+/// administrator is told about the fault.
 fn may_remove(
     paths: &Paths,
     remote: &dyn ScriptRunner,
@@ -167,16 +177,19 @@ fn may_remove(
     let name = &member.host.name;
 
     dialog.say(&format!("{name} cannot be configured: {fault}."))?;
-    let (is_removed, advice) = match unreachable {
-        IfUnreachable::Keep => (false, ""),
-        IfUnreachable::Ask => (dialog.ask_yes(&question::REMOVE_HERE)?, ""),
-        IfUnreachable::Remove => (
-            !is_still_there(remote, member, fault)
-                || (matches!(fault, ClientError::Step { .. }) && staging::staged_master(paths).is_some()),
-            " Choice 3 of the menu can remove it from the master only.",
-        ),
+    let is_removed = match unreachable {
+        IfUnreachable::Keep => false,
+        IfUnreachable::Ask => dialog.ask_yes(&question::REMOVE_HERE)?,
+        IfUnreachable::Remove if !is_still_there(remote, member, fault) => true,
+        // The machine exists and should be cleaned, so it stays a client. The exception is a failed script on a site with staging, because
+        // there the removal cuts the client off from its private files.
+        IfUnreachable::Remove => matches!(fault, ClientError::Step { .. }) && staging::staged_master(paths).is_some(),
     };
     if !is_removed {
+        let advice = match unreachable {
+            IfUnreachable::Remove => " Choice 3 of the menu can remove it from the master only.",
+            IfUnreachable::Keep | IfUnreachable::Ask => "",
+        };
         dialog.say(&format!("The client {name} has not been removed.{advice}"))?;
     }
     Ok(is_removed)

@@ -167,6 +167,7 @@ pub fn prepare(host: &str, run: &str, master: &ResolvedHost, key: &PublicKey) ->
         call: call(host, scripts::PREPARE, args, key.pem().as_bytes()),
         read: Box::new(move |output| match output.status {
             0 => {
+                // The output is the public key in PEM, followed by the start-up file.
                 let end = output.stdout.find(END).ok_or(ClientError::BadKey)? + END.len();
                 let (key, rc) = output.stdout.split_at(end);
                 Ok((PublicKey::from_pem(key).ok_or(ClientError::BadKey)?, rc.to_vec()))
@@ -415,6 +416,7 @@ pub(crate) fn standing(
     let call = call(host, scripts::STANDING, args, master_key.as_bytes());
     simple_step("reading its configuration", call, |output| {
         let text = String::from_utf8_lossy(&output.stdout);
+        // The script prints `other NAME`, `scheduled` or `own`, then `master ADDRESS...`, and then the key.
         let standing = match text.lines().find_map(|line| line.strip_prefix("other ")) {
             Some(other) => {
                 let words = text

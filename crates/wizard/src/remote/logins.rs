@@ -47,6 +47,7 @@ fn parse_line(line: &[u8]) -> Option<(&str, Login)> {
         }
     }
 
+    // The comments are taken off from the right: `web1.example.com # ssh host web1 # ssh user admin # ssh port 2222`.
     let (rest, port) = split(line.to_str().ok()?.trim_end(), PORT_COMMENT);
     let (rest, user) = split(rest, USER_COMMENT);
     let (rest, alias) = split(rest, HOST_COMMENT);
@@ -81,7 +82,10 @@ fn annotate(text: &[u8], login_of: impl Fn(&str) -> Option<Login>) -> Vec<u8> {
             Some(text)
         });
         match changed {
-            Some(changed) => out.extend([changed.as_bytes(), &line[line.trim_end().len()..]].concat()),
+            Some(changed) => {
+                let line_end = &line[line.trim_end().len()..];
+                out.extend([changed.as_bytes(), line_end].concat());
+            }
             None => out.extend_from_slice(line),
         }
     }

@@ -57,19 +57,24 @@ pub(crate) fn log_dir_of(package: &PackageSettings) -> String {
 pub(crate) fn former_log_package(paths: &Paths) -> Option<PackageSettings> {
     let package = PackageSettings::installed(paths)?;
     let settings = dsau_logs::settings::Settings::load(paths).ok()?;
-    // If this system is set up as a log server, the administrator has mounted the package's disk for it.
-    let is_left =
-        package_log_dir(paths).is_none() && !settings.server && settings.dir == Path::new(&log_dir_of(&package));
-    is_left.then_some(package)
+    let is_single_master = package_log_dir(paths).is_none();
+    let names_package_dir = settings.dir == Path::new(&log_dir_of(&package));
+
+    // If this system is set up as a log server, the directory is no leftover: the administrator has mounted the package's disk for it.
+    (is_single_master && names_package_dir && !settings.server).then_some(package)
 }
 
 /// The directory into which this machine collects logs.
 pub fn log_store(paths: &Paths) -> Option<Store> {
-    let shared = package_log_dir(paths).map(|dir| paths.at(&dir));
-    let own = dsau_logs::settings::Settings::load(paths)
+    let on_package = package_log_dir(paths).map(|dir| paths.at(&dir));
+    let configured = dsau_logs::settings::Settings::load(paths)
         .unwrap_or_default()
         .dir(paths);
-    shared.into_iter().chain([own]).map(Store::at).find(Store::is_in_use)
+    on_package
+        .into_iter()
+        .chain([configured])
+        .map(Store::at)
+        .find(Store::is_in_use)
 }
 
 /// This machine, under the name that clog_wizard(1) gives it.
@@ -136,6 +141,7 @@ pub fn log_coverage(paths: &Paths) -> LogCoverage {
     let site = store
         .as_ref()
         .map(|store| match log_site(paths) {
+            // `site` is right only if this user may also look at the switch, whether that is on or not.
             Ok(site) if switch_file(paths).try_exists().is_ok() => site,
             _ => store.site(),
         })

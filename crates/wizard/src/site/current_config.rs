@@ -151,7 +151,7 @@ pub(crate) fn value(text: &[u8], name: &str) -> Option<String> {
 
 /// Finds a managed client by its full or short name.
 pub(crate) fn managed_name(site: &CurrentConfig, name: &str) -> Option<String> {
-    // The name of a master without a domain is not short for a client.
+    // If the master is called `web1`, that name must not find the client `web1.example.com`: only an exact match counts then.
     let is_master = site.policy_host.as_ref().is_some_and(|master| same_host(master, name));
     find_name(&site.clients, name).filter(|client| !is_master || same_host(client, name))
 }

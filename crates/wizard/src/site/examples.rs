@@ -65,7 +65,8 @@ pub fn switch(text: &[u8], name: &str, on: bool) -> Option<Vec<u8>> {
     let mut out = text[..example.start].to_vec();
     for line in text[example.start..example.end].lines_with_terminator() {
         match (on, line) {
-            // Rules that are off have one `#`, and comments have two. A comment that was written with one gets its second here.
+            // A line with `##` is a comment and never changes. Switching on removes one `#` from the other lines, and switching off adds
+            // one. So a comment that was written with one `#` in an enabled example has two from then on.
             (_, [b'#', b'#', ..]) => out.extend_from_slice(line),
             (true, [b'#', rest @ ..]) => out.extend_from_slice(rest),
             (true, _) => out.extend_from_slice(line),
@@ -225,6 +226,7 @@ pub(crate) fn is_scheduled(paths: &Paths) -> bool {
 pub(crate) fn remove_prepared(paths: &Paths) -> Result<(), WizardError> {
     let file = paths.master().join("inputs/cf.main");
     let Ok(template) = template(paths) else { return Ok(()) };
+    // A file that the administrator has edited stays.
     if fs::read(&file).is_ok_and(|text| all_off(text) != all_off(template.clone())) {
         return Ok(());
     }

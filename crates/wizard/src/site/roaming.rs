@@ -98,7 +98,7 @@ fn name_keys(names: &dyn NameService, trust: &mut Trust<'_>, clients: &[String])
     for name in clients.iter().filter(|name| !trust.has_name(name)) {
         let mut addresses = names.addresses(name);
         let key = trust.store.key_of(name, &addresses);
-        // With an empty name, the key is looked up by the address alone.
+        // Keep the addresses for which this very key is stored. With an empty name, `key_of` looks at the address alone.
         addresses.retain(|address| trust.store.key_of("", &[*address]) == key);
         let name = name.clone();
         match key {
@@ -109,6 +109,7 @@ fn name_keys(names: &dyn NameService, trust: &mut Trust<'_>, clients: &[String])
         }
     }
 
+    // A key can be stored under one name only, so clients that share a key get no name.
     for (host, key) in &found {
         let twin = found
             .iter()

@@ -63,7 +63,8 @@ pub(crate) fn served_policy(paths: &Paths, host: Option<&str>, name: &str) -> Re
     fs::read(&path).map_err(WizardError::io(format!("cannot read {}", path.display())))
 }
 
-/// One of the distributed files that are kept private only by a rule which agents before 0.4.0 skip, if there is any.
+/// Agents before 0.4.0 skip the rule that keeps some distributed files private, and so would leave them open to other users. Returns one
+/// such file, if the site has any.
 pub(crate) fn file_that_old_clients_open(paths: &Paths) -> Result<Option<String>, WizardError> {
     let Ok(master) = Master::find(paths) else {
         return Ok(None);

@@ -54,7 +54,7 @@ impl<'a> Trust<'a> {
 
     /// Trusts a key that came over ssh, in the place of the host's earlier one.
     pub fn add(&mut self, host: &ResolvedHost, key: &PublicKey) -> Result<(), WizardError> {
-        // A host that has moved away from one of the addresses keeps its key.
+        // Another host may have had one of these addresses before. It loses the address, and keeps its key under its name.
         for other in self
             .named
             .iter_mut()
@@ -66,7 +66,12 @@ impl<'a> Trust<'a> {
             }
         }
 
-        let earlier = self.take(&host.name).map(|named| named.addresses).unwrap_or_default();
+        let earlier_addresses = self
+            .take_from_list(&host.name)
+            .map(|named| named.addresses)
+            .unwrap_or_default();
+        // What was recorded about the host's connections is reset. A client that has moved keeps its location, because it is found only by
+        // that.
         if logins::moved_to(self.paths, &host.name).is_none() {
             Location::forget(self.paths, &host.name);
         }
@@ -74,14 +79,14 @@ impl<'a> Trust<'a> {
         let failed = WizardError::io(format!("cannot reset the recorded machine of {}", host.name));
         Machine::forget(self.paths, &host.name).map_err(failed)?;
         local::trust(&self.store, &host.addresses, key)?;
-        // Members of the master's cluster share its key.
+        // With roaming, the key is stored by name too, unless it is the master's own: all members of its cluster share that.
         if self.is_roaming && self.store.load_local()?.public() != *key {
             self.add_name(host, key)?;
         } else {
             self.remove_name(&host.name)?;
         }
 
-        let abandoned: Vec<IpAddr> = earlier
+        let abandoned: Vec<IpAddr> = earlier_addresses
             .into_iter()
             .filter(|old| !host.addresses.contains(old))
             .collect();
@@ -91,7 +96,7 @@ impl<'a> Trust<'a> {
     /// Removes the key of a host wherever it is stored, and no key of another host that is stored by name.
     pub fn remove(&mut self, host: &ResolvedHost) -> Result<(), WizardError> {
         let mut addresses = self.addresses_of(&host.name);
-        self.take(&host.name);
+        self.take_from_list(&host.name);
         let is_free = |address: &&IpAddr| self.named.iter().all(|other| !other.addresses.contains(address));
         addresses.extend(host.addresses.iter().filter(is_free));
         local::distrust(&self.store, &addresses)?;
@@ -161,7 +166,7 @@ impl<'a> Trust<'a> {
     }
 
     /// Removes a named key from the list in memory, and leaves its files.
-    fn take(&mut self, name: &str) -> Option<NamedKey> {
+    fn take_from_list(&mut self, name: &str) -> Option<NamedKey> {
         let position = self.named.iter().position(|named| same_host(&named.name, name))?;
         Some(self.named.swap_remove(position))
     }
@@ -180,7 +185,7 @@ impl<'a> Trust<'a> {
 
     /// Removes the key that is stored under a name, and the host's last location. The key stays trusted for its addresses.
     pub fn remove_name(&mut self, name: &str) -> Result<(), WizardError> {
-        self.take(name);
+        self.take_from_list(name);
         Location::forget(self.paths, name);
         self.store.named_file(name).map_or(Ok(()), |file| local::remove(&file))
     }
@@ -193,6 +198,7 @@ impl<'a> Trust<'a> {
             if names.iter().any(|name| same_host(name, &named.name)) {
                 all_addresses.extend(self.addresses_of(&named.name));
             } else if named.addresses.iter().any(|address| addresses.contains(address)) {
+                // This other host is about to lose an address, which changes its file too.
                 all_names.push(named.name.clone());
             }
         }

@@ -46,7 +46,7 @@ pub(crate) fn transact<R>(
 ) -> Result<R, WizardError> {
     let saved_files = files_to_save(env.paths, &journal.touched, keys)?;
     let mut journal = journal.clone();
-    // A recovery needs the ssh users and ports of the clients that have any.
+    // A recovery needs the ssh users and ports of the clients that have any. For all others, the login is just the name.
     journal.logins = journal
         .touched
         .iter()

@@ -61,7 +61,7 @@ pub(super) fn prepare_members(
 
     client::prepare(&here, id, master, &key)
         .run(&this)
-        .and_then(|_| node_step::store(&here, true, package, &files).run(&this))
+        .and_then(|_| node_step::store(&here, /* is_here */ true, package, &files).run(&this))
         .map_err(|source| ClusterError::node(&here, source))?;
 
     run.nodes.run_and_store(
@@ -69,7 +69,7 @@ pub(super) fn prepare_members(
         |node, (_, rc)| node.rc = rc,
     );
     run.nodes
-        .run(|node| node_step::store(&node.host.name, false, package, &files));
+        .run(|node| node_step::store(&node.host.name, /* is_here */ false, package, &files));
     Ok(node_step::all_done(&mut run.nodes)?)
 }
 
@@ -151,6 +151,7 @@ pub(super) fn fill_file_system(paths: &Paths, host: &dyn ClusterHost, run: &mut 
     local::write(&place.join(FILLED_BY), run.journal.run_id.as_bytes(), files::MODE)?;
     mounted.end()?;
 
+    // If this system was no master, the clients are those of the policy that was on the file system already.
     if run.site.policy_host.is_none() {
         run.inherit(inherited);
     }
@@ -176,6 +177,7 @@ pub(super) fn bring_edits_back(
 
     // The run may have been killed while it had the file system mounted.
     Mounted::end_leftover(env.host, paths, package);
+    // Only the member that started the run can have been a master, and it was one only if its backup has an update.conf.
     if run.is_copy {
         return Ok(());
     }
@@ -208,6 +210,7 @@ pub(super) fn bring_edits_back(
     };
 
     let place = master_place(paths, package);
+    // Unless this run has filled the directory, its files are those of an earlier package, and not edits.
     if fs::read(place.join(FILLED_BY)).is_ok_and(|id| id == run.journal.run_id.as_bytes()) {
         copy_edits(env, dialog, &run.journal, &place)?;
     }

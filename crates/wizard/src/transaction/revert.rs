@@ -49,10 +49,12 @@ pub(super) fn revert(name: &str, file: Versions<'_>, clients: &[String], templat
         return Revert::Restore;
     }
 
+    // From here on, the file may have been edited after the run. If it did not exist before, it is removed only if it is unedited. Where
+    // the run has not recorded what it wrote, the template shows that.
     let Some(old) = file.old else {
-        let unedited = file.written.is_none() && is_from_template(name, now, templates);
+        let is_unedited = file.written.is_none() && is_from_template(name, now, templates);
         return match name {
-            _ if unedited => Revert::Restore,
+            _ if is_unedited => Revert::Restore,
             // This file alone would make the system a master.
             "update.conf" => Revert::SetAside,
             _ => Revert::Keep,

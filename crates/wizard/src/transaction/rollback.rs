@@ -55,6 +55,7 @@ pub(crate) fn restore_files(env: Environment<'_>, dialog: &mut dyn Dialog, run: 
             }
             restore_policy(env.paths, env.remote, dialog, run, &saved, &place)?;
         } else if !run.is_copy || saved.name.starts_with(KEY_PREFIX) {
+            // Keys are the same on all members. Any other file belongs to the member that started the run, and is restored only there.
             restore_local(&saved).map_err(WizardError::io(ROLLBACK_FAILED))?;
             if saved.name.starts_with(KEY_PREFIX) {
                 policy_place::restore_key_at(env.remote, &place, &saved)?;

@@ -85,7 +85,8 @@ fn exchange_keys(
     let master = &run.master;
     let id = &run.journal.run_id;
 
-    // A package is reached at its own address, which is the first.
+    // A client writes the master's first address into its /etc/hosts. For a package, that is the package's own address already. For a
+    // single master, the address from which it reaches that client is put first.
     let is_package = run.answers().package.is_some() || package_of(paths, master).is_some();
     let seen_from = |client: &ResolvedHost| {
         if is_package {
