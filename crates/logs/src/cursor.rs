@@ -66,8 +66,11 @@ impl Sequence {
         let last = last.map(|last| split(last).0);
         let next = split(next).0;
         let pair = last.and_then(parse).zip(parse(next));
+        // A connection starts with the last stored entry, if the journal still has it. If journald has moved that entry to another file,
+        // it has another series but the same identity.
         let is_moved = |(last, next): &(Cursor, Cursor)| last.series != next.series && last.identity == next.identity;
-        if !self.advanced && !self.anchored && (last == Some(next) || pair.as_ref().is_some_and(is_moved)) {
+        let is_first = !self.advanced && !self.anchored;
+        if is_first && (last == Some(next) || pair.as_ref().is_some_and(is_moved)) {
             self.anchored = true;
             return Verdict::Duplicate;
         }
@@ -88,9 +91,12 @@ impl Sequence {
         };
         match skipped {
             Some(0) => Verdict::Store,
+            // A jump to a new entry in the middle of a connection may be a fault of journalctl.
             Some(_) if advanced && is_live => Verdict::Reconnect,
+            // Within a series, a jump is a loss. Between two series it counts only if the last stored entry is gone too.
             Some(count) if same_series || !self.anchored => Verdict::Gap(Some(count)),
-            None if !advanced && !self.anchored => Verdict::Gap(None),
+            // The connection has not started with the last stored entry, and the numbers do not say how many are missing.
+            None if is_first => Verdict::Gap(None),
             _ => Verdict::Store,
         }
     }

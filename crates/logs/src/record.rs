@@ -90,7 +90,7 @@ pub fn encode(entry: &Entry, time: Timestamp, host: &str, out: &mut Vec<u8>) {
         out.extend_from_slice(part.as_bytes());
     }
 
-    // Every user can send any field without a leading underscore.
+    // Every user can send any field without a leading underscore, so such a field names the source only if root has sent it.
     let from_root = |field| entry.get(Field::Uid) == b"0" && !entry.get(field).is_empty();
     let source = if entry.get(Field::Transport) == KERNEL {
         KERNEL
@@ -137,7 +137,8 @@ fn encode_labels(entry: &Entry, source: &[u8], out: &mut Vec<u8>) {
     {
         let value = entry.get(field);
         let is_kept = match field {
-            // The sender of a message about another unit, unless that is systemd.
+            // If the message is about another unit, that unit is the source, and the sender's unit is kept as a label. That is not worth
+            // doing if the sender is systemd itself, in init.scope.
             Field::Unit => source == entry.get(Field::ObjectUnit) && value != source && value != b"init.scope",
             Field::CrashedUnit | Field::ProcessUnit => is_trusted,
             _ => true,

@@ -158,6 +158,7 @@ impl Settings {
                         .filter(|size| *size >= crate::spool::MIN_LIMIT)
                         .ok_or_else(|| invalid("a size of at least 16M"))?;
                 }
+                // `CLOG_ADDITIONAL_LOG_START[3]` says where reading begins in `CLOG_ADDITIONAL_LOG_DIRS[3]`.
                 LOG_DIRS if !value.is_empty() => self.text_logs.push(TextLogSetting {
                     path: path()?,
                     from_end: file
@@ -210,6 +211,7 @@ pub fn change_text_logs(paths: &Paths, add: &[TextLogSetting], remove: &[PathBuf
     }
 
     for log in add {
+        // A log that is set already keeps its index. A new one gets the first that is free.
         let free = (0..u32::MAX)
             .map(|index| format!("{LOG_DIRS}[{index}]"))
             .find(|key| file.get(key).is_none_or(|value| value.is_empty()));

@@ -146,6 +146,7 @@ impl Writer {
     pub fn make_room(&mut self, limit: u64) -> io::Result<()> {
         let is_low = crate::space::Space::of(&self.dir)?.is_low();
         let limit = if is_low { limit.min(MIN_LIMIT) } else { limit };
+        // The spool is needed from a little before what was sent. A file can go once the next one starts at or before that offset.
         let sent = Position::load(&self.dir.join("sent"))?.filter(|sent| sent.spool == self.end.spool);
         let needed = sent.map_or(0, |sent| sent.offset.saturating_sub(KEEP.min(limit / 2)));
         let mut starts = segments(&self.dir)?;
@@ -221,6 +222,7 @@ impl Reader {
 
     /// The next entries. In the place of entries that are gone there is one that says so.
     pub fn read(&mut self) -> io::Result<Vec<Line>> {
+        // There is nothing to read without a published end, or if this reader has reached it.
         let Some(end) = Writer::published(&self.dir)?.filter(|end| Some(*end) != self.position) else {
             return Ok(Vec::new());
         };
@@ -230,6 +232,7 @@ impl Reader {
             .position
             .filter(|position| position.spool == end.spool)
             .map_or(starts.first().copied().unwrap_or(0), |position| position.offset);
+        // Read from the file that holds the offset `from`, and not beyond the end.
         let mut bytes = Vec::new();
         if let Some(start) = starts.iter().rfind(|start| **start <= from)
             && let Some(file) = optional(File::open(segment(&self.dir, *start)))?
@@ -251,6 +254,7 @@ impl Reader {
             });
         }
 
+        // There should be entries at `from`, but there are none. Report the loss, and continue at the next file, or else at the end.
         if lines.is_empty() && from != end.offset {
             let offset = starts
                 .into_iter()

@@ -153,6 +153,7 @@ impl<'a> Connection<'a> {
         }
         writer.state.endpoint = Some(self.host.endpoint());
         let was_connected = std::mem::take(&mut writer.state.connected);
+        // Readers must see that the host is disconnected, unless the collector is only renewing the connection.
         if was_connected && !self.is_renewal {
             writer.commit()?;
         }
@@ -168,7 +169,9 @@ impl<'a> Connection<'a> {
         let mut messages = Vec::new();
         let start = Instant::now();
         let mut next_commit = Instant::now();
+        // Whether there is something to commit.
         let mut is_dirty = false;
+        // The bytes of all reads that filled the buffer, which shows a backlog, and the time of the last such read.
         let mut backlog = 0usize;
         let mut last_backlog = start;
         let mut last_beat = start;
@@ -197,7 +200,8 @@ impl<'a> Connection<'a> {
             }
 
             let may_be_upgraded = ingest.writer.state.is_old_host() && start.elapsed() > OLD_HOST_RENEWAL;
-            if may_be_upgraded || (backlog >= BACKLOG_BYTES && last_backlog.elapsed() > BACKLOG_SETTLE_TIME) {
+            let backlog_is_over = backlog >= BACKLOG_BYTES && last_backlog.elapsed() > BACKLOG_SETTLE_TIME;
+            if may_be_upgraded || backlog_is_over {
                 ingest.summarize_gaps()?;
                 return Ok(ingest.writer.commit()?);
             }
@@ -232,6 +236,7 @@ impl<'a> Connection<'a> {
                 continue;
             }
 
+            // Read the output. Its end is the end of the connection.
             let length = stdout.read(&mut buffer)?;
             if length == 0 {
                 if is_dirty {
@@ -248,6 +253,7 @@ impl<'a> Connection<'a> {
                 return Err(explain(&messages));
             }
 
+            // Store the entries that are complete.
             is_dirty = true;
             let mut input = &buffer[..length];
             let now = Timestamp::now();
@@ -258,7 +264,8 @@ impl<'a> Connection<'a> {
                 }
             }
 
-            // Keep to the rate limit. Input that yields no lines counts too; the export format has about four times the bytes of the lines.
+            // Keep to the rate limit, which counts stored bytes. Input that yields no lines must count too, so an eighth of the input is
+            // the minimum. Ordinary input stays above that: its lines have about a quarter of its bytes.
             let stored = std::mem::take(&mut ingest.written);
             let pause = self.pause_after(stored.max(length as u64 / 8));
             if pause > COMMIT_INTERVAL {

@@ -80,36 +80,45 @@ impl<'a> Ingest<'a> {
             .unwrap_or(now);
         let namespace = entry.get(Field::Namespace).to_str_lossy();
         let is_text = !entry.get(Field::Text).is_empty();
+        // The cursor of the last stored entry from the same journal.
         let last = match &*namespace {
             "" => state.cursor.as_deref(),
             name if is_valid_namespace(name) => state.namespaces.get(name).map(String::as_str),
             _ => return Ok(ControlFlow::Continue(())),
         };
-        if (last.is_none() || is_text) && self.stored_until >= Some(time.as_microsecond()) {
+        // After the cursor was lost, the host sends old entries again. Without a cursor to compare, they are recognized by their time.
+        let has_no_cursor = last.is_none() || is_text;
+        let is_stored = self.stored_until.is_some_and(|until| time.as_microsecond() <= until);
+        if has_no_cursor && is_stored {
             return Ok(ControlFlow::Continue(()));
         }
 
+        // Choose the day file. `corrected` is the entry's time by the server's clock, which is used if the host's clock is far off.
         let corrected = time.checked_sub(SignedDuration::from_secs(state.clock_offset));
         let corrected = corrected.unwrap_or(now).clamp(Timestamp::UNIX_EPOCH, now);
         let is_clock_wrong = state.clock_offset.saturating_abs() > DAY_SECONDS;
         let filed_at = if is_clock_wrong { corrected } else { time.min(now) };
         let day = day_of(filed_at.max(Timestamp::UNIX_EPOCH));
 
+        // Look for a duplicate or a gap. Lines of text logs have no sequence numbers.
         let sequence = self.sequences.entry(namespace.to_string()).or_default();
         let verdict = if is_text {
             Verdict::Store
         } else {
-            match sequence.judge(last, cursor, time.as_second() >= self.login) {
+            let is_live = time.as_second() >= self.login;
+            match sequence.judge(last, cursor, is_live) {
                 // What the journal had lost before collection began is not reported.
-                Verdict::Gap(Some(_)) if state.began > Some(time.as_second()) => Verdict::Store,
+                Verdict::Gap(Some(_)) if state.began.is_some_and(|began| time.as_second() < began) => Verdict::Store,
                 verdict => verdict,
             }
         };
+        // A host that keeps inventing namespaces must not use up the memory.
         if self.sequences.len() > 2 * MAX_NAMESPACES {
             self.sequences.clear();
             return Ok(ControlFlow::Break(()));
         }
 
+        // Write the line, after a warning if there is a gap before it.
         let device = self.device(entry, collected);
         let log = device.as_deref().unwrap_or(OWN_LOG);
         let name = device.as_deref().unwrap_or(&self.host.name);
@@ -133,6 +142,7 @@ impl<'a> Ingest<'a> {
         self.writer.append(log, day, &self.line)?;
         self.written += self.line.len() as u64;
 
+        // Record in the host's state how far collection has got, and what was lost.
         let state = &mut self.writer.state;
         if namespace.is_empty() {
             cursor.clone_into(state.cursor.get_or_insert_default());
@@ -151,6 +161,7 @@ impl<'a> Ingest<'a> {
         if let Verdict::Gap(count) = verdict {
             add_gap(&mut state.missing, count, now);
         }
+        // This is journald's own message that its rate limit has dropped messages.
         if entry.get(Field::Transport) == b"driver"
             && let Some(count) = entry.number(Field::Dropped)
         {
@@ -201,10 +212,11 @@ impl<'a> Ingest<'a> {
         }
         let name = entry.get(Field::Device).to_str().ok()?.to_ascii_lowercase();
         let logs = &self.writer.state.logs;
-        // The device's directory is next to the relay's own files.
+        // The device's directory is next to the relay's own files, so it must not have the name of such a file.
         let is_file = name == "state" || [".new", ".log", ".gz"].iter().any(|end| name.ends_with(end));
         let is_free = is_valid_name(&name) && !is_file && !collected.contains(HostName::new(&name).short());
-        (is_free && (logs.len() <= MAX_DEVICES || logs.contains_key(&name))).then_some(name)
+        let is_within_limit = logs.len() <= MAX_DEVICES || logs.contains_key(&name);
+        (is_free && is_within_limit).then_some(name)
     }
 }
 

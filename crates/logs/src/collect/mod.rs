@@ -102,7 +102,7 @@ impl Collector {
                 if start >= next_expiry {
                     let expired = expiry::expire(store, &shared.settings, Timestamp::now());
                     paused = expiry_warning.check(expired).unwrap_or(paused);
-                    // A large directory is scanned less often.
+                    // A large directory is scanned less often: the pause is 100 times as long as the scan, within limits.
                     next_expiry = start + EXPIRY_INTERVAL.max(start.elapsed() * 100).min(COMPRESSION_INTERVAL);
                 }
 

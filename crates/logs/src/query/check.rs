@@ -209,12 +209,15 @@ pub fn incomplete(store: &Store, scope: &Scope<'_>, now: Timestamp) -> Result<Ve
     let mut hosts = Vec::new();
     for name in names.iter().filter(|name| (scope.is_selected)(name)) {
         let expired = expiry::last_expired(store, name);
+        // Losses matter from the start of the searched period on. Without `since`, that is a day back for a tail, and otherwise the last
+        // day that has expired.
         let start = match since {
             Some(since) => since.as_second(),
             None if scope.is_tail => until.unwrap_or(now).as_second() - DAY_SECONDS,
             None => expired.map_or(0, |day| day.duration_since(day_of(Timestamp::UNIX_EPOCH)).as_secs()),
         };
         let mut host = status_since(store, name, is_collecting, start, now);
+        // A host that has left the list needs no repair, so only its losses remain.
         if !listed.contains(name) {
             host.problems.retain(|problem| problem.fault().is_none());
             if scope.names_hosts {
@@ -229,6 +232,7 @@ pub fn incomplete(store: &Store, scope: &Scope<'_>, now: Timestamp) -> Result<Ve
             host.problems.retain(|problem| !problem.is_outage());
         }
 
+        // The search selects by a field that the old dsau of this host does not send.
         if scope.filter.needs_labels()
             && listed.contains(name)
             && let Ok(Some(state)) = State::load(&store.host_dir(name))
@@ -237,6 +241,7 @@ pub fn incomplete(store: &Store, scope: &Scope<'_>, now: Timestamp) -> Result<Ve
             host.problems.push(LogProblem::NoLabels);
         }
 
+        // Expired days and a wrong clock matter only to a search by time.
         if let Some(earliest) = since.or(until) {
             if let Some(day) = expired
                 && day_of(earliest) <= day
@@ -294,9 +299,9 @@ fn status_since(store: &Store, name: &str, is_collecting: bool, since: i64, now:
         problems.push(LogProblem::DropInsIgnored);
     }
 
-    let recent = |gap: Option<Gap>| Some(gap.filter(|gap| gap.noticed >= since)?.entries);
-    problems.extend(recent(state.missing).map(LogProblem::Missing));
-    problems.extend(recent(state.suppressed).map(LogProblem::Suppressed));
+    let recent = |gap: Option<Gap>| gap.filter(|gap| gap.noticed >= since);
+    problems.extend(recent(state.missing).map(|gap| LogProblem::Missing(gap.entries)));
+    problems.extend(recent(state.suppressed).map(|gap| LogProblem::Suppressed(gap.entries)));
     for (noticed, message) in state.text_losses {
         if noticed >= since {
             problems.push(LogProblem::TextLost(message));

@@ -63,7 +63,8 @@ impl Context {
         for log in logs {
             let mut last = Vec::new();
             // Errors are ignored here: the search before this call has already reported unreadable files.
-            search(std::slice::from_ref(log), &surroundings, true, &mut |_, line| {
+            let reverse = true;
+            search(std::slice::from_ref(log), &surroundings, reverse, &mut |_, line| {
                 last.push(line.to_vec());
                 last.len() < wanted
             });
@@ -87,7 +88,8 @@ impl Context {
         if is_match || window.context_left > 0 {
             let neighbours = window.hidden.iter().map(|line| (line.as_slice(), false));
             for (line, is_match) in neighbours.chain([(line, is_match)]) {
-                let starts_group = !std::mem::replace(&mut window.is_joined, true);
+                let starts_group = !window.is_joined;
+                window.is_joined = true;
                 let shown = Shown {
                     log,
                     line,

@@ -37,6 +37,7 @@ impl Field {
 
     /// The values in a record of the log `name`, escaped as they are stored.
     pub fn values<'a>(self, name: &'a str, record: Record<'a>) -> impl Iterator<Item = &'a [u8]> {
+        // A value comes from a column of the record, or from its labels. The column `source` is a package, a file, the kernel or a unit.
         let package = record.source.strip_prefix(PACKAGE.as_bytes());
         let is_file = record.source.starts_with(b"/");
         let value = match self {
@@ -58,6 +59,7 @@ impl Field {
         let labels = record
             .labels()
             .filter_map(|(name, value)| names.contains(&name).then_some(value));
+        // A column without a value is stored as `-`.
         value.filter(|value| *value != b"-").into_iter().chain(labels)
     }
 }

@@ -24,7 +24,9 @@ impl Pattern {
             let mut builder = RegexBuilder::new(pattern);
             builder.case_insensitive(!case_sensitive).multi_line(multi_line).build()
         };
-        // A message does not start its line, so start anchors cannot stay; flags could change the meaning of `$`.
+        // The prefilter searches stored lines, in which other columns precede the message. So a leading `^` is dropped, and there is no
+        // prefilter if the pattern has another anchor, or flags `(?…)`, which could change the meaning of `$`. Before looking for those,
+        // `\[`, `[^` and `(?:` are masked, so that only real anchors and flags are found.
         let unanchored = pattern.strip_prefix('^').unwrap_or(pattern);
         let rest = unanchored.replace("\\[", "_").replace("[^", "_").replace("(?:", "_");
         let is_simple = !["^", "\\A", "\\z", "(?"].iter().any(|part| rest.contains(part));
@@ -62,12 +64,13 @@ pub struct Filter {
 /// A unit name with the wildcards `*`, `?` and `[...]`; `.service` can be omitted.
 pub fn unit_pattern(unit: &str) -> Result<Regex, regex::Error> {
     let plain = regex::escape(unit).replace("\\*", ".*").replace("\\?", ".");
+    // `with_sets` takes back the escaping of `[a-z]` and `[!a-z]`, so that they are sets of characters.
     let sets = [("\\[!", "[^"), ("\\[", "["), ("\\]", "]"), ("\\-", "-")];
     let mut with_sets = plain.clone();
     for (from, to) in sets {
         with_sets = with_sets.replace(from, to);
     }
-    // The path of a text log can have brackets of its own.
+    // Both readings match, because the path of a text log can have literal brackets. If the sets are invalid, only `plain` is used.
     let build = |pattern: &str| Regex::new(&format!("^({pattern})(\\.service)?$"));
     build(&format!("{plain}|{with_sets}")).or_else(|_| build(&plain))
 }
@@ -102,6 +105,7 @@ impl Filter {
         let mut matched = next_match(0);
         let mut escape = if regex.is_some() { next_escape(0) } else { None };
         while let Some(candidate) = matched.into_iter().chain(escape).min() {
+            // Widen the position to its line, `start..end`.
             start += block[start..candidate].rfind_byte(b'\n').map_or(0, |end| end + 1);
             let end = block[candidate..]
                 .find_byte(b'\n')
@@ -118,6 +122,7 @@ impl Filter {
             if start >= block.len() {
                 break;
             }
+            // Each of the two searches continues only once its last result has been passed.
             if matched.is_some_and(|at| at < start) {
                 matched = next_match(start);
             }
@@ -154,6 +159,7 @@ impl Filter {
 
         let is_found = |text: &[u8]| self.pattern.as_ref().is_none_or(|pattern| pattern.is_match(text));
         let Some(record) = Record::parse(line) else {
+            // A damaged line has no fields, but the pattern can still be found in it.
             return (!needs_fields && is_found(line)).then_some(true);
         };
 
@@ -176,14 +182,24 @@ impl Filter {
 
     fn has_unit(&self, record: Record<'_>) -> bool {
         let is_in = |units: &[Regex], name: &[u8]| units.iter().any(|unit| unit.is_match(&unescape(name)));
-        let mut others = Field::Unit.values("", record).filter(|name| *name != record.source);
-        (self.units.is_empty() && self.user_units.is_empty())
-            || is_in(&self.units, record.source)
-            || others.any(|name| is_in(&self.units, name))
-            || (record.pid == Some(b"1") && is_in(&self.units, b"init.scope"))
-            || Field::UserUnit
-                .values("", record)
-                .any(|name| is_in(&self.user_units, name))
+        if self.units.is_empty() && self.user_units.is_empty() {
+            return true;
+        }
+
+        // The entry may come from one of the units, or be about one, as when systemd reports that a service has failed.
+        let mut labelled_units = Field::Unit.values("", record).filter(|name| *name != record.source);
+        if is_in(&self.units, record.source) || labelled_units.any(|name| is_in(&self.units, name)) {
+            return true;
+        }
+
+        // systemd itself, process 1, runs in the unit init.scope.
+        if record.pid == Some(b"1") && is_in(&self.units, b"init.scope") {
+            return true;
+        }
+
+        Field::UserUnit
+            .values("", record)
+            .any(|name| is_in(&self.user_units, name))
     }
 
     fn has_fields(&self, record: Record<'_>) -> bool {
@@ -195,7 +211,7 @@ impl Filter {
         };
         self.fields
             .iter()
-            .all(|(field, _)| self.fields.iter().filter(|other| other.0 == *field).any(holds))
+            .all(|(field, _)| self.fields.iter().filter(|(same, _)| same == field).any(holds))
     }
 }
 

@@ -109,6 +109,7 @@ impl Formatter {
             self.after_fraction = time.strftime(after).to_string();
             self.second.copy_from_slice(&record.stamp[..SECOND]);
         }
+        // The fraction is copied to the output as it is stored, so it must be a dot and digits.
         fraction(record)[0] == b'.' && fraction(record)[1..].iter().all(u8::is_ascii_digit)
     }
 

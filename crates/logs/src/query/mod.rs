@@ -146,6 +146,7 @@ impl Reader<'_> {
                 self.stamp = stamp;
                 return true;
             }
+            // The block is used up: select lines from the next block of the file.
             match self.file.as_mut().map(|file| file.next(&mut self.block)) {
                 Some(Ok(true)) => {
                     let is_damaged = filter.select(&self.block, &mut self.lines);
@@ -160,6 +161,7 @@ impl Reader<'_> {
                 _ => {}
             }
 
+            // The file is used up: open that of the next day. The log's `start` and `end` limit only the files of their own days.
             let Some(day) = self.days.pop() else { return false };
             let offset = |position: Option<Position>| Some(position.filter(|position| position.day == day)?.offset);
             let range = offset(self.log.start).unwrap_or(0)..offset(self.log.end).unwrap_or(u64::MAX);
@@ -213,10 +215,13 @@ pub fn search<'a>(
             errors.push(error);
             Vec::new()
         });
+        // Keep the days that are both in the searched period and in the wanted part of the log. `None` means no limit.
         let first = first.max(log.start.map(|start| start.day));
         let end = log.end.map(|end| end.day);
         days.retain(|day| {
-            Some(*day) >= first && last.is_none_or(|last| *day <= last) && end.is_none_or(|end| *day <= end)
+            first.is_none_or(|first| *day >= first)
+                && last.is_none_or(|last| *day <= last)
+                && end.is_none_or(|end| *day <= end)
         });
         if !reverse {
             days.reverse();
@@ -233,6 +238,7 @@ pub fn search<'a>(
             lines: Vec::new(),
             stamps: Vec::new(),
             line: 0..0,
+            // A damaged first line has no line before it, and gets a stamp that comes first in the direction of reading.
             stamp: [if reverse { u8::MAX } else { 0 }; _],
         });
         if reader.advance(filter, &mut errors) {
@@ -240,6 +246,7 @@ pub fn search<'a>(
         }
     }
 
+    // Merge: the heap has the reader with the next line on top.
     while let Some(mut reader) = readers.peek_mut() {
         let log = reader.log;
         if !visit(&log.name, &reader.block[reader.line.clone()]) {

@@ -26,6 +26,7 @@ pub fn parse_time(text: &str, now: &Zoned) -> Option<Timestamp> {
         && zone.bytes().all(|byte| byte.is_ascii_uppercase())
         && let Ok(local) = rest.parse::<DateTime>()
     {
+        // When the clocks are set back, a local time occurs twice. The abbreviation says which one is meant.
         let times = now.time_zone().to_ambiguous_timestamp(local);
         let is_in_zone = |time: &Timestamp| now.time_zone().to_offset_info(*time).abbreviation() == zone;
         return [times.earlier(), times.later()].into_iter().flatten().find(is_in_zone);
@@ -46,11 +47,13 @@ pub fn parse_time(text: &str, now: &Zoned) -> Option<Timestamp> {
         "today" => now.date().into(),
         "yesterday" => now.date().yesterday().ok()?.into(),
         "tomorrow" => now.date().tomorrow().ok()?.into(),
+        // A date, `2026-12-23…`. With an offset it is a complete time stamp; otherwise it is a local time.
         _ if text.as_bytes().get(4) == Some(&b'-') => match text.parse() {
             Ok(time) => return Some(time),
             Err(_) => text.parse().ok()?,
         },
         _ => {
+            // A time of today, such as `9:30`.
             let (hour, rest) = text.split_once(':')?;
             return parse_time(&format!("{}T{:02}:{rest}", now.date(), hour.parse::<u8>().ok()?), now);
         }

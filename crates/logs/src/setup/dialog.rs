@@ -89,7 +89,9 @@ impl Wizard<'_> {
         };
 
         let is_package = self.has_package()?;
-        if !is_package && !settings.server && !self.members()?.is_empty() && self.confirm(&PACKAGE)? {
+        // The package is offered only on a member of a cluster that is no log server yet.
+        let may_become_package = !is_package && !settings.server && !self.members()?.is_empty();
+        if may_become_package && self.confirm(&PACKAGE)? {
             let word = |answer: &str| {
                 if is_plain(answer) {
                     Ok(answer.to_string())

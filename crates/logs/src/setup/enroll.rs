@@ -1,4 +1,7 @@
 //! Adds hosts, or repairs them: finds out which host of the store each one is, authorizes the server there, and lists it.
+//!
+//! The *store* is the log directory, which has a subdirectory for each host. Its *roster* knows these hosts and their machines. A host is
+//! *listed* while clogd collects from it.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -154,6 +157,7 @@ impl Wizard<'_> {
 
         // The directories come first: clogd starts on a host as soon as it is listed.
         let saved = store.prepare_for(&roster.hosts).and_then(|_| roster.save());
+        // New hosts that could not be listed must not keep the server's login, if the wizard has set it up.
         if saved.is_err() && addition.host_key.is_none() {
             let _ = self.revoke_keys(store, &new_hosts);
         }
@@ -200,6 +204,7 @@ impl Wizard<'_> {
         let state = roster.state(name);
         let machine = roster.machine(name);
         let is_reinstalled = probe.is_reinstalled(machine, &state);
+        // On a host where no log server was ever authorized, the text logs must be set up again too.
         if is_reinstalled || probe.is_unread {
             machine.pending_logs.append(&mut machine.text_logs);
         }
@@ -241,6 +246,7 @@ impl Wizard<'_> {
             relay: addition.relay || host::is_own(typed),
         };
 
+        // The machine continues under its best match. Any further entries for it are removed.
         for other in known {
             if let Some(second) = roster.unlist(&other) {
                 entry.relay |= second.relay;
@@ -252,23 +258,30 @@ impl Wizard<'_> {
             }
         }
 
+        // The machine may be known under another name than the typed one: `web1` was typed, and its logs are stored as `www`. The stored
+        // name stays, unless csync dictates the names or the stored host is gone.
         let is_other_name = !HostName::new(typed).is_same_host(&entry.name);
         let is_connected = roster.is_connected(&entry.name);
         let keeps_name = addition.site.is_none() && !roster.is_gone(&entry.name);
+
+        // The new entry replaces the old one, and inherits from it.
         let old = roster.unlist(&entry.name);
         if let Some(old) = &old {
             entry.relay |= old.relay;
             if candidate.host.port.is_none() && entry.port == SSH_PORT {
                 entry.port = old.port;
             }
-            // The other name may be that of a package, or an address that changes.
+            // If the stored name stays, so does its address, as long as that still leads to the machine. The typed name may be that of a
+            // package, or an address that changes.
             let is_still_reachable = is_connected && old.key == entry.key;
-            if is_other_name && keeps_name && (is_still_reachable || roster.leads_to(&entry.address, entry.port, old)) {
+            let old_address_works = || is_still_reachable || roster.leads_to(&entry.address, entry.port, old);
+            if is_other_name && keeps_name && old_address_works() {
                 entry.address.clone_from(&old.address);
                 entry.port = old.port;
             }
         }
 
+        // The name from csync always wins. Otherwise the typed name replaces that of a host that is gone, unless it is only an address.
         let takes_typed_name = addition.site.is_some() || (!keeps_name && typed.parse::<IpAddr>().is_err());
         if is_other_name && takes_typed_name {
             self.rename(roster, &entry.name, typed)?;
@@ -277,6 +290,7 @@ impl Wizard<'_> {
             self.say(&format!("{typed} is the host {}.", entry.name))?;
         }
 
+        // Record what the probe has found, and list the host.
         let name = entry.name.clone();
         let machine = roster.machine(&name);
         machine.key = Some(entry.key.to_string());

@@ -82,6 +82,7 @@ impl Wizard<'_> {
         }
 
         let mut outputs = allow(hosts, &first);
+        // Offer the other types in turn to the hosts that still refuse. `results` are their places in `outputs`.
         for kind in KEY_TYPES.into_iter().filter(|kind| !has_type(&first, kind)) {
             let (refusing, results): (Vec<_>, Vec<_>) = hosts
                 .iter()

@@ -19,11 +19,13 @@ impl Wizard<'_> {
             return Ok(None);
         };
         let own = Store::at(Settings::load(self.paths)?.dir(self.paths));
+        // With the package clog, the configured directory belongs to that package and is not local.
         let is_beside = own.dir() != self.paths.at(shared) && own.is_in_use() && !self.has_package()?;
         Ok(is_beside.then_some(own))
     }
 
-    /// Hands the logs in `own` to the package csync, which runs here. If they cannot move, this machine keeps collecting.
+    /// Hands the logs in `own`, this machine's local log directory, to the package csync, which runs here. If they cannot move, this
+    /// machine keeps collecting.
     pub fn move_into_package(&mut self, own: &Store) -> Result<(), SetupError> {
         let _lock = self.begin()?;
         let dir = self.master_dir.clone().ok_or(SetupError::NotMember)?;

@@ -79,8 +79,10 @@ impl Wizard<'_> {
             .unwrap_or_else(|| settings.dir.to_string_lossy().into_owned());
         let dir = valid_directory(&dir)?;
         let is_package = self.has_package()?;
+        // An existing server cannot be moved to another directory, or into a package.
         let is_moved = Path::new(&dir) != settings.dir || (server.storage.is_some() && !is_package);
-        if (settings.server || is_package || self.master_store().is_some()) && is_moved {
+        let is_server = settings.server || is_package || self.master_store().is_some();
+        if is_server && is_moved {
             return Err(SetupError::AlreadyServer(settings.dir));
         }
 
@@ -141,6 +143,7 @@ impl Wizard<'_> {
             return Ok(store);
         }
         let settings = Settings::load(self.paths)?;
+        // A standby is a member whose logs are on the package csync, while that package runs elsewhere.
         let is_standby = settings.configured
             && self
                 .master_dir

@@ -172,9 +172,10 @@ impl Wizard<'_> {
         dir: &str,
         settings: &Settings,
     ) -> Result<Vec<String>, SetupError> {
-        let is_beside_master = self.master_dir.as_deref() == Some(dir);
+        // The directory is either the mount point of the package clog, or directly below that of the package csync.
+        let is_on_csync_package = self.master_dir.as_deref() == Some(dir);
         let mount = match store.dir().parent() {
-            Some(parent) if is_beside_master => parent,
+            Some(parent) if is_on_csync_package => parent,
             _ => store.dir(),
         };
         if !is_mount_point(mount) {
@@ -187,8 +188,9 @@ impl Wizard<'_> {
             check_empty(store)?;
             self.prepare_server()?;
             let mut settings = settings.clone();
-            if is_beside_master && settings.max_use.is_none() && !store.config("hosts").exists() {
-                // Logs must not take the room that pushes need. A new limit on a directory that was moved here would remove logs.
+            // On the package csync, logs must not take the room that pushes need, so they get a limit of size if there is none. Only a new
+            // directory gets it: in one that was moved here with its host list, the limit would remove logs.
+            if is_on_csync_package && settings.max_use.is_none() && !store.config("hosts").exists() {
                 let free = Space::of(mount).map_err(Error::io("stat", mount))?.free;
                 let megabytes = (free / 2) >> 20;
                 settings.max_use = Some(megabytes.max(1) << 20);

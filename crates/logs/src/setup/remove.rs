@@ -25,6 +25,7 @@ impl Wizard<'_> {
         } else {
             Vec::new()
         };
+        // `entries` gets the listed hosts that are to be removed. `names` gets the names of all hosts that end up not collected.
         let mut entries = Vec::new();
         let mut names = Vec::new();
         for host in hosts {
@@ -39,6 +40,7 @@ impl Wizard<'_> {
                 }
                 Ok(entry) if entries.contains(entry) => {}
                 Ok(entry) => entries.push(entry.clone()),
+                // A client of csync that is not listed has only to be excluded.
                 Err(SetupError::UnknownHost(name)) if clients.iter().any(|client| client.is_called(&name)) => {
                     names.push(name)
                 }
@@ -65,6 +67,7 @@ impl Wizard<'_> {
             }
         }
 
+        // Exclude the removed clients, or csync would add them again.
         for client in clients
             .iter()
             .filter(|client| names.iter().any(|name| client.is_called(name)))
@@ -153,6 +156,7 @@ impl Wizard<'_> {
         match self.store() {
             Ok(store) => {
                 let list: Vec<_> = store.hosts()?.iter().map(host::of_entry).collect();
+                // A mistyped user or password ends the command before anything changes.
                 let answers = self.probe(&list);
                 for (entry, answer) in list.iter().zip(answers) {
                     if let Some(source) = answer.err().filter(|error| self.may_be_mistyped(&entry.name, error)) {

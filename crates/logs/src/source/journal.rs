@@ -56,6 +56,7 @@ impl Journal {
         if let Some(cursor) = cursor {
             command.arg(format!("--cursor={cursor}"));
         }
+        // If there are such journals of other machines, select the entries of this one.
         if std::fs::read_dir(paths.at("/var/log/journal/remote")).is_ok_and(|mut files| files.next().is_some()) {
             command.arg(format!("_MACHINE_ID={}", super::journald::machine_id(paths)));
         }
@@ -105,6 +106,7 @@ impl Journal {
                 self.items = items.into();
                 self.is_idle = false;
             }
+            // Only a real wait shows that the journal is idle.
             Err(RecvTimeoutError::Timeout) => self.is_idle |= !patience.is_zero(),
             Err(RecvTimeoutError::Disconnected) => self.has_ended = true,
         }

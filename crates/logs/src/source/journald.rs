@@ -68,7 +68,7 @@ impl Journals {
         }
 
         let mut namespaces = BTreeSet::new();
-        // With Storage=none a namespace has only the directory of its sockets.
+        // A namespace has a directory `MACHINE_ID.NAME`. With Storage=none it has only `journal.NAME`, the directory of its sockets.
         for (dir, prefix) in [(PERSISTENT, &*id), (VOLATILE, &id), ("/run/systemd", "journal")] {
             let namespace = |name: String| Some(name.strip_prefix(prefix)?.strip_prefix('.')?.to_string());
             namespaces.extend(names(&paths.at(dir)).filter_map(namespace));
@@ -126,6 +126,7 @@ impl Journals {
         }
 
         if namespace.is_none() {
+            // For the main journal, the kernel command line overrides the files.
             let words = fs::read_to_string(paths.at("/proc/cmdline")).unwrap_or_default();
             let value = |word: &str| parse_priority(word.strip_prefix("systemd.journald.max_level_store=")?);
             if let Some(number) = words.split_whitespace().rev().find_map(value) {

@@ -126,22 +126,24 @@ pub fn serve(paths: &Paths, cursor: &str, input: impl Read, output: impl Write +
 impl<W: Write + AsFd> Source<'_, W> {
     fn run(&mut self) -> io::Result<()> {
         let mut next_report = Instant::now();
-        let mut noted = None;
-        let place = journald::place(self.paths);
+        let mut noted_position = None;
+        let first_place = journald::place(self.paths);
         loop {
-            let mut result = Ok(());
+            // Take more lines from the spool. Its errors are reported to the server, and do not end the connection.
+            let mut spool_result = Ok(());
             let mut has_new_lines = false;
             if self.lines.is_empty() {
-                result = self.spool.read().map(|lines| self.lines = lines.into());
+                spool_result = self.spool.read().map(|lines| self.lines = lines.into());
                 has_new_lines = !self.lines.is_empty();
             }
 
-            // Lines must not arrive before the news that their problem is over.
+            // Report regularly. If a problem was reported and new lines have come, report at once: the server must learn that the problem
+            // is over before it gets the lines.
             let has_problems = self.report.as_ref().is_some_and(|report| !report.problems.is_empty());
             if Instant::now() >= next_report || (has_new_lines && has_problems) {
                 self.inspect()?;
-                if journald::place(self.paths).is_some_and(|now| place != Some(now)) {
-                    // The server logs in again.
+                if journald::place(self.paths).is_some_and(|now| first_place != Some(now)) {
+                    // The journal's directory has been replaced. End the connection: the next login starts a new journalctl.
                     return Ok(());
                 }
                 next_report = Instant::now() + REPORT_INTERVAL;
@@ -149,12 +151,15 @@ impl<W: Write + AsFd> Source<'_, W> {
 
             let has_more = self.send_some()?;
             self.out.flush()?;
-            if let Some(position) = self.position.filter(|position| noted != Some(*position)) {
+            // Tell the writer of the spool how far it has been sent.
+            if let Some(position) = self.position
+                && noted_position != Some(position)
+            {
                 let written = self.spool.note_sent(position);
-                noted = written.is_ok().then_some(position);
-                result = result.and(written);
+                noted_position = written.is_ok().then_some(position);
+                spool_result = spool_result.and(written);
             }
-            self.spool_error = result.err().as_ref().map(error_text);
+            self.spool_error = spool_result.err().as_ref().map(error_text);
             if self.main.has_ended {
                 // journalctl has ended. Its message, if it had one, is on standard error.
                 return Ok(());
@@ -171,7 +176,7 @@ impl<W: Write + AsFd> Source<'_, W> {
         }
     }
 
-    /// Follows new namespaces, and sends the report if it has changed. The first one is the greeting.
+    /// Follows new namespaces, and sends the report if it has changed. The first report is the greeting, and also has the host's clock.
     fn inspect(&mut self) -> io::Result<()> {
         let Journals {
             namespaces,
@@ -185,6 +190,8 @@ impl<W: Write + AsFd> Source<'_, W> {
             if has_failed {
                 problems.push(format!("journalctl cannot read the journal namespace {name}"));
             }
+            // Start journalctl for a new namespace, or again some time after a failure. It continues at what this connection has sent, or
+            // else at the server's cursor.
             if known.is_none_or(|known| has_failed && known.started.elapsed() > RETRY_DELAY) {
                 let sent = known.and_then(|known| known.sent.clone());
                 let cursor = sent.as_ref().or(requested.get(&name)).filter(|cursor| is_valid(cursor));
@@ -261,6 +268,7 @@ impl<W: Write + AsFd> Source<'_, W> {
                         self.position = Some(line.end);
                         self.send("CLOG_TEXT=1\n", &line.fields)?;
                     }
+                    // The caller must read on in the spool, whose next line may be older than the other entries.
                     if self.lines.is_empty() {
                         break;
                     }

@@ -94,6 +94,7 @@ impl Blocks {
                 (!offsets.is_empty(), false)
             }
         };
+        // The part that may be an incomplete line: forwards it follows the last line feed, and backwards it ends with the first one.
         let partial = if is_forward {
             block.rfind_byte(b'\n').map_or(0, |end| end + 1)..block.len()
         } else {

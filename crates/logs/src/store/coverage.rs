@@ -53,6 +53,7 @@ impl Store {
                 .iter()
                 .filter(|name| roster.aliases(name).any(is_alike))
                 .collect();
+            // The name is neither an alias nor a stored name. Try the names that csync has for the host, and last the resolver.
             if names.is_empty() && !stored.iter().any(is_alike) {
                 let client = site
                     .hosts
@@ -85,6 +86,7 @@ impl Roster {
         // One pass: each entry that is left goes to the first host without an entry that matches one of the entry's names.
         let mut assign = |names_of: &dyn Fn(&HostEntry) -> Vec<String>, is_match: fn(&SiteHost, &str) -> bool| {
             for entry in std::mem::take(&mut left) {
+                // `names_of` may ask the resolver, which is not worth it once every host has an entry.
                 let names = if found.contains(&None) {
                     names_of(entry)
                 } else {

@@ -158,18 +158,23 @@ pub fn expire(store: &Store, settings: &Settings, now: Timestamp) -> Result<Hash
     let total = total(&hosts);
     let others = hosts.len().saturating_sub(1) as u64;
     let is_low = store.space()?.is_low();
-    // A host floods if it uses more than ten times the average of the others.
+    // A host floods if it uses more than ten times the average of the others. It must pause while the disk is almost full.
     let is_flood = |host: &Usage| host.bytes.saturating_mul(others) > 10 * (total - host.bytes);
-    hosts.retain(|host| (total > limit && host.bytes > share) || (is_low && is_flood(host)));
+    // Today's files cannot be removed, so the limit may still be exceeded. The hosts above their share must then pause.
+    let exceeds_share = |host: &Usage| total > limit && host.bytes > share;
+    hosts.retain(|host| exceeds_share(host) || (is_low && is_flood(host)));
     Ok(hosts.into_iter().map(|host| host.host).collect())
 }
 
+/// Removes the files that are too old, and returns what each host uses afterwards.
+///
 /// The age of a file counts from its last write: the backlog of a host that was away is kept for the full time too.
 fn expire_by_age(store: &Store, keep_days: Option<u64>, now: Timestamp) -> Result<Vec<Usage>, Error> {
     let keep = keep_days.map(|days| Duration::from_secs(days.saturating_mul(86_400)));
     let oldest = keep.and_then(|keep| SystemTime::from(now).checked_sub(keep));
     let mut hosts: Vec<Usage> = Vec::new();
     for LogDir { host, dir, .. } in logs(store)? {
+        // The logs of one host are adjacent, and add up to one `Usage`.
         let mut usage = hosts.pop_if(|last| last.host == host).unwrap_or(Usage {
             host,
             bytes: 0,

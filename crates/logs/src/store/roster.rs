@@ -194,8 +194,10 @@ impl Roster {
         let typed = HostName::new(name);
         let is_ambiguous = self.hosts.iter().filter(|entry| typed.is_alike(&entry.name)).count() > 1;
         let client = self.site.hosts.iter().find(|client| client.is_called(name));
+        // The first test that any host passes decides.
         let tests: [&dyn Fn(&HostEntry) -> bool; 6] = [
             &|entry| same_host(&entry.name, name),
+            // A short name that fits several hosts finds all of them, so that the caller can refuse it.
             &|entry| is_ambiguous && typed.is_alike(&entry.name),
             &|entry| typed.is_same_host(&entry.name),
             &|entry| self.leads_to(name, port.unwrap_or(SSH_PORT), entry),
@@ -215,25 +217,32 @@ impl Roster {
         let mut known = BTreeSet::from_iter(self.store.stored_hosts()?);
         known.extend(self.hosts.iter().map(|entry| entry.name.clone()));
         let mut found = Vec::new();
-        for other in known {
-            let entry = self.entry(&other);
-            // A listed host whose name is only alike, and which is at another address, is a namesake.
-            let has_name = same_host(name, &other)
-                || self.client_name(&other).is_some_and(|client| same_host(&client, name))
-                || (HostName::new(name).is_same_host(&other) && self.is_gone(&other));
-            let has_label = HostName::new(name).short() == HostName::new(&other).short();
-            let has_address = entry.is_some_and(|entry| self.leads_to(address, port, entry));
-            let is_machine = self.has_key(&other, host) && (has_label || has_address || self.has_system(&other, host));
+        for stored in known {
+            let entry = self.entry(&stored);
 
-            // A machine that has the new name as its own has only inherited the address.
-            let is_successor = !has_label
-                && other.parse::<IpAddr>().is_err()
-                && host.name.as_ref().is_some_and(|own| HostName::new(own).is_alike(name))
-                && !self.aliases(&other).any(|alias| HostName::new(alias).is_alike(name));
+            // The name is that of the stored host, here or in csync. A name that is only alike, as `web1` is to `web1.example.com`, counts
+            // only if the stored host is gone; otherwise it may be a namesake at another address.
+            let has_name = same_host(name, &stored)
+                || self.client_name(&stored).is_some_and(|client| same_host(&client, name))
+                || (HostName::new(name).is_same_host(&stored) && self.is_gone(&stored));
+            let has_short_name = HostName::new(name).short() == HostName::new(&stored).short();
+            let has_address = entry.is_some_and(|entry| self.leads_to(address, port, entry));
+
+            // Machines can share a host key, so it takes a second sign to prove that this is the same machine.
+            let is_machine =
+                self.has_key(&stored, host) && (has_short_name || has_address || self.has_system(&stored, host));
+
+            // The address alone is a match too, unless the machine has only inherited it. That is so if the machine calls itself by the new
+            // name, while the stored host has a different name, not a mere address, and has never been known by the new one.
+            let stored_has_other_name = !has_short_name && stored.parse::<IpAddr>().is_err();
+            let owns_new_name = host.name.as_ref().is_some_and(|own| HostName::new(own).is_alike(name));
+            let is_alias = self.aliases(&stored).any(|alias| HostName::new(alias).is_alike(name));
+            let is_successor = stored_has_other_name && owns_new_name && !is_alias;
+
             if is_machine || has_name || (has_address && !is_successor) {
                 // The criteria for the best match, the most important first.
-                let rank = (is_machine, entry.is_some(), other == name, has_name);
-                found.push((rank, other));
+                let rank = (is_machine, entry.is_some(), stored == name, has_name);
+                found.push((rank, stored));
             }
         }
         found.sort();
@@ -299,6 +308,7 @@ impl Roster {
         self.move_directory(old, new)?;
         let name = new.to_string();
         self.hosts.extend(entry.map(|entry| HostEntry { name, ..entry }));
+        // This adds nothing, but takes the new name from any listed host that has it as an alias.
         self.add_alias(new, new);
         self.save()
     }

@@ -54,6 +54,7 @@ impl View {
         self.bytes.get(offset.checked_sub(self.base)? as usize..)
     }
 
+    /// The mark for a file that has been read up to `offset`; `None` if the view lacks the bytes before that offset.
     pub fn mark(&self, offset: u64) -> Option<Mark> {
         let length = offset.min(WINDOW);
         let start = self.start.get(..length as usize)?;
@@ -149,7 +150,8 @@ impl Content {
         self.packed.is_some()
     }
 
-    /// Whether this is a large gzip file that ends at `mark`. Its trailer (RFC 1952) tells without decompression.
+    /// Whether this is a large gzip file that begins like `mark` and ends at it. That needs no decompression: the last four bytes of the
+    /// file are its uncompressed size modulo 2³² (RFC 1952). Up to 1 MiB, the result is false, and the caller compares the content.
     pub fn ends_at(&self, mark: &Mark) -> bool {
         let mut size = [0; 4];
         let trailer = self.metadata().map_or(0, |file| file.len().saturating_sub(4));
@@ -204,7 +206,7 @@ impl Content {
     pub fn last_mark(&mut self) -> io::Result<Mark> {
         const STEP: usize = 1 << 20;
         if !self.is_packed() {
-            return self.end(false);
+            return self.end();
         }
         let mut offset = 0;
         loop {
@@ -217,14 +219,21 @@ impl Content {
         }
     }
 
-    /// The mark at the end of a plain file, or with `whole_lines` after its last line feed.
-    pub fn end(&mut self, whole_lines: bool) -> io::Result<Mark> {
-        let mut offset = self.metadata()?.len();
-        if whole_lines {
-            let view = self.view(offset, 0)?;
-            let last = view.bytes.iter().rposition(|byte| *byte == b'\n');
-            offset = last.map_or(view.base, |last| view.base + last as u64 + 1);
-        }
+    /// The mark at the end of a plain file.
+    pub fn end(&mut self) -> io::Result<Mark> {
+        let size = self.metadata()?.len();
+        self.mark_at(size)
+    }
+
+    /// The mark after the last line feed of a plain file.
+    pub fn end_of_last_line(&mut self) -> io::Result<Mark> {
+        let size = self.metadata()?.len();
+        let view = self.view(size, 0)?;
+        let last = view.bytes.iter().rposition(|byte| *byte == b'\n');
+        self.mark_at(last.map_or(view.base, |last| view.base + last as u64 + 1))
+    }
+
+    fn mark_at(&mut self, offset: u64) -> io::Result<Mark> {
         let mark = self.view(offset, 0)?.mark(offset);
         mark.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
     }

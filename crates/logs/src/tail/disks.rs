@@ -1,8 +1,11 @@
 //! Logs on the file systems of cluster packages, here called disks. The position in a log belongs to the disk that holds the log.
 //!
-//! A file is followed only while its own disk is open, or, for a local file, while no disk hides it. At other times its progress is
-//! parked, and scans know nothing of it. Each commit is copied to the open disks. That copy comes last, so a crash can make the next
-//! node repeat one commit, but not skip one. When a disk is opened, its copy replaces the parked progress if another node has written it.
+//! A disk is *open* while it is mounted here and this process may use its logs. A file on a disk is followed only while that disk is open.
+//! A local file is followed only while no disk is mounted over it. At other times the file's progress is *parked*: it is kept in the
+//! state, and scans know nothing of it.
+//!
+//! Each commit is copied to the open disks. That copy comes last, so a crash can make the next node repeat one commit, but not skip one.
+//! When a disk is opened, its copy replaces the parked progress if another node has written it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fs::{self, File};
@@ -63,6 +66,7 @@ impl Table {
         let real = resolve(dir);
         let holds =
             |point: &&PathBuf| real.starts_with(point) && !real.components().any(|part| part == Component::ParentDir);
+        // Of nested mount points, the innermost sorts last.
         self.0.keys().rfind(holds)
     }
 
@@ -78,6 +82,7 @@ impl Table {
         }
     }
 
+    /// Whether files may be kept open on the disk: it was mounted by hand, or its package has started and no unmount is pending.
     fn is_ready(&self, point: &Path) -> bool {
         self.0
             .get(point)
@@ -134,6 +139,7 @@ impl Disks {
         }
     }
 
+    /// The disks that packages have mounted, and known disks that were mounted by hand.
     fn read_table(&self) -> Table {
         let mounts = std::cell::LazyCell::new(|| Mounts::read().unwrap_or_default());
         let is_mounted = |point: &&PathBuf| mounts.at(point.as_os_str().as_bytes()).is_some();
@@ -197,27 +203,29 @@ impl Disks {
     fn park(&mut self, files: &mut Vec<Followed>) {
         let mut disk_of = self.table.disks_of_logs();
         let mut is_reachable = |file: &Progress| match (&file.disk, disk_of(&file.log.path)) {
-            (Some(own), _) => self.open.contains_key(own),
-            (None, cover) => cover.is_none(),
+            (Some(own_disk), _) => self.open.contains_key(own_disk),
+            (None, covering_disk) => covering_disk.is_none(),
         };
         files.extend(self.parked.extract_if(.., |file| is_reachable(file)).map(Followed::new));
         let unreachable = files.extract_if(.., |file| !is_reachable(&file.progress));
         self.parked.extend(unreachable.map(|file| file.progress));
     }
 
-    /// Assigns to a disk the parked files that were read on it before it was known as a disk, as by an earlier version. Other parked
-    /// files below its mount point are local files that the disk hides.
+    /// Called when a disk is opened for the first time. Parked files below its mount point count as local so far, but some may have been
+    /// read on this very disk, as by an earlier version. This assigns those to the disk. The others are local files that it hides.
     fn claim_parked(&mut self, point: &PathBuf) {
         let mut disk_of = self.table.disks_of_logs();
         let mut is_on_disk = |file: &Progress| {
             let path = &file.log.path;
             let mut entries = path.parent().into_iter().flat_map(fs::read_dir).flatten().flatten();
+            // The path is on this disk, it was read at the same mount point, and its directory there has the file's inode.
             disk_of(path) == Some(point)
                 && file.mount.is_none_or(|depth| depth == mount_depth(path))
                 && entries.any(|entry| entry.ino() == file.inode)
         };
 
         let mut local: Vec<_> = self.parked.iter_mut().filter(|file| file.disk.is_none()).collect();
+        // If one file of a log is on the disk, so are its other files.
         let logs: HashSet<PathBuf> = local
             .iter()
             .filter(|file| is_on_disk(file))
@@ -245,6 +253,7 @@ impl Disks {
         positions.files.retain_mut(|file| {
             file.disk = Some(point.clone());
             file.directory.take_if(|dir| !is_on_disk(dir));
+            // An offset that no file can have shows a damaged entry.
             let mut marks = file.durable.iter().chain([&file.mark]);
             file.log.path.parent().is_some_and(is_on_disk) && marks.all(|mark| i64::try_from(mark.offset).is_ok())
         });
@@ -260,6 +269,7 @@ impl Tailer {
     /// Opens the disks that are ready and have logs, and removes the logs of the other disks from `found`.
     pub(super) fn open_disks(&mut self, found: &mut Found) {
         let Disks { table, open, .. } = &mut self.disks;
+        // Forget the open disks that are gone, or that belong to another package now.
         open.retain(|point, disk| table.0.contains_key(point) && table.package(point) == disk.package.as_ref());
         self.disks.park(&mut self.files);
 
@@ -286,6 +296,7 @@ impl Tailer {
             self.open_disk(point);
         }
 
+        // Hide from the scan the logs on disks that are not open, and note which open disks have logs.
         let mut disk_of = self.disks.table.disks_of_logs();
         for logs in [&mut found.logs, &mut found.packed] {
             logs.retain(|log, _| disk_of(log).is_none_or(|point| self.disks.open.contains_key(point)));

@@ -22,7 +22,7 @@ const CHUNK_LINES: usize = 4096;
 const LINGER: Duration = Duration::from_secs(300);
 /// The same for a deleted file, whose space is not free until it is closed.
 const LINGER_DELETED: Duration = Duration::from_secs(10);
-/// A watched file that is overwritten after this time without new lines is taken to have lost none.
+/// If a file has had no new lines for this long and is then overwritten, no lines are taken to be lost.
 const QUIET: Duration = Duration::from_secs(10);
 /// How long a last line waits for its line feed. If the file has grown by whole [`BUFFER`]s, it waits for [`LINGER`]: the rest of
 /// the line is probably still in its program's buffer.
@@ -55,6 +55,7 @@ pub fn mount_depth(path: &Path) -> usize {
         .skip(1)
         .filter_map(|dir| Some(fs::metadata(dir).ok()?.dev()))
         .collect();
+    // The directories above the mount point are those from the first one on another device, and there is one for each component.
     devices.iter().skip_while(|device| **device == devices[0]).count()
 }
 
@@ -228,7 +229,10 @@ impl Followed {
         }
 
         self.content = None;
-        self.progress.complete = self.is_idle && self.caught_up.elapsed() < QUIET && self.changed.elapsed() > QUIET;
+        // Lines written just before the replacement may be lost. That is ruled out if a recent read found nothing new, and the file had
+        // been quiet for a while.
+        let was_just_found_idle = self.is_idle && self.caught_up.elapsed() < QUIET;
+        self.progress.complete = was_just_found_idle && self.changed.elapsed() > QUIET;
         self.progress.inode = 0;
         self.changed = Instant::now();
         true
@@ -243,7 +247,8 @@ impl Followed {
         if (is_deleted && idle > LINGER_DELETED) || (self.progress.rotated && is_read && idle > LINGER) {
             if is_read {
                 // An error leaves the file incomplete, which is reported if it does not turn up again.
-                let _ = self.read(true, out);
+                let is_last = true;
+                let _ = self.read(is_last, out);
             } else {
                 self.progress.complete = false;
                 self.unfinished = Vec::new();
@@ -268,7 +273,8 @@ impl Followed {
         let progress = &mut self.progress;
         let is_packed = content.is_packed();
         self.is_idle = progress.stamp == Some(stamp(&metadata));
-        let is_last = is_last || (self.is_idle && !self.unfinished.is_empty() && Instant::now() >= self.unfinished_due);
+        let has_waited_enough = self.is_idle && !self.unfinished.is_empty() && Instant::now() >= self.unfinished_due;
+        let is_last = is_last || has_waited_enough;
         if !self.is_idle || is_last {
             let view = content.view(progress.mark.offset, CHUNK)?;
             let bytes = match view.after(progress.mark.offset) {
@@ -280,6 +286,7 @@ impl Followed {
                 }
             };
 
+            // Take the lines of the chunk. One without a line feed counts only at the end of a file that will not complete it.
             let is_end = bytes.len() < CHUNK;
             let mut rest = bytes;
             let mut count = 0;
@@ -290,6 +297,7 @@ impl Followed {
                 count += 1;
             }
 
+            // Move the mark behind the lines that were taken.
             if rest.len() < bytes.len() {
                 let mark = view.mark(progress.mark.offset + (bytes.len() - rest.len()) as u64);
                 let old = std::mem::replace(&mut progress.mark, mark.ok_or(io::ErrorKind::UnexpectedEof)?);
@@ -308,6 +316,7 @@ impl Followed {
                 return Ok(true);
             }
 
+            // The end is reached. What is left has no line feed yet, and waits for it.
             let growth = metadata
                 .len()
                 .saturating_sub(progress.stamp.map_or(0, |(size, ..)| size));
@@ -317,6 +326,7 @@ impl Followed {
             self.unfinished = rest.to_vec();
         }
 
+        // Only a rotated or deleted file expects no more lines.
         progress.complete = (progress.rotated || metadata.nlink() == 0) && self.unfinished.is_empty();
         self.caught_up = Instant::now();
         if is_packed {
@@ -330,6 +340,7 @@ impl Followed {
 /// the mark before the last read, which was reached at `since`.
 fn checkpoint(progress: &mut Progress, next: &mut Option<(Mark, Instant)>, old: Mark, since: Instant) {
     let durable = match next.take() {
+        // `old` is the best choice if it is old enough itself, and the only one if there is no durable mark yet.
         _ if progress.durable.is_none() || since.elapsed() > WRITEBACK => Some(old),
         Some((mark, time)) if time.elapsed() > WRITEBACK => Some(mark),
         pending => {

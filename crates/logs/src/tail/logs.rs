@@ -104,7 +104,7 @@ impl Found {
         let mut links = Vec::new();
         let is_syslog = |path: &Path| is_syslog(paths, path);
         for setting in settings {
-            let before = self.problems.len();
+            let earlier_problems = self.problems.len();
             let mut files = Vec::new();
             for path in self.expand(&setting.path) {
                 files.extend(if path.is_dir() { self.logs_in(&path) } else { vec![path] });
@@ -114,10 +114,12 @@ impl Found {
             // A wildcard also matches rotations, which are read as parts of their logs.
             let is_log = |path: &&PathBuf| {
                 let is_listed = |name: &PathBuf| files.binary_search(name).is_ok() || is_syslog(name);
-                packer(path).is_none() && !former_names(path, false).iter().any(is_listed)
+                packer(path).is_none() && !former_names(path, Numbering::Suffix).iter().any(is_listed)
             };
             let logs: Vec<&PathBuf> = files.iter().filter(is_log).collect();
-            if logs.is_empty() && self.problems.len() == before && !self.is_unmounted(&setting.path) {
+            // A setting without a log is a problem, unless its cause was just reported, or its disk is on another node.
+            let is_reported = self.problems.len() != earlier_problems;
+            if logs.is_empty() && !is_reported && !self.is_unmounted(&setting.path) {
                 let name = setting.path.display();
                 self.problems.push(if setting.path.is_dir() {
                     format!("{name} has no *.log files (name others with a wildcard)")
@@ -128,7 +130,8 @@ impl Found {
                 });
             }
 
-            // Without a syslog daemon, a file that is named exactly belongs to another program.
+            // A file such as /var/log/syslog only repeats the journal, and is skipped. But if the setting names it without a wildcard and
+            // no syslog daemon is installed, another program writes it.
             let is_named =
                 |path: &Path| path == setting.path && !SYSLOG_DAEMONS.iter().any(|daemon| paths.at(daemon).exists());
             for path in logs.into_iter().filter(|path| !is_syslog(path) || is_named(path)) {
@@ -140,6 +143,7 @@ impl Found {
             }
         }
 
+        // Links are never followed. One is reported unless its target is collected anyway.
         for link in links {
             let target = fs::canonicalize(&link).ok();
             let is_target = |log: &PathBuf| {
@@ -153,6 +157,7 @@ impl Found {
         }
     }
 
+    /// Whether the pattern leads below the mount point of a package that is not on this node.
     fn is_unmounted(&self, pattern: &Path) -> bool {
         self.unmounted.iter().any(|point| {
             let pattern = resolve(pattern);
@@ -168,7 +173,8 @@ impl Found {
     /// Finds the logs of which only compressed files are left. A log with a date in its name can be created and compressed while
     /// clog_tail is stopped.
     fn add_packed(&mut self, paths: &Paths, setting: &TextLogSetting, directories: &BTreeSet<PathBuf>) {
-        // The problems of these directories are reported already.
+        // Collect the directories to search, each with the pattern for the names of its logs. `search` is only scratch space: the problems
+        // of these directories are reported already.
         let mut search = Found::default();
         let mut places: Vec<_> = search
             .expand(&setting.path)
@@ -196,8 +202,10 @@ impl Found {
                     name.file_name()
                         .is_some_and(|name| wildcard::matches(pattern.as_bytes(), name.as_bytes()))
                 };
-                if !former_names(&path, true).iter().any(is_taken)
-                    && let Some(path) = former_names(&path, false)
+                // Skip a rotation of a log that is known. Otherwise the log is the former name that matches the pattern, if no file has
+                // that name.
+                if !former_names(&path, Numbering::SuffixOrInfix).iter().any(is_taken)
+                    && let Some(path) = former_names(&path, Numbering::Suffix)
                         .into_iter()
                         .find(is_match)
                         .filter(|path| !path.exists())
@@ -311,9 +319,17 @@ fn without_number(name: &str) -> &str {
     }
 }
 
-/// The logs of which `path` may be a rotation: `app.log` for `app.log.1`, `app.log-20261225.gz` and `app.log.gz`, and with `infix`
-/// also for `app-1.log`.
-pub(super) fn former_names(path: &Path, infix: bool) -> Vec<PathBuf> {
+/// Where the name of a rotation may have its number.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Numbering {
+    /// Only at the end, as in `app.log.1`.
+    Suffix,
+    /// Also before the extension, as in `app-1.log`.
+    SuffixOrInfix,
+}
+
+/// The logs of which `path` may be a rotation: `app.log` for `app.log.1`, `app.log-20261225.gz` and `app.log.gz`.
+pub(super) fn former_names(path: &Path, numbering: Numbering) -> Vec<PathBuf> {
     let is_packed = packer(path).is_some();
     let name = if is_packed { path.file_stem() } else { path.file_name() };
     let name = name.and_then(OsStr::to_str).unwrap_or_default();
@@ -332,7 +348,9 @@ pub(super) fn former_names(path: &Path, infix: bool) -> Vec<PathBuf> {
         }
     };
     add_without_number(name, "");
-    if infix && let Some(dot) = name.rfind('.') {
+    if numbering == Numbering::SuffixOrInfix
+        && let Some(dot) = name.rfind('.')
+    {
         add_without_number(&name[..dot], &name[dot..]);
     }
     names
@@ -344,7 +362,8 @@ mod tests {
 
     #[test]
     fn rotation_may_have_a_time_of_iso_8601() {
-        let is_rotation = |name: &str| former_names(Path::new(name), true).contains(&PathBuf::from("app.log"));
+        let is_rotation =
+            |name: &str| former_names(Path::new(name), Numbering::SuffixOrInfix).contains(&PathBuf::from("app.log"));
         assert!(is_rotation("app.log.2026-12-28T10:00:00+01:00"));
         assert!(is_rotation("app-2026-12-28T10-00-00.000Z.log.gz"));
         assert!(!is_rotation("app.log.TEST"));

@@ -131,6 +131,7 @@ impl Tailer {
         self.open_disks(&mut found);
 
         let mut problems = std::mem::take(&mut found.problems);
+        // Match the files with what has been read. After a complete scan, each setting is known, with the time when it was new.
         let is_scanned = (0..SCAN_ATTEMPTS).any(|_| self.scan(&found, &mut problems));
         if is_scanned {
             let configured = settings.text_logs.iter().map(|setting| setting.path.clone());
@@ -143,9 +144,11 @@ impl Tailer {
         }
 
         self.disks.assign(&mut self.files);
+        // Read new lines. Then close the files that are finished, and report those that lag behind.
         let has_more = self.read(&mut problems);
         for file in &mut self.files {
             file.close_if_idle(&mut self.spool.pending);
+            // The file has lines that wait for room in the spool. If it disappears meanwhile, that must be reported as a loss.
             if self.spool.is_full() && file.content.is_some() && !file.is_read() {
                 file.progress.stamp = None;
                 file.progress.complete = false;
@@ -205,7 +208,8 @@ impl Tailer {
             let mut has_more = false;
             for &index in &indices {
                 let file = &mut self.files[index];
-                match file.read(false, &mut self.spool.pending) {
+                let is_last = false;
+                match file.read(is_last, &mut self.spool.pending) {
                     Ok(true) => {
                         has_more = true;
                         break;

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant, SystemTime};
 use super::content::{Content, HEAD, Mark, packer};
 use super::disks::Disks;
 use super::file::{Followed, Progress, Stamp, identity, mount_depth, put_line, stamp};
-use super::logs::{Found, TextLog, former_names, unreadable};
+use super::logs::{Found, Numbering, TextLog, former_names, unreadable};
 use crate::spool::put_loss;
 
 /// How long a truncated log may take to get its old content back, as when a longer copy is written over it.
@@ -62,7 +62,7 @@ pub struct Scan<'a> {
     pub files: &'a mut Vec<Followed>,
     pub found: &'a Found,
     pub disks: &'a Disks,
-    /// The settings of earlier scans, and when each was new. The rotations that existed then are not read.
+    /// The settings of earlier scans, and when each was first seen. The rotations that existed then are not read.
     pub known: &'a BTreeMap<PathBuf, SystemTime>,
     /// See [`super::state::State::copies`].
     pub copies: &'a mut BTreeSet<(u64, Stamp)>,
@@ -93,11 +93,13 @@ impl Scan<'_> {
             return Err(Changed);
         }
 
+        // Only files from the state of version 0.3.0 have a `since`.
         let progress = self.files.iter().map(|file| &file.progress);
         let since: HashMap<PathBuf, SystemTime> = progress
             .filter_map(|file| Some((file.log.path.clone(), file.since?)))
             .collect();
 
+        // Open files are accounted for.
         self.claimed.extend(
             self.files
                 .iter()
@@ -119,6 +121,7 @@ impl Scan<'_> {
         for index in 0..self.files.len() {
             let progress = &mut self.files[index].progress;
             let same_inode = by_inode.get(&progress.inode).map_or(&[][..], Vec::as_slice);
+            // The file's log is no longer wanted, but the file may have been renamed to one that is.
             if !logs.contains_key(&progress.log.path)
                 && let Some(log) = same_inode.iter().find_map(|entry| entry.log.as_ref())
             {
@@ -160,6 +163,7 @@ impl Scan<'_> {
             }
         }
 
+        // A copy need not be remembered once it is claimed or gone.
         let free: HashSet<u64> = entries
             .iter()
             .filter(|entry| !self.claimed.contains(&identity(&entry.metadata)))
@@ -192,7 +196,7 @@ impl Scan<'_> {
         let is_missing = |name: &PathBuf| logs.contains_key(name) && !self.found.logs.contains_key(name);
         let rotations: Vec<PathBuf> = logs
             .keys()
-            .filter(|path| former_names(path, false).iter().any(is_missing))
+            .filter(|path| former_names(path, Numbering::Suffix).iter().any(is_missing))
             .cloned()
             .collect();
         for path in rotations {
@@ -205,6 +209,7 @@ impl Scan<'_> {
     fn list(&mut self, logs: &BTreeMap<PathBuf, TextLog>) -> Result<(Vec<Entry>, HashSet<PathBuf>), Changed> {
         let mut entries = Vec::new();
         let mut unlisted = HashSet::new();
+        // The paths and inodes of the files that belong to a log, by which two listings are compared.
         let named = |entries: &[Entry]| -> BTreeSet<(PathBuf, u64)> {
             entries
                 .iter()
@@ -213,6 +218,7 @@ impl Scan<'_> {
                 .collect()
         };
 
+        // Search the directories of the logs, and other directories that followed files were last seen in.
         let mut dirs: BTreeSet<PathBuf> = logs.keys().filter_map(|log| Some(log.parent()?.into())).collect();
         let real: HashSet<PathBuf> = dirs.iter().filter_map(|dir| dir.canonicalize().ok()).collect();
         let wanted = self
@@ -227,7 +233,7 @@ impl Scan<'_> {
         );
 
         for dir in &dirs {
-            // A listing can miss a file that is renamed meanwhile.
+            // A listing can miss a file that is renamed meanwhile, so each directory is listed twice.
             match list(dir, logs).and_then(|first| Ok((first, list(dir, logs)?))) {
                 Ok((first, second)) if named(&first) == named(&second) => entries.extend(second),
                 Ok(_) => return Err(Changed),
@@ -279,6 +285,7 @@ impl Scan<'_> {
     /// Finds a file by its inode, under whatever name it has now. A deleted file that is still open counts as not found.
     fn locate(&mut self, index: usize, same_inode: &[&Entry], entries: &[Entry]) -> Result<bool, Changed> {
         let file = &mut self.files[index];
+        // An open file is not lost. It remains to be seen whether it still has the name of a log.
         if let Some(metadata) = file.metadata() {
             if metadata.nlink() == 0 {
                 file.deleted.get_or_insert_with(Instant::now);
@@ -286,18 +293,19 @@ impl Scan<'_> {
             }
 
             let is_name = |entry: &&&Entry| identity(&entry.metadata) == identity(&metadata) && entry.is_current();
-            let name = same_inode.iter().rfind(is_name).and_then(|entry| entry.log.as_ref());
+            let current_log = same_inode.iter().rfind(is_name).and_then(|entry| entry.log.as_ref());
             // The file has just been rotated. Its writer may not know that yet, however long it has been quiet.
-            if name.is_none() && !file.progress.rotated {
+            if current_log.is_none() && !file.progress.rotated {
                 file.changed = Instant::now();
             }
-            file.progress.rotated = name.is_none();
+            file.progress.rotated = current_log.is_none();
             if file.progress.rotated {
                 file.progress.directory = file.content.as_ref().and_then(Content::directory);
             }
 
-            // It has the name of another log now, such as `app-1.log`. The lines from before are still those of its old one.
-            if let Some(log) = name
+            // The file may have the name of another log now, such as `app-1.log`. It changes to that log only once it is read to its end,
+            // because the lines from before the rename belong to its old log.
+            if let Some(log) = current_log
                 && file.progress.stamp == Some(stamp(&metadata))
             {
                 file.progress.log.clone_from(log);
@@ -305,6 +313,7 @@ impl Scan<'_> {
             return Ok(true);
         }
 
+        // A closed file must be recognized among the files with its inode.
         for entry in same_inode {
             if !self.is_free(entry) {
                 continue;
@@ -312,6 +321,7 @@ impl Scan<'_> {
 
             let progress = self.files[index].progress.clone();
             let is_unchanged = progress.stamp == Some(stamp(&entry.metadata));
+            // A rotation that was read to its end and has not changed need not be opened.
             if is_unchanged && progress.complete && !entry.is_current() {
                 self.claimed.insert(identity(&entry.metadata));
                 return Ok(true);
@@ -325,6 +335,7 @@ impl Scan<'_> {
                 continue;
             }
 
+            // A file that cannot be read is taken to be the one, so that it is not given up.
             let Some(mut content) = self.open(entry)? else {
                 self.claimed.insert(identity(&entry.metadata));
                 return Ok(true);
@@ -347,7 +358,8 @@ impl Scan<'_> {
     /// Returns whether the file can still be followed: its content was found, or it is deleted but still open.
     fn find_content(&mut self, index: usize, entries: &[Entry]) -> Result<bool, Changed> {
         let progress = self.files[index].progress.clone();
-        let deleted_end = self.files[index].content.as_mut().map(|content| content.end(false));
+        // The only open files that come here are deleted ones. For such a file, this is the mark at its end.
+        let deleted_end = self.files[index].content.as_mut().map(|content| content.end());
         let was_missing = self.files[index]
             .deleted
             .is_some_and(|since| since.elapsed() > REWRITE_PAUSE);
@@ -361,14 +373,19 @@ impl Scan<'_> {
         // A file with a foreign name comes last: it may be a copy that is about to replace the log.
         let (named, foreign): (Vec<_>, Vec<_>) = entries.iter().partition(|entry| entry.log.is_some());
         for entry in named.into_iter().chain(foreign) {
-            // A file that was moved keeps its time.
+            // The file under the log's name was written anew if the log was missing for a while and the stamp differs. A file that was
+            // only moved away and back keeps its stamp.
             let is_rewritten = was_missing && progress.stamp != Some(stamp(&entry.metadata));
             let may_have_it = match &deleted_end {
+                // The log's own name: rotated content does not come back there.
                 _ if entry.path == progress.log.path => !progress.rotated && !is_rewritten,
+                // A deleted file that is still open can only continue in one of its log's rotations.
                 Some(_) => entry.is_rotation_of(&progress.log),
+                // A foreign name: a copy of the current file, or any compressed file.
                 None if entry.log.is_none() => !progress.rotated || packer(&entry.path).is_some(),
-                // A rotation such as `app.1.log` may have become a log of its own.
+                // A compressed file of any log, because a rotation such as `app.1.log` may have become a log of its own.
                 None if packer(&entry.path).is_some() => true,
+                // A plain file: a rotation of this log, or the current file of another log to which this one was copied.
                 None => entry.is_rotation_of(&progress.log) || (entry.is_current() && !progress.rotated),
             };
             if !may_have_it || !self.is_free(entry) || entry.path.parent() != progress.log.path.parent() {
@@ -380,7 +397,8 @@ impl Scan<'_> {
 
             let Some(mut content) = self.open(entry)? else { continue };
             if let Some(end) = &deleted_end {
-                // The deleted file can still get lines, so a mere copy does not take its place.
+                // The deleted file can still get lines, so a mere copy does not take its place. A successor has all of its content, and
+                // either has the name of a log or continues beyond that content.
                 let is_longer = |end: &Mark| {
                     let view = content.view(end.offset, 1).ok().filter(|view| view.has(end));
                     view.is_some_and(|view| entry.is_current() || view.after(end.offset) != Some(&[]))
@@ -417,10 +435,13 @@ impl Scan<'_> {
             return Ok(());
         }
 
+        // Before the file is given up, look through the free files of its log. One of them may show that nothing is lost, or that the file
+        // can still be followed.
         let mut is_complete = progress.complete;
         let mut copy = None;
         for entry in entries {
-            let is_renamed = || mark.offset == 0 && former_names(&entry.path, true).contains(&log.path);
+            let is_renamed =
+                || mark.offset == 0 && former_names(&entry.path, Numbering::SuffixOrInfix).contains(&log.path);
             let belongs_to_log = || entry.log.as_ref() == Some(log) || is_renamed();
             if !self.is_free(entry) || !belongs_to_log() || entry.is_second_form(entries) {
                 continue;
@@ -435,6 +456,7 @@ impl Scan<'_> {
                 }
                 continue;
             }
+            // This process has not read the file yet, so the host may just have started after a power cut.
             if start.is_empty()
                 && let Some(mark) = self.after_power_cut(&progress, entry, &mut content)
             {
@@ -443,6 +465,7 @@ impl Scan<'_> {
                 return Ok(());
             }
 
+            // What remains of interest is a file that is shorter than what was read, and begins like it.
             let view = content.view(mark.offset, 0).ok();
             let Some(shorter) = view.filter(|view| view.after(mark.offset).is_none()) else {
                 continue;
@@ -450,6 +473,7 @@ impl Scan<'_> {
 
             let is_prefix = !start.is_empty() && start.starts_with(&shorter.start);
             if entry.is_current() {
+                // The log was truncated a moment ago and is being filled with its old content again. Wait for that.
                 let pause = entry.metadata.modified().ok().and_then(|time| time.elapsed().ok());
                 let is_growing = pause.is_none_or(|pause| pause < REWRITE_PAUSE);
                 if is_prefix && is_growing && !progress.rotated && self.files[index].changed.elapsed() < REWRITE_TIME {
@@ -457,7 +481,8 @@ impl Scan<'_> {
                     return Ok(());
                 }
             } else if is_prefix && !shorter.start.is_empty() {
-                // The file got more lines after it was copied, and they have been read.
+                // This is a copy, as by copytruncate. The file got more lines after it was copied, and they have been read. If its last
+                // write came soon after the copy, nothing is taken to be lost.
                 let is_recent = |(_, last_write, _): Stamp| last_write - entry.metadata.mtime() < COPY_SECONDS;
                 is_complete |= progress.stamp.is_some_and(is_recent);
                 copy = Some((entry, content));
@@ -486,12 +511,14 @@ impl Scan<'_> {
         }
 
         let (size, seconds, nanoseconds) = stamp(&entry.metadata);
+        // If the time of the file has gone back, its last writes never reached the disk.
         let is_unwritten = progress
             .stamp
             .is_some_and(|(_, old_seconds, old_nanos)| (seconds, nanoseconds) < (old_seconds, old_nanos));
         let begins_alike = !start.is_empty() && start.iter().zip(&progress.mark.head).all(|(one, two)| one == two);
+        // If the same file has merely become shorter, all of it has been read. Otherwise go back to the mark that was safely on the disk.
         let mut mark = if size < progress.mark.offset && is_unwritten && begins_alike {
-            content.end(false).ok()?
+            content.end().ok()?
         } else {
             progress
                 .durable
@@ -513,7 +540,7 @@ impl Scan<'_> {
     fn skip(&mut self, entry: &Entry, log: &TextLog, content: Option<Content>) {
         let mut file = Followed::unread(log);
         if let Some(mut content) = content.filter(|content| !content.is_packed()) {
-            file.progress.mark = content.end(false).unwrap_or_default();
+            file.progress.mark = content.end().unwrap_or_default();
         }
         file.finish_at(&entry.metadata);
         self.claimed.insert(identity(&entry.metadata));
@@ -527,7 +554,11 @@ fn list(dir: &Path, logs: &BTreeMap<PathBuf, TextLog>) -> io::Result<Vec<Entry>>
         let entry = entry?;
         if let Some(metadata) = entry.metadata().ok().filter(Metadata::is_file) {
             let path = entry.path();
-            let former = || former_names(&path, true).iter().find_map(|name| logs.get(name));
+            let former = || {
+                former_names(&path, Numbering::SuffixOrInfix)
+                    .iter()
+                    .find_map(|name| logs.get(name))
+            };
             let log = logs.get(&path).or_else(former).cloned();
             entries.push(Entry { path, metadata, log });
         }

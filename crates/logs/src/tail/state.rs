@@ -153,6 +153,7 @@ impl StateFile {
         let mut files = self.parts(&state.files);
         let changed = files.iter().filter(|part| matches!(part, Part::Changed(_))).count();
         self.cost += changed;
+        // Write a new base once the entries that differ from the old one have become too costly.
         if changed > FEW_FILES && self.cost > REBASE_COST * self.base.len() {
             let is_second = self.name.as_ref().is_some_and(|BaseName(was_second, _)| !was_second);
             let bytes = write(&self.base_path(is_second), &state.files)?;

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use super::{Changed, Entry, Scan};
 use crate::tail::content::{Content, Mark, packer};
 use crate::tail::file::{Followed, identity, parent_identity, stamp};
-use crate::tail::logs::{TextLog, former_names};
+use crate::tail::logs::{Numbering, TextLog, former_names};
 
 /// How long after its copy a log may be truncated.
 const TRUNCATION_TIME: Duration = Duration::from_secs(30);
@@ -38,7 +38,7 @@ impl Scan<'_> {
             {
                 if self.is_free(copy)
                     && packer(&copy.path).is_none()
-                    && let Some(Ok(end)) = self.open(copy)?.map(|mut content| content.end(false))
+                    && let Some(Ok(end)) = self.open(copy)?.map(|mut content| content.end())
                     && self.open(current)?.is_some_and(|mut content| content.has(&end))
                 {
                     self.claimed.insert(identity(&copy.metadata));
@@ -50,6 +50,7 @@ impl Scan<'_> {
 
     /// Starts to follow a file, takes it as read, or leaves it for a later scan. For `since`, see [`crate::tail::file::Progress::since`].
     pub(super) fn adopt(&mut self, entry: &Entry, log: &TextLog, since: Option<SystemTime>) -> Result<(), Changed> {
+        // The setting that names the log, and when an earlier scan first saw that setting. `began` is `None` for a new setting.
         let setting = self
             .found
             .logs
@@ -58,7 +59,7 @@ impl Scan<'_> {
             .map(|(_, setting)| setting);
         let began = setting.and_then(|setting| self.known.get(&setting.path));
 
-        // A log on a shared disk may have been followed by another node before this one got the setting.
+        // A log on a shared disk may have been followed by another node before this one got the setting. It does not count as new then.
         let continues = |file: &Followed| file.progress.disk.is_some() && file.progress.log == *log;
         let new_setting = if began.is_none() && !self.files.iter().any(continues) {
             setting
@@ -68,25 +69,29 @@ impl Scan<'_> {
 
         let is_packed = packer(&entry.path).is_some();
         let plain_path = entry.path.with_extension("");
-        let key = (entry.metadata.ino(), stamp(&entry.metadata));
+        let copy_key = (entry.metadata.ino(), stamp(&entry.metadata));
         if let Ok(plain) = plain_path.metadata()
             && is_packed
             && plain_path != log.path
         {
-            // The plain file is still being compressed, or that was interrupted.
+            // `app.log.1.gz` lies beside `app.log.1`: the compression is under way, or was interrupted. The compressed file waits. If the
+            // plain one has been read, it is remembered as a copy.
             let is_read =
                 |file: &Followed| file.progress.inode == plain.ino() && file.progress.stamp == Some(stamp(&plain));
             if self.files.iter().any(is_read) {
-                self.copies.insert(key);
+                self.copies.insert(copy_key);
             }
             return Ok(());
         }
 
+        // A file is old if it was last written before its log was configured. Old rotations are not read.
         let modified = entry.metadata.modified().ok();
         let is_old = match began {
+            // If this scan has lost an unread file of the log, even an older file may hold its lines.
             Some(began) => modified < Some(*began) && !self.unread.contains(&log.path),
             None => {
-                // Version 0.3.0 read rotations before their compression.
+                // Under a new setting every file is old, except those that version 0.3.0 has left unread: the ones written after `since`.
+                // That version read rotations before their compression, so a compressed one must also be newer than the upgrade.
                 let since = match (since, self.upgraded) {
                     (Some(since), Some(upgraded)) if is_packed => Some(since.max(upgraded)),
                     _ => since,
@@ -94,6 +99,7 @@ impl Scan<'_> {
                 new_setting.is_some() && since.is_none_or(|since| modified < Some(since))
             }
         };
+        // The archives that a new setting finds are skipped without decompressing them.
         if is_packed && is_old && began.is_none() {
             self.skip(entry, log, None);
             return Ok(());
@@ -104,26 +110,33 @@ impl Scan<'_> {
         };
 
         let is_log = |name| self.found.logs.contains_key(&name);
-        let is_new = modified
+        let is_just_written = modified
             .and_then(|time| time.elapsed().ok())
             .is_some_and(|age| age < TRUNCATION_TIME);
-        // A rotation such as `app-1.log` looks like a log of its own.
-        let may_be_copy = !entry.is_current()
-            || (is_new && began.is_some() && former_names(&entry.path, true).into_iter().any(is_log));
+        let is_named_after_log = || {
+            former_names(&entry.path, Numbering::SuffixOrInfix)
+                .into_iter()
+                .any(is_log)
+        };
+        // Any rotation may be the first step of copytruncate. So may a file such as `app-1.log`, which looks like a log of its own, if it
+        // has just appeared under a known setting and `app.log` is a log too. Such a copy waits for a later scan.
+        let may_be_copy = !entry.is_current() || (is_just_written && began.is_some() && is_named_after_log());
         if may_be_copy && let Some(is_read) = self.copy_of_open_file(entry, log)? {
             if is_read && !entry.is_current() {
-                self.copies.insert(key);
+                self.copies.insert(copy_key);
             }
             return Ok(());
         }
-        if self.copies.contains(&key) || (is_old && !entry.is_current()) {
+        // A known copy and an old rotation are taken as read.
+        if self.copies.contains(&copy_key) || (is_old && !entry.is_current()) {
             self.skip(entry, log, Some(content));
             return Ok(());
         }
 
+        // Follow the file: from its end if a new setting says so, or else after what has been read of it in another file.
         let mut file = Followed::unread(log);
         if entry.is_current() && new_setting.is_some_and(|setting| setting.from_end || self.skip_all) {
-            file.progress.mark = content.end(true).map_err(|_| Changed)?;
+            file.progress.mark = content.end_of_last_line().map_err(|_| Changed)?;
         } else if let Some(mark) = self.known_start(entry, log)? {
             file.progress.mark = mark;
         }
@@ -132,8 +145,11 @@ impl Scan<'_> {
         Ok(())
     }
 
-    /// How far the content has been read in another file. Equal content alone proves nothing, because a program may log the
-    /// same every day: a rotation must be no newer than that file, and a log must be in a directory that has replaced its own.
+    /// If the content of a file has been read in another file of the same log, returns how far.
+    ///
+    /// Equal content alone proves nothing, because a program may log the same lines every day. So a rotation counts only if the other file
+    /// was read completely, and is at least as new. A current file counts only if the log's directory has been replaced since the other
+    /// file was opened.
     fn known_start(&mut self, entry: &Entry, log: &TextLog) -> Result<Option<Mark>, Changed> {
         let parent = parent_identity(&entry.path);
         let may_be_original = |file: &&Followed| {
@@ -173,14 +189,17 @@ impl Scan<'_> {
 
         let start = content.view(0, 0).map(|view| view.start).unwrap_or_default();
         let mut found = (start.is_empty() && !content.is_packed()).then_some(false);
-        // After copytruncate, each file of a program that does not append begins with zero bytes.
+        // The ends are compared too. For a compressed file that is costly, and is done only if its start says nothing: after copytruncate,
+        // each file of a program that does not append begins with zero bytes.
         let needs_end = !content.is_packed() || start.first() == Some(&0);
         let end = if needs_end { content.last_mark().ok() } else { None };
         for file in self.files.iter_mut() {
-            let other = &file.progress.log;
+            // The original is a file of the same log, or of another log in the same directory that begins with the same bytes.
+            let file_log = &file.progress.log;
             let head = &file.progress.mark.head;
             let begins_alike = !head.is_empty() && head.iter().zip(&start).all(|(one, two)| one == two);
-            if other != log && !(other.path.parent() == log.path.parent() && begins_alike) {
+            let may_be_original = file_log == log || (file_log.path.parent() == log.path.parent() && begins_alike);
+            if !may_be_original {
                 continue;
             }
 
@@ -190,9 +209,11 @@ impl Scan<'_> {
                     && end.as_ref().is_none_or(|end| original.has(end))
             };
             if !start.is_empty() && original.is_some_and(has_it) {
+                // If there are several originals, all must be read to their ends.
                 found = Some(file.is_read() && found != Some(false));
             }
 
+            // If the original has been truncated meanwhile, the comparison is void.
             if file.close_if_replaced() {
                 return Err(Changed);
             }
