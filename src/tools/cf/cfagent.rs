@@ -1,4 +1,7 @@
 //! `cfagent`: applies the policy to this machine.
+//!
+//! This file reads the command line and sets up the run, which the crate `dsau_agent` carries out. Options that do something else than
+//! a run, such as `--undo` or `--pause`, are answered by modules of their own.
 
 mod condition;
 mod drain;
@@ -292,7 +295,7 @@ fn run_agent(cli: &Options) -> Result<Exit, Fail> {
 
     let host = HostFacts::identified(&paths);
     if !options.dry_run && !options.looks_only() {
-        // The run does not depend on it, and the next one tries again.
+        // An error is ignored: this run does not need the stored name, and the next run stores it again.
         let _ = host.remember_name(&paths);
     }
 
@@ -302,8 +305,9 @@ fn run_agent(cli: &Options) -> Result<Exit, Fail> {
     }
 
     let mut servers = servers(&paths, &host, &options, cli.candidate.clone());
-    let reports = !(options.looks_only() || options.method.is_some());
-    let recorder = reports.then(|| Arc::new(Mutex::new(Recorder::new(&paths, &host))));
+    // A method, which runs as a child of another agent, sends no report of its own.
+    let makes_report = !options.looks_only() && options.method.is_none();
+    let recorder = makes_report.then(|| Arc::new(Mutex::new(Recorder::new(&paths, &host))));
     let terminal = Terminal::new(cli.json, recorder.clone());
     let prefix = format!("cfengine:{}", host.short);
     watch_signals(terminal.clone(), prefix)?;
@@ -334,7 +338,7 @@ fn run_agent(cli: &Options) -> Result<Exit, Fail> {
     if let Some(recorder) = recorder {
         let recorder = recorder.lock().unwrap_or_else(PoisonError::into_inner).clone();
         recorder.finish(&options, &ending, &mut servers);
-        // On a master, cfrun does this.
+        // Update the hosts whose logs are collected. A master leaves that to cfrun.
         if !options.dry_run && dsau_master::Master::find(&paths).is_err() {
             crate::tools::logs::site::refresh(TOOL.name, &paths);
         }
@@ -342,10 +346,11 @@ fn run_agent(cli: &Options) -> Result<Exit, Fail> {
     Ok(Exit::Code(ending.status))
 }
 
+/// The servers from which a run copies. `candidate` is the ID of an unpushed tree that `cfrun --preview` wants to see applied.
 fn servers(paths: &Paths, host: &HostFacts, options: &RunOptions, candidate: Option<String>) -> Servers {
-    let own = host.interfaces.iter().map(|interface| interface.address).collect();
+    let own_addresses = host.interfaces.iter().map(|interface| interface.address).collect();
     let master_paths = paths.clone();
-    Servers::new(paths, own, options.force_net_copy)
+    Servers::new(paths, own_addresses, options.force_net_copy)
         .with_candidate(candidate.clone())
         .with_own_revision(move || {
             let revision = LocalRevision::open(&master_paths, candidate.as_deref(), Local::new(false))?;
@@ -378,7 +383,9 @@ fn interpreter_args(args: &[OsString]) -> Vec<OsString> {
     let mut out = Vec::with_capacity(args.len() + 1);
     for (index, arg) in args.iter().enumerate() {
         let bytes = arg.as_bytes();
-        if index == 1 && bytes.starts_with(b"-") && bytes.contains(&b' ') && !bytes.contains(&b'=') {
+        // A blank in `--option=VALUE` belongs to the value.
+        let has_several_options = bytes.starts_with(b"-") && bytes.contains(&b' ') && !bytes.contains(&b'=');
+        if index == 1 && has_several_options {
             out.extend(bytes.fields().map(|word| OsStr::from_bytes(word).to_os_string()));
         } else {
             out.push(arg.clone());

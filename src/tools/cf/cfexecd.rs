@@ -228,6 +228,7 @@ impl Scheduler {
         }
         debug!("running {}", job.agent.display());
 
+        // `record` is the stored output of the agent, and `differs` says whether it is different from that of the previous run.
         let (record, differs, outcome) = job.run(&outputs, &self.host.full, &now).map_err(fail).map_err(abort)?;
         debug!("output is in {}", record.file.display());
         match outputs.prune(self.keep) {
@@ -239,6 +240,8 @@ impl Scheduler {
         // Read after the run, because the agent may have fetched a new policy.
         let settings = self.check_for_alerts(&now);
         let cannot_read = |e| Fail::new(Exit::Failed, format!("cannot read {}", record.file.display())).because(e);
+
+        // The output goes to syslog, or by mail if there is an address. Mail is queued, so that a later run can send it again.
         if settings.to.is_none() {
             self.tell_syslog(&record).map_err(cannot_read)?;
         } else {
@@ -257,6 +260,7 @@ impl Scheduler {
                 debug!("mailed to {}", mail.to);
                 Ok(())
             });
+            // The last error is returned, and the others are logged.
             if let Some(last) = errors.pop() {
                 for error in &errors {
                     warn!("{error}");

@@ -210,6 +210,7 @@ fn call_hosts(
         is_unrecorded,
     } = source::take_turn(master.as_ref(), &options, kind, pace)?;
 
+    // This machine acts as a master only while it holds the push lock.
     let locked = master.as_ref().zip(lock.as_ref());
     let call = call::Call {
         records: master.as_ref().map_or(paths.state(), |master| master.records().into()),
@@ -226,7 +227,7 @@ fn call_hosts(
     let refusal = source.as_ref().and_then(Source::refusal).cloned();
     let ended = call.run(source, agent_options, classes);
     if locked.is_some() && pace != dsau_master::push::Pace::Preview {
-        // The refresh may log in to hosts, and must not hold up a rollback.
+        // Update the hosts whose logs are collected. That may log in to hosts, so the lock is released first: a rollback must not wait.
         drop(lock);
         crate::tools::logs::site::refresh(TOOL.name, &Paths::from_env());
     }
@@ -236,7 +237,8 @@ fn call_hosts(
     })
 }
 
-/// Fails on a client of another master, which has the file of hosts but knows none of their keys.
+/// Fails if cfrun is run on a client instead of the master. A client has a copy of `cfrun.hosts` too, so it is recognized by its keys:
+/// it has none for any of these hosts, except its own.
 fn refuse_on_client(hosts: &[&CfrunHost], paths: &Paths) -> Result<(), Fail> {
     if hosts.is_empty() || policy_check::is_master(paths) {
         return Ok(());
@@ -328,6 +330,7 @@ fn trusted(hosts: &[&CfrunHost], trust_all: bool, paths: &Paths) -> Vec<bool> {
     let may_ask = !trust_all && io::stdin().is_terminal();
     let store = KeyStore::at(paths.ppkeys());
     let is_trusted = |host: &&CfrunHost| {
+        // There is no question about a host whose key is stored under its name, or under one of its addresses.
         if !may_ask || store.named(&host.name).is_some() {
             return trust_all;
         }

@@ -21,6 +21,7 @@ pub fn findings(programs: &[Program], hosts: &[String]) -> (Vec<SiteFinding>, bo
         return (findings.into_iter().map(problem).collect(), has_failed);
     };
 
+    // Start with the findings of the site, and merge those of this machine into them. The site names files relative to its tree.
     let mut all = site.findings(Purpose::Check);
     let mut has_failed = all.iter().any(|known| known.finding.severity == Severity::Error);
     for finding in own_findings(programs, hosts, &site) {
@@ -36,6 +37,7 @@ pub fn findings(programs: &[Program], hosts: &[String]) -> (Vec<SiteFinding>, bo
         has_failed |= !finding.is_advisory();
 
         // A finding that the site has too is printed once, with the path by which this machine reads the file.
+        // It is the same if it has the same place and check. An error that the agent would report too covers every finding at its place.
         let is_same = |known: &&mut SiteFinding| {
             known.finding.what.pos == pos && (known.finding.check == finding.check || !known.can_be_allowed())
         };
@@ -53,6 +55,7 @@ pub fn findings(programs: &[Program], hosts: &[String]) -> (Vec<SiteFinding>, bo
 fn site_of(programs: &[Program]) -> Option<(PathBuf, Site)> {
     let paths = Paths::from_env();
     let file = std::path::absolute(programs.last()?.files.first()?).ok()?;
+    // The installed policy is only a copy, so for it the site is the tree that the administrator edits.
     let inputs = file
         .parent()
         .filter(|inputs| *inputs != paths.inputs())

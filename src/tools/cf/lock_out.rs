@@ -8,8 +8,9 @@ use dsau_policy::Program;
 use dsau_server::{Config, Peer};
 use dsau_wizard::names::{NameService, SystemNameService};
 
-/// Fails if clients with the new policy could not be reached any more, although they can with the policy in force, of which the
-/// master has a copy as its own client.
+/// Fails if the new policy (`programs`) or cfservd.conf (`server`) would cut the clients off from the master.
+///
+/// Only a new fault counts. So both are compared with the files in force, which the master has because it is a client of itself.
 pub fn check(
     paths: &Paths,
     reader: &PolicyReader<'_>,
@@ -49,7 +50,8 @@ fn refusal(config: &Config) -> Option<String> {
         })
         .map(|peer| config.refuses_connection(&peer))
         .collect();
-    // Which address clients see depends on their network: one that is let in will do. `None` is the minimum of options.
+    // Which address the clients see depends on their network, so one admitted address is enough. That address has `None` here, which
+    // sorts before every reason: the minimum is a reason only if all addresses are refused.
     if let Some(reason) = refused.iter().min().copied().flatten() {
         return Some(reason.to_string());
     }

@@ -53,7 +53,7 @@ pub fn check(
     let tree = source.map_or_else(|| edited_tree(paths), |(dir, _)| dir.into());
     let inputs = tree.join("inputs");
     let name = source.map_or(tree.as_path(), |(_, name)| Path::new(name));
-    // With only some hosts, what the others use would seem to be a mistake.
+    // A site that refuses likely mistakes is checked for all its hosts. With only some, a file for another host would seem unused.
     let hosts = match purpose {
         Purpose::Check if Groups::read(&inputs).site_rules().refuses_likely_mistakes => site::listed_hosts(&tree)?,
         _ => hosts.iter().map(ToString::to_string).collect(),

@@ -74,8 +74,12 @@ impl PolicyQuery {
                 let hosts = managed_hosts(&Paths::from_env());
                 let all: Vec<Explained> = programs.iter().map(|program| explain(program, word, &hosts)).collect();
                 let known = all.iter().any(|explained| explained.known);
-                // If no program knows the word, each of them says so.
-                for (program, explained) in programs.iter().zip(&all).filter(|(_, one)| one.known || !known) {
+                // Only the programs that know the word are printed. If none does, each of them says so.
+                for (program, explained) in programs
+                    .iter()
+                    .zip(&all)
+                    .filter(|(_, explained)| explained.known || !known)
+                {
                     for line in self.explained(program, explained, programs.len() > 1) {
                         print(line)?;
                     }
@@ -148,7 +152,8 @@ fn gives_class(host: &str, class: &BString) -> bool {
         .any(|name| policy::canonify(name.as_bytes()) == *class)
 }
 
-/// The golden files that copies with `classdirs=` keep at a path: those of this master, or of the server of the rule.
+/// One line for each file of the master that may be copied to `path`. A copy with `classdirs=` installs `SOURCE/web/etc/motd` as
+/// `/etc/motd` on the hosts of the class `web`. SOURCE is read here if this machine has it, and otherwise from the server of the rule.
 fn golden_files(program: &Program, path: &BString) -> Vec<String> {
     let mut found = Vec::new();
     for (rule, from, to) in policy::class_dirs(program) {
@@ -199,7 +204,7 @@ fn remote_files(server: &str, from: &Path, relative: &Path) -> Result<Vec<(Strin
     class_files(&mut sync::connect(server, &options)?, from, relative)
 }
 
-/// The directories of classes that have something other than a directory at this path.
+/// Finds the files `from/CLASS/relative`, also as templates or encrypted. Returns the class and the path of each.
 fn class_files(source: &mut dyn Source, from: &Path, relative: &Path) -> Result<Vec<(String, PathBuf)>, SourceError> {
     let level = |recurse| Select {
         recurse,

@@ -1,4 +1,4 @@
-//! `cfagent --drain` and `--undrain`.
+//! `cfagent --drain` and `--undrain`. To *drain* a service is to take it out of use on this host, for example at a load balancer.
 
 use std::io;
 use std::time::Duration;
@@ -65,6 +65,7 @@ fn execute(paths: &Paths, drains: bool) -> Result<Exit, Fail> {
     Err(Fail::new(Exit::Failed, failures.join("; ")).hint("the next run undrains each service that is healthy"))
 }
 
+/// Takes the lock of the agent, and waits up to [`RUN_TIMEOUT`] for a run that holds it.
 fn lock(paths: &Paths) -> Result<AgentLock, Fail> {
     let take = || AgentLock::take(Store::open(&paths.state())?.dir(), clock::seconds());
     // The inner error means that another agent holds the lock.

@@ -1,4 +1,7 @@
 //! `cfagent --pause` and `--resume`.
+//!
+//! While a host is paused, no run changes it. Each user has at most one pause, and the host is paused until all have ended. They are
+//! stored as one [`Pause`] record, which holds the further ones in `others`.
 
 use std::io;
 use std::time::Duration;
@@ -87,14 +90,16 @@ fn pause(paths: &Paths, reason: &str, seconds: Option<i64>) -> Result<Exit, Fail
         ..Pause::default()
     };
 
+    // The new pause replaces an earlier one of the same user.
     let mut earlier = None;
     let replace = |pauses: &mut Vec<Pause>| {
         earlier = pauses
             .extract_if(.., |other| other.user == pause.user)
-            .find(|own| !own.is_over);
+            .find(|replaced| !replaced.is_over);
         pauses.push(pause.clone());
     };
     if let Err(error) = Pause::update(&state, now, replace) {
+        // An empty file pauses the host too, and may still fit on a full disk.
         Pause::write_empty(&state).map_err(|error| cannot_write(paths, error).hint("this host is not paused"))?;
         say(format_args!(
             "warning: cannot record the reason, so this pause lasts until --resume: {error}"
@@ -106,6 +111,7 @@ fn pause(paths: &Paths, reason: &str, seconds: Option<i64>) -> Result<Exit, Fail
     }
     dsau_base::log::notice(c"cfagent", &format!("this host is {pause}"));
 
+    // The pause holds only for later runs, so wait for one that has already begun.
     let holder = || AgentLock::holder(&state).ok().flatten();
     if let Some(running) = holder() {
         say(format_args!(
@@ -145,7 +151,8 @@ fn resume(paths: &Paths) -> Result<Exit, Fail> {
     let (ended, kept): (Vec<_>, Vec<_>) = record.all().into_iter().partition(is_ended);
     let ended = Pause::of_all(ended).unwrap_or_default();
 
-    // When the last pause ends, a record of that stays, so that the next run ignores the locks of promises.
+    // When the last pause ends, it is replaced by a record with `is_over`. That makes the next run check every rule, including those
+    // that it would skip because they were checked recently (their "locks").
     let over = Pause {
         is_over: true,
         others: Vec::new(),

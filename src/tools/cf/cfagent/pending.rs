@@ -1,4 +1,7 @@
 //! `cfagent --confirm`, `--verify`, `--await-confirm`, `--leftovers` and `--dismiss`: what earlier runs have left open.
+//!
+//! A rollout gives a host a revision of the site *on trial*: the host reverts it unless the master confirms it in time. *Leftovers* are
+//! things that a removed rule has left behind, or that a revert could not undo.
 
 use nix::syslog::{Facility, Priority, Severity, syslog};
 
@@ -113,7 +116,7 @@ impl Sink for Messages {
     fn syslog(&mut self, _priority: &str, _line: &str) {}
 }
 
-/// A dry run of update.conf, on new connections.
+/// Tests whether this host can still fetch from its master, by a dry run of update.conf on new connections.
 fn try_fetch(paths: &Paths) -> Fetch {
     let options = RunOptions {
         dry_run: true,
@@ -136,11 +139,12 @@ fn try_fetch(paths: &Paths) -> Fetch {
         env: super::environment(),
     });
     fetch.errors = messages.0;
+    // A dry run announces each change with "Need to". All other messages are errors.
     fetch.errors.retain(|line| !line.starts_with("Need to "));
     fetch
 }
 
-/// The part of a run's report about its generations.
+/// The part of a run's report about *generations*, the numbers of the pushes that gave this host a revision.
 pub fn report_of(ending: &Ending) -> GenerationsReport {
     let outcome = ending.outcome.clone().unwrap_or_default();
     let withdrawn = outcome.leftovers.into_iter().map(|left| Withdrawn {

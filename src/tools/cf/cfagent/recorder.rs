@@ -1,4 +1,7 @@
 //! The report of a run: collected from its events, sent to the master, and printed for the cfservd that started the run.
+//!
+//! A *promise* is a rule applied to one object. Its *lock* makes runs skip it for a while after it was checked. The recorder therefore
+//! also stores the *results* of promises, so that a run can repeat those of a skipped promise in its report.
 
 mod notes;
 mod results;
@@ -84,12 +87,14 @@ impl Recorder {
     /// Stores new results before the locks of their promises, so that a killed run leaves no lock without its result.
     pub fn before_locks(&mut self) -> io::Result<()> {
         if self.notes.has_news {
-            self.store_results(false)?;
+            let is_whole_run = false;
+            self.store_results(is_whole_run)?;
             self.notes.has_news = false;
         }
         Ok(())
     }
 
+    /// See [`Notes::dependent`].
     pub fn dependent(&mut self, promise: &PromiseEvent, is_locked: bool) {
         self.notes.dependent(promise, is_locked);
     }
@@ -123,7 +128,8 @@ impl Recorder {
             report.sources = None;
             report.policy_copies = None;
         } else if report.status != exit_status::COMPLETE && report.failures.is_empty() && did_nothing {
-            // Another agent is running, or the policy ended the run: the next run reports the state of the machine.
+            // The run ended before its first promise, because another agent is running or the policy has aborted it. It says nothing
+            // about the state of the machine, so the report is partial, and gives the last message as the reason.
             report.partial = true;
             let why = match self.last_line.split_once(": ") {
                 Some((prefix, text)) if prefix.starts_with("cfengine:") => text,
@@ -143,8 +149,10 @@ impl Recorder {
             return false;
         }
 
+        // A partial report covers only a part of the policy. It is not sent, but the results of its promises are stored.
         let is_whole = !report.partial;
-        if !is_paused && (is_whole || !did_nothing) {
+        let has_results = is_whole || !did_nothing;
+        if has_results && !is_paused {
             // An error does no harm: the results that locks depend on were stored before those locks.
             let _ = self.store_results(is_whole && !ending.is_aborted);
         }
@@ -157,6 +165,7 @@ impl Recorder {
         report.millis = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
         report.status = ending.status;
         report.dry = options.dry_run;
+        // `unapplied` means that a real run has only previewed a change. In a dry run that is true of every change.
         report.unapplied &= !report.dry;
         report.is_standby = dsau_agent::cluster::is_standby(&self.paths);
 
@@ -207,7 +216,8 @@ impl Recorder {
         let store = Store::open(&self.paths.state())?;
         let _lock = store.lock(Promises::RESULTS)?;
         let latest = self.load_results();
-        if self.stored.as_ref() != Some(&latest) {
+        let has_other_run_stored = self.stored.as_ref() != Some(&latest);
+        if has_other_run_stored {
             self.notes.forget_repeated();
         }
         let results = self.notes.results_over(&latest, is_whole_run);
@@ -238,6 +248,7 @@ impl Recorder {
             );
         }
 
+        // Send it over the network, and remember for the next run which servers have taken it.
         let known = store.cached(MASTERS).map(|(names, _)| names).unwrap_or_default();
         let names: Vec<String> = known.lines().map(|name| name.to_str_lossy().into_owned()).collect();
         let receivers = servers.report(encoded, &names);
@@ -248,7 +259,8 @@ impl Recorder {
     }
 }
 
-/// Prints the report in lines that begin with the word that cfservd chose.
+/// Prints the report if cfservd has started this run. cfservd passes a word in the environment, and recognizes the lines of the
+/// report by that word at their start.
 fn print_for_cfservd(encoded: &[u8]) {
     let Some(mark) = std::env::var_os(PUSHED).and_then(|mark| mark.into_string().ok()) else {
         return;

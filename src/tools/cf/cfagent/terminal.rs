@@ -190,6 +190,7 @@ impl Sink for Terminal {
             private,
         }));
 
+        // The diff follows in events of at most `DIFF_PIECE` bytes.
         let text = bstr::join("\n", &change.diff);
         let mut rest = &*text.to_str_lossy();
         while !rest.is_empty() {

@@ -46,7 +46,7 @@ pub(super) fn run(scheduler: &Scheduler, pid_file: &PidFile, foreground: bool) -
         }
 
         let now = Zoned::now();
-        // Once per minute, so that none is missed or used twice.
+        // The loop runs about every second, but the schedule is consulted only when a new minute has begun.
         let current_minute = |settings: &Settings| settings.clock(&scheduler.host, &now).timestamp().as_second() / 60;
         if minute != Some(current_minute(&policy.settings)) {
             let settings = policy.settings(scheduler, &now);
@@ -59,9 +59,10 @@ pub(super) fn run(scheduler: &Scheduler, pid_file: &PidFile, foreground: bool) -
             }
         }
 
-        let before = runs.len();
+        // Reap the runs that have ended.
+        let started_runs = runs.len();
         runs.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
-        if runs.len() < before {
+        if runs.len() < started_runs {
             // The agent may have fetched a new policy.
             policy.forget();
         }
@@ -142,8 +143,9 @@ impl ServiceManager {
             self.sent_status = Some(status);
         }
 
+        // Ping three times in each interval of the watchdog.
         if let Some(interval) = self.watchdog
-            && self.pinged.is_none_or(|at| at.elapsed() * 3 >= interval)
+            && self.pinged.is_none_or(|last_ping| last_ping.elapsed() * 3 >= interval)
         {
             let _ = sd_notify::notify(&[NotifyState::Watchdog]);
             self.pinged = Some(Instant::now());
@@ -202,6 +204,7 @@ impl Policy {
         &self.settings
     }
 
+    /// Makes the next call of [`Policy::settings`] read the policy again.
     fn forget(&mut self) {
         self.seen.clear();
     }

@@ -44,7 +44,7 @@ pub struct Call<'a> {
     pub action: Action,
     pub pace: Pace,
     pub audit: &'a Audit,
-    /// Without staging a push goes on although its records have failed.
+    /// The push could not be written to the history. Without staging it goes on all the same, but `--exit-status` fails.
     pub is_unrecorded: Cell<bool>,
 }
 
@@ -87,6 +87,8 @@ impl<'a> Call<'a> {
             missing,
             classes: named_classes,
         } = selection;
+        // Classes narrow the selection. Without staging they are passed on, and each host evaluates them. With staging the master
+        // must evaluate them now, because it assigns the revisions before any host is called.
         let has_policy_classes = !named_classes.is_empty() || select::policy_classes(&classes, paths);
         classes.splice(0..0, named_classes);
         if is_staged && !classes.is_empty() {
@@ -101,11 +103,13 @@ impl<'a> Call<'a> {
             return Ok(Exit::Done);
         }
 
-        // Scripts and logs get the output of the agents as it is.
+        // A plain push from a terminal prints a summary of the changes. Scripts, logs and users who pass options to the agents or ask
+        // for detail get the output of the agents as it is.
         let shows_changes =
             is_staged && io::stdout().is_terminal() && agent_options.is_empty() && !(options.verbose || options.debug);
         let form = self.form(&mut agent_options, output_dir, shows_changes);
 
+        // Describe how each host is called.
         let old_hosts = OldHosts {
             paths,
             tree: tree.as_deref(),
@@ -152,9 +156,10 @@ impl<'a> Call<'a> {
             && let Some(push) = &push
         {
             let revisions = Revisions::new(master, &hosts, push, matches!(self.action, Action::Rollback { .. }));
-            // A rollout asks the hosts themselves.
+            // This warning goes by the last reports of the hosts. A rollout asks the hosts for their versions, and warns then.
             if self.pace == Pace::AtOnce {
-                revisions::warn_of_old_hosts(&hosts, &revisions.old_hosts(), false);
+                let is_rollout = false;
+                revisions::warn_of_old_hosts(&hosts, &revisions.old_hosts(), is_rollout);
             }
             results.revisions = Some(revisions);
             results.has_closing_line = shows_changes || self.pace == Pace::Batches;
@@ -273,6 +278,7 @@ impl<'a> Call<'a> {
             return Ok(None);
         };
 
+        // The managed hosts are all hosts of the site, whether they are called or not.
         let usual = if options.file.is_some() && staging.is_some() {
             Some(self.usual_hosts(&names)?)
         } else {
@@ -280,6 +286,7 @@ impl<'a> Call<'a> {
         };
         let managed: Vec<&CfrunHost> = usual.as_ref().unwrap_or(list).hosts.iter().collect();
         let count_clients = |hosts: &[&CfrunHost]| hosts.iter().filter(|host| host.own_address.is_none()).count();
+        // A push is partial if it may leave out a client. The master itself, which has an `own_address`, does not count.
         let request = Request {
             kind: self.action.kind(),
             hosts: &names,
@@ -297,6 +304,7 @@ impl<'a> Call<'a> {
     /// Starts the agents, at once or in batches. Then it records and prints how the call has ended.
     fn call(&self, run: &Run<'_>, mut results: Results<'_>, mut push: Option<&mut Prepared<'_>>) -> Result<Exit, Fail> {
         let options = &self.options;
+        // A rollout may also need to call clients that are not selected, so it gets all of the list except the master.
         let mut clients: Vec<&CfrunHost> = run.list.hosts.iter().collect();
         if self.pace == Pace::Batches
             && let Some(master_index) = own_host::position(&clients)
@@ -334,6 +342,7 @@ impl<'a> Call<'a> {
             results.failed_hosts()
         ));
 
+        // Record the outcome in the history. A `--retry` without failures also completes a rollback that had missed some hosts.
         let has_failures = results.has_failures();
         if let Some(push) = push {
             let mut concluded = push.conclude(&format!("{prefix}{}", results.summary()), is_stopped, has_failures);
@@ -347,9 +356,11 @@ impl<'a> Call<'a> {
             results.is_repeatable = push.is_repeatable();
         }
 
+        // If the rollout has ended with an error, neither the closing line nor the hint for skipped hosts applies.
         results.has_closing_line &= ended.is_ok();
         results.has_skipped &= ended.is_ok();
-        let mut exit = results.conclude(options, ended.as_ref().ok().and_then(Option::as_ref));
+        let stopped = ended.as_ref().ok().and_then(Option::as_ref);
+        let mut exit = results.conclude(options, stopped);
         if options.exit_status && self.is_unrecorded.get() && self.pace != Pace::Preview {
             exit = Exit::Failed;
         }

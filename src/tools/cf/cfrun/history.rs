@@ -29,7 +29,7 @@ pub struct HistoryOptions {
     pub rollback: Option<Option<u64>>,
 }
 
-/// Moves `--rollback` to the end if a host follows it, which would be taken for the number of a push.
+/// Turns `--rollback web1` into `web1 --rollback`. Otherwise the host would be taken for the optional number of a push.
 pub fn separate_hosts(args: &[OsString]) -> Vec<OsString> {
     let is_host = |word: &OsString| {
         let word = word.as_encoded_bytes();
@@ -104,6 +104,7 @@ fn show(subject: Option<&OsStr>, json: bool, show_private: bool, paths: &Paths) 
     Ok(Exit::Done)
 }
 
+/// The error for a path that no push has changed. `is_on_hosts`: it is a path such as `/etc/motd`, and not one within the site.
 fn unchanged(path: &Path, is_on_hosts: bool) -> Fail {
     let text = format!("no push in the history has changed {}", path.display());
     if !is_on_hosts {
@@ -166,6 +167,7 @@ fn as_text(push: &Push, is_certain: Option<bool>) -> String {
         what += &format!(" [{}]", push.commit);
     }
 
+    // A "move" says that some hosts were assigned another revision. Group the hosts by their new revision.
     let mut hosts = BTreeMap::<u64, Vec<&str>>::new();
     for step in push.moves.iter().flatten() {
         hosts.entry(step.to).or_default().push(&step.hosts);

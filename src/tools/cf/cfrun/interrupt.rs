@@ -41,6 +41,7 @@ pub fn watch(master: Option<&Master>, hosts: &[&CfrunHost], finished: Arc<[Atomi
     });
 }
 
+/// Reads the mask of ignored signals of this process, in which bit 0 stands for signal 1.
 fn is_ignored(signal: i32) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status
@@ -54,6 +55,7 @@ fn describe(targets: &Targets, names: &[String], finished: &[AtomicBool]) {
     for (name, is_finished) in names.iter().zip(finished) {
         let revision = targets.revision_of(name);
         let state = match revision.number {
+            // The revision is only on trial, and nobody is left to confirm it.
             number if revision.confirm_timeout.is_some() => {
                 format!("revision {number} is withdrawn, at the latest by their next run")
             }

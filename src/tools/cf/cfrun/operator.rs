@@ -47,7 +47,7 @@ pub struct Terminal<'a> {
     pub is_unrecorded: bool,
 }
 
-/// Returns the site of a master, as it was checked for these hosts.
+/// Checks the site for these hosts, and returns it. Returns `None` with `--no-check`, and on a machine that is not a master.
 pub fn check_policy(
     paths: &Paths,
     source: Option<(&Path, &str)>,
@@ -282,6 +282,7 @@ impl Operator for Terminal<'_> {
         self.checked.as_ref().is_some_and(is_conclusive)
     }
 
+    /// Returns those of `paths` that the policy keeps from being readable by every user on the hosts.
     fn stay_private(&mut self, paths: &[BString]) -> Vec<BString> {
         let hosts = || self.request.managed.iter().map(ToString::to_string).collect();
         let read_site = self.unread_site.as_ref().and_then(|dir| site::read(dir, hosts()).ok());
@@ -295,6 +296,7 @@ impl Operator for Terminal<'_> {
             !version.is_some_and(|version| version.starts_with("0.2.") || version.starts_with("0.3."))
         };
 
+        // The site was read either by its check or just above.
         let site = self
             .checked
             .as_ref()

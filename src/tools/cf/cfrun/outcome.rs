@@ -31,11 +31,11 @@ pub struct Outcome {
     pub failed: Vec<usize>,
     /// The number of failed hosts, by kind of failure.
     kinds: BTreeMap<FailureKind, usize>,
-    /// Why hosts failed, without their names.
+    /// The hosts whose call failed, grouped by the error, in which [`ANY_HOST`] stands for the name of the host.
     errors: Vec<(String, Vec<usize>)>,
     /// The whole error of each of these hosts, with its name and address.
     full_errors: BTreeMap<usize, String>,
-    /// The number of promises that could not be kept, and their descriptions.
+    /// The hosts that could not keep promises, grouped by the number of those promises and their descriptions.
     unkept: Vec<((u64, Vec<PromiseNote>), Vec<usize>)>,
     /// The hosts by the ID of the policy that they have run.
     policies: BTreeMap<String, Vec<usize>>,
@@ -53,6 +53,7 @@ impl Outcome {
     /// Counts a result; `true` if the host did what was asked.
     pub fn add(&mut self, number: usize, host: &CfrunHost, result: &CallResult) -> bool {
         let report = result.run();
+        // `owed` is what earlier runs have left undone, such as a reload. It counts as failed.
         let failed = report.failed + report.owed.len() as u64;
         let has_changed = report.has_changed();
         self.changed += usize::from(has_changed);
@@ -106,6 +107,7 @@ impl Outcome {
 
     /// Replaces the result of a host that was counted before by a failure, which a later check of a rollout has found.
     pub fn relapse(&mut self, number: usize, host: &CfrunHost, result: &CallResult) {
+        // Take back the earlier count, and then count the new result.
         if self.failed.contains(&number) {
             self.failed.retain(|failed| *failed != number);
             self.kinds.entry(FailureKind::Failed).and_modify(|count| *count -= 1);
@@ -162,7 +164,9 @@ impl Outcome {
             .flat_map(|(_, numbers)| numbers)
             .filter(|number| !self.full_errors.contains_key(number))
             .count();
-        let silent = self.full_errors.len() + total.saturating_sub(self.done + self.failed.len() + self.not_concerned);
+        // A host cannot say what would change if its call has failed, or if it has no result at all.
+        let without_result = total.saturating_sub(self.done + self.failed.len() + self.not_concerned);
+        let silent = self.full_errors.len() + without_result;
         let mut text = format!("{} of {total} would change", self.changed);
         if failing > 0 {
             text += &format!(", {failing} could not keep every promise");

@@ -54,12 +54,14 @@ const HOST_MARK: &[u8] = b"\0";
 struct Group {
     /// The lines, with [`HOST_MARK`] in place of the host's name.
     text: Vec<u8>,
+    /// The hosts, by their index in the list of called hosts.
     numbers: Vec<usize>,
+    /// The unchanged lines of the first of these hosts.
     lines: Vec<BString>,
 }
 
 impl Group {
-    /// The lines to print. Where the output of each host has its own name, they have `names`, the names of the whole group.
+    /// The lines to print. Where each host has printed its own name, they have `names` instead, such as `web[1-3]`.
     fn lines_of(self, names: &str) -> Vec<BString> {
         if self.numbers.len() == 1 || self.lines.is_empty() {
             return self.lines;
@@ -115,8 +117,10 @@ impl<'a> Printer<'a> {
         match &self.form {
             Form::Preview | Form::Changes => {
                 result.lines.retain(|line| !line.starts_with(ANNOUNCEMENT));
-                // Why a promise could not be kept is reported with the other failures.
-                if self.form == Form::Changes || result.report.as_ref().is_none_or(|report| report.has_changed()) {
+                // A preview leaves out a host that reports no change; its failures are listed at the end with the others. A real run
+                // shows every host, because a command may have printed something.
+                let may_have_changes = result.report.as_ref().is_none_or(|report| report.has_changed());
+                if self.form == Form::Changes || may_have_changes {
                     self.preview.add(number, &result.lines, self.show_private);
                 }
                 Ok(())
@@ -208,7 +212,8 @@ fn json_objects(host: &CfrunHost, result: &CallResult) -> Vec<Value> {
     for line in &result.lines {
         let event = serde_json::from_slice::<Value>(line).ok();
         let Some(Value::Object(event)) = event.filter(|event| event.get("event").is_some()) else {
-            // The events of an agent that sends reports have its messages.
+            // This line is plain text. An agent that sends a report also has its messages in its events, so text becomes an event
+            // only for older agents.
             if result.report.is_none() && !line.starts_with(ANNOUNCEMENT) {
                 let text = line.to_str_lossy();
                 all.push(json!({"host": host.name, "event": "message", "text": text}));

@@ -149,6 +149,7 @@ fn advice(path: &Path, download: &Download, fetched: &Fetched) -> Option<String>
             .iter()
             .any(|extension| name.contains(extension))
     };
+    // The URL is that of an archive, which is not unpacked (`take`), although the name of the installed file is not that of an archive.
     if download.transport == Transport::Url
         && download.take.is_none()
         && has_extension(download.shown_address().rsplit('/').next()?)
@@ -157,6 +158,7 @@ fn advice(path: &Path, download: &Download, fetched: &Fetched) -> Option<String>
         return Some("hosts get the archive as one file; take = \".\" unpacks it".into());
     }
 
+    // The whole archive is taken, but all of it lies in one directory.
     let at_top: Vec<_> = fetched
         .members
         .iter()

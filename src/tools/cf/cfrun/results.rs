@@ -145,7 +145,10 @@ impl<'a> Results<'a> {
                 self.outcome.add(number, self.hosts[number], &result);
                 self.progress_line.done(number, false);
             }
-            Event::OldHosts(hosts) => revisions::warn_of_old_hosts(self.hosts, hosts, true),
+            Event::OldHosts(hosts) => {
+                let is_rollout = true;
+                revisions::warn_of_old_hosts(self.hosts, hosts, is_rollout);
+            }
             Event::Batch(number, count, hosts) => {
                 self.flush();
                 let mut skipped = std::mem::take(&mut self.skipped);
@@ -270,6 +273,7 @@ impl<'a> Results<'a> {
     /// Prints the failures and the summary.
     pub fn conclude(&self, options: &Options, stopped: Option<&Stopped>) -> Exit {
         let total = self.hosts.len() + self.missing.len();
+        // On a terminal, a call of several hosts gets a summary by default, unless the closing line will have it.
         let wants_summary = || options.summary || (total > 1 && io::stderr().is_terminal() && !self.has_closing_line);
         if !options.preview && wants_summary() {
             stderr_line(&format!("cfrun: {}", self.summary()));
@@ -278,7 +282,8 @@ impl<'a> Results<'a> {
             }
         }
 
-        let pauses = self.outcome.pauses(self.hosts, self.records.is_none());
+        let is_dry = self.records.is_none();
+        let pauses = self.outcome.pauses(self.hosts, is_dry);
         let failures = self.outcome.failures(self.hosts);
         for line in pauses.iter().chain(&failures) {
             stderr_line(line);
@@ -294,7 +299,8 @@ impl<'a> Results<'a> {
         if let Some(revisions) = &self.revisions
             && let Some(stopped) = stopped
         {
-            revisions.print_stop(stopped, options.from.is_some() || options.revision.is_some());
+            let has_other_source = options.from.is_some() || options.revision.is_some();
+            revisions.print_stop(stopped, has_other_source);
             return Exit::Failed;
         }
 

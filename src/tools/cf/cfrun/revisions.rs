@@ -73,16 +73,21 @@ impl<'a> Revisions<'a> {
         let is_old = |host: &usize| {
             let (before, after) = &self.moves[*host];
             let name = &self.hosts[*host].name;
-            // The report of the last push is tried first, because finding the newest report means reading those of all hosts.
-            before.id != after.id
-                && archive
-                    .last_pushed(name)
-                    .is_none_or(|report| report.generations.is_none())
-                && newest.of(name).is_some_and(|report| report.generations.is_none())
+            if before.id == after.id {
+                return false;
+            }
+
+            // An old dsau reports no generations. The report of the last push is tried first, because finding the newest report means
+            // reading those of all hosts.
+            let was_new_at_last_push = archive
+                .last_pushed(name)
+                .is_some_and(|report| report.generations.is_some());
+            !was_new_at_last_push && newest.of(name).is_some_and(|report| report.generations.is_none())
         };
         (0..self.hosts.len()).filter(is_old).collect()
     }
 
+    /// Notes what the result of a host says about things that were left behind or not undone.
     pub fn add(&mut self, number: usize, result: &CallResult) {
         let (before, after) = &self.moves[number];
         if result.lacks_generations && before.id != after.id {
@@ -91,6 +96,7 @@ impl<'a> Revisions<'a> {
         if let Some(report) = &result.report {
             self.own_names.insert(number, report.host.clone());
             let new: Vec<_> = report.leftovers.iter().filter(|leftover| leftover.is_new).collect();
+            // A report has room for only some leftovers. `further` is a line that counts the rest.
             let further = if new.is_empty() {
                 None
             } else {
@@ -110,7 +116,9 @@ impl<'a> Revisions<'a> {
             .flat_map(|report| &report.generations)
             .flat_map(|generations| &generations.withdrawn);
         for withdrawn in withdrawals {
-            if withdrawn.is_new || [before.generation, after.generation].contains(&withdrawn.generation) {
+            // A withdrawal that the host has reported before is shown again only if this call is about its generation.
+            let concerns_this_call = [before.generation, after.generation].contains(&withdrawn.generation);
+            if withdrawn.is_new || concerns_this_call {
                 for line in &withdrawn.remains {
                     self.remains
                         .entry(format!("not undone: {}", dsau_base::log::clean(line)))
@@ -161,7 +169,8 @@ impl<'a> Revisions<'a> {
     fn print_by_revision(&self, hosts: &[usize], state: impl Fn(u64) -> String) {
         let mut by_revision = BTreeMap::<u64, Vec<usize>>::new();
         for host in hosts {
-            by_revision.entry(self.moves[*host].0.number).or_default().push(*host);
+            let (before, _) = &self.moves[*host];
+            by_revision.entry(before.number).or_default().push(*host);
         }
         for (revision, hosts) in by_revision {
             stderr_line(&format!("  {}: {}", names(self.hosts, &hosts), state(revision)));
@@ -186,7 +195,8 @@ impl<'a> Revisions<'a> {
                 format!("still on revision {number}, from an earlier push")
             });
         }
-        for line in self.remains(true) {
+        let has_withdrawn = true;
+        for line in self.remains(has_withdrawn) {
             stderr_line(&format!("  {line}"));
         }
 

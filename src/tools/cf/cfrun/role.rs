@@ -45,6 +45,7 @@ pub fn refusal(paths: &Paths, role: NotMaster) -> Fail {
 
 /// This machine, if the call is that of a master. Fails on a standby, whose call would be neither checked nor recorded.
 pub fn find_master(paths: &Paths) -> Result<Option<Master>, Fail> {
+    // With another inputs directory, or for a user with a work directory of their own, the call is not about the master's site.
     let has_own_policy = std::env::var_os("CFINPUTS").is_some() || !paths.records().starts_with(paths.work());
     match Master::find(paths) {
         _ if has_own_policy => Ok(None),

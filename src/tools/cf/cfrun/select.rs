@@ -63,6 +63,7 @@ pub fn select<'a>(
         inputs: inputs.map(Into::into),
         ..SystemSources::default()
     };
+    // A word is a host list, unless it cannot be expanded and has the form `@NAME`, where NAME is a class that the policy sets.
     let mut lists = Vec::new();
     for word in words {
         let class = word.strip_prefix('@').filter(|name| !name.contains(':'));
@@ -135,8 +136,6 @@ fn expand_list(text: &str, all: &[&CfrunHost], source: &mut SystemSources) -> Re
 /// Keeps the hosts of the file that are named. A name without its domain is enough if only one host has it.
 fn keep_named(selection: &mut Selection<'_>, named: &HostSet, file: &Path) {
     let is_exact = |host: &CfrunHost, name: &str| same_host(&host.name, name) || same_host(&host.written, name);
-    // A host that is listed by its short name must not be taken for a host with that name in another domain. The master also
-    // recognizes its own names by its key.
     let machine = LazyCell::new(|| this_machine(&HostFacts::detect()));
     let is_this_machine = |name: &str| HostName::new(name).is_this_machine(&machine);
     let is_alike = |host: &CfrunHost, name: &str| {
@@ -144,9 +143,11 @@ fn keep_named(selection: &mut Selection<'_>, named: &HostSet, file: &Path) {
         if !typed.is_alike(&host.name) {
             return false;
         }
+        // A short name such as `web1` fits that host in any domain.
         if typed.domain().is_none() {
             return true;
         }
+        // A full name must really be that of the listed host, and not of a `web1` in another domain. This machine knows its own names.
         if is_this_machine(&host.name) {
             is_this_machine(name)
         } else {
@@ -158,6 +159,7 @@ fn keep_named(selection: &mut Selection<'_>, named: &HostSet, file: &Path) {
     let mut is_selected = vec![false; all.len()];
     for argument in named.iter() {
         let name = argument.name.as_str();
+        // Look for the exact name first, and then for a single host with the same short name.
         let fits = |host: &CfrunHost| is_exact(host, name) && (argument.port.is_none() || argument.port == host.port);
         let mut found: Vec<usize> = (0..all.len()).filter(|index| fits(all[*index])).collect();
         if found.is_empty() {

@@ -151,7 +151,7 @@ impl Policy {
         is_coming
     }
 
-    /// Logs the errors of a policy that is not used.
+    /// Logs the errors of a policy that is not used, and watches the files that have them.
     pub fn refuse(&mut self, errors: &[PolicyError]) {
         for error in errors {
             error!("{error}");
@@ -178,6 +178,7 @@ impl Policy {
     pub fn reload(&mut self, server: &Server) {
         let before = self.watched.clone();
         match self.read() {
+            // A missing policy is read without an error, but leaves no files to watch.
             Ok(config) if !self.watched.is_empty() => {
                 server.reconfigure(config);
                 self.since = Zoned::now();

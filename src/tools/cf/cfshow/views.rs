@@ -258,6 +258,7 @@ fn last_seen(query: &Query) -> io::Result<Vec<Row>> {
     let hosts: Hosts = query.read(Hosts::FILE)?;
     let hours = |seconds: f64| seconds / 3600.0;
     let line = |(key, contact): (&String, &state::Contact)| {
+        // The key is `+ADDRESS` for a host that this machine has called, and `-ADDRESS` for one that has called this machine.
         let sign: String = key.chars().take(1).collect();
         let address = key.get(1..).unwrap_or_default();
         let silent = hours((query.now() - contact.at) as f64);

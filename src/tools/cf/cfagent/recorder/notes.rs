@@ -1,4 +1,9 @@
 //! Turns the events and findings of a run into the changes, failures and sources of its report.
+//!
+//! A *promise* is a rule applied to one object. The agent first sends the *findings* of a promise (its changes and failures) and the
+//! *listings* of what a copy has read, and then one event that ends the promise. The fields `open_*` hold them until that event.
+//!
+//! A promise that was checked recently is skipped because of its *lock*. The report then repeats its results from an earlier run.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -16,12 +21,13 @@ pub(super) struct Notes {
     pub report: RunReport,
     /// The results that earlier runs have stored.
     pub earlier: Results,
+    /// The results of this run.
     results: Results,
     /// The promises that were checked, or skipped by their locks, outside of a dry run.
     met: HashSet<String>,
     /// The met promises that only repeat their earlier results.
     repeated: HashSet<String>,
-    /// A result differs from the earlier one.
+    /// A result differs from the earlier one, and has not been stored yet.
     pub has_news: bool,
     /// Promises of the update phase that a dry run would repair.
     pub policy_updates: u64,
@@ -37,7 +43,7 @@ pub(super) struct Notes {
     policy_copies: Vec<PolicyCopy>,
 }
 
-/// For a copy, the destination says more than the source.
+/// What a promise is about: the subject of its rule (the "promiser"). For a copy that is the source, so the destination is taken.
 fn object_of(promise: &PromiseEvent) -> &str {
     match &promise.other.other {
         Some(destination) if promise.action == "copy" => destination,
@@ -45,7 +51,7 @@ fn object_of(promise: &PromiseEvent) -> &str {
     }
 }
 
-/// Under this name version 0.3 stored a result. Rules that differ in their attributes shared it.
+/// The name under which version 0.3 stored a result. Rules that differed only in their attributes had the same name.
 fn former_name(promise: &PromiseEvent) -> String {
     let promiser = promise.promiser.promiser.as_deref().unwrap_or_default();
     let other = promise.other.other.as_deref().unwrap_or_default();
@@ -108,6 +114,7 @@ impl Notes {
         }
     }
 
+    /// Notes what the current copy reads: a revision by its number, or other files by a digest of their list.
     pub fn listing(&mut self, listing: &Listing<'_>) {
         if let Some(revision) = listing.revision {
             let number = revision.number;
@@ -151,7 +158,9 @@ impl Notes {
             _ => return,
         };
         let dest = Path::new(object_of(promise));
+        // The destination is noted relative to the inputs directory.
         let (source, dest) = match (dest.strip_prefix(&self.inputs), self.inputs.strip_prefix(dest)) {
+            // The rule writes into the inputs directory.
             (Ok(below), _) => (source.into(), below),
             // The rule copies a tree that contains the inputs directory.
             (_, Ok(rest)) if promise.phase == "update" && !source.is_empty() => {
@@ -168,6 +177,7 @@ impl Notes {
         }
     }
 
+    /// Takes the event that ends a promise.
     pub fn promise(&mut self, promise: &PromiseEvent) {
         self.note_policy_copy(promise);
         let name = promise_name(promise);
@@ -197,6 +207,8 @@ impl Notes {
         let has_changed =
             promise.outcome == PromiseOutcome::Repaired || promise.objects.is_some_and(|objects| objects.repaired > 0);
         self.report.unapplied |= promise.dry && has_changed;
+        // The update phase fetches the policy, which is not listed as a change. In the main phase, a promise is listed as one change
+        // unless its action has already described the changes in findings.
         if promise.phase == "update" {
             if promise.dry && promise.outcome == PromiseOutcome::Repaired {
                 self.policy_updates += 1;
@@ -223,15 +235,20 @@ impl Notes {
         let object = object_of(promise);
         let mut note = PromiseNote::new(rule, format!("{} {object}", promise.action), why);
         let open = &mut self.open_failures;
-        let own_notes: Vec<_> = open.iter().filter(|found| found.rule == note.rule).collect();
-        let more = promise.objects.map_or(0, |objects| objects.failed.saturating_sub(1));
-        // A recursive edit counts as one object.
-        if more > 0 || (own_notes.is_empty() && promise.errors.len() > 1) {
-            // An error that has a note of its own may quote a program's output.
-            let has_note = |error: &str| own_notes.iter().any(|found| mentions(error, &found.object));
-            note = note.with_errors(promise.errors.iter().filter(|error| !has_note(error)), more);
+        let notes_of_rule: Vec<_> = open.iter().filter(|found| found.rule == note.rule).collect();
+
+        // If several things have failed, the note lists their errors. A recursive edit counts as one object however many files fail,
+        // so there only the number of errors shows it.
+        let further_objects = promise.objects.map_or(0, |objects| objects.failed.saturating_sub(1));
+        let has_unnoted_errors = notes_of_rule.is_empty() && promise.errors.len() > 1;
+        if further_objects > 0 || has_unnoted_errors {
+            // An error that has a note of its own is left out, because it may quote a program's output.
+            let has_note = |error: &str| notes_of_rule.iter().any(|found| mentions(error, &found.object));
+            note = note.with_errors(promise.errors.iter().filter(|error| !has_note(error)), further_objects);
         }
 
+        // The note takes its details from one open failure: that of the same object, or else the first of the same rule. The other
+        // failures of the rule are stored with it.
         let of_object = open.iter().position(|found| found.object == object);
         if let Some(index) = of_object.or_else(|| open.iter().position(|found| found.rule == note.rule)) {
             let found = open.remove(index);
@@ -252,7 +269,12 @@ impl Notes {
             self.results.failures.insert(name.into(), note.clone());
             self.report.add_owed(note.clone());
         }
-        for (_, note) in self.earlier.further_failures.iter().filter(|(own, _)| own == stored) {
+        for (_, note) in self
+            .earlier
+            .further_failures
+            .iter()
+            .filter(|(promise, _)| promise == stored)
+        {
             if self.results.add_further_failure(name, note) {
                 self.report.add_owed(note.clone());
             }
@@ -280,7 +302,10 @@ impl Notes {
         }
     }
 
-    /// A promise that waits for a class of another one keeps its failure until that one is checked and does not define it.
+    /// Notes a promise that did not run, because it needs a class that another promise defines, such as a command that follows a copy.
+    ///
+    /// `is_locked`: the other promise was skipped by its lock, so nothing new is known, and an earlier failure is repeated. Otherwise
+    /// the other promise was checked and did not define the class, so the failure no longer matters.
     pub fn dependent(&mut self, promise: &PromiseEvent, is_locked: bool) {
         for name in self.earlier.failures_of(&promise_name(promise), &rule_name(promise)) {
             if is_locked {
@@ -291,6 +316,7 @@ impl Notes {
         }
     }
 
+    /// Repeats the earlier results of a promise, unless this run has already met it.
     fn repeat(&mut self, name: String) {
         if self.met.insert(name.clone()) {
             self.keep_earlier(&name, &name);
@@ -298,13 +324,14 @@ impl Notes {
         }
     }
 
-    /// Another run has stored results, which may be newer than those that this one repeats.
+    /// Keeps the repeated results from being stored. To be called when another run has stored results, which may be newer.
     pub fn forget_repeated(&mut self) {
         for name in self.repeated.drain() {
             self.met.remove(&name);
         }
     }
 
+    /// See [`Results::over`].
     pub fn results_over(&self, stored: &Results, is_whole_run: bool) -> Results {
         self.results.over(stored, &self.met, is_whole_run)
     }
@@ -316,6 +343,7 @@ impl Notes {
         }
 
         let report = &mut self.report;
+        // An object that has failed in this run is not also listed among the things that earlier runs have left undone (`owed`).
         let is_failing = |object: &str| !object.is_empty() && report.failures.iter().any(|note| note.object == object);
         report.owed.retain(|owed| !is_failing(&owed.object));
         report.sources = Some(self.results.sources.values().flatten().cloned().collect());
@@ -323,7 +351,8 @@ impl Notes {
         report.classes.dedup();
         self.results.classes.clone_from(&report.classes);
 
-        // A copy that its lock skipped still has the files of the revision that it ran with.
+        // The copies may have different revisions, because one that its lock has skipped keeps the files of its last run. The report
+        // names the lowest revision that an earlier run had too, or else the lowest new one (`false` sorts first).
         let is_new = |revision: &&ReportedRevision| !self.earlier.revisions.values().any(|old| old == *revision);
         report.revision = self
             .results

@@ -31,7 +31,7 @@ pub(super) struct Results {
     pub classes: Vec<String>,
     /// The promises that the last whole run did not meet, those that were met most recently first.
     unmet: Vec<String>,
-    /// Failed promises whose class another one has not defined when it was last checked.
+    /// Failed promises that need not run again: they run only if another promise defines a class, and at its last check it did not.
     pub unneeded: BTreeSet<String>,
 }
 
@@ -94,20 +94,24 @@ impl Results {
         self.failures.contains_key(name) || self.sources.contains_key(name) || self.revisions.contains_key(name)
     }
 
-    /// The failures that are still needed: that of this promise, and the last ones of its rule, whose variables may have changed.
+    /// The names of the stored failures that belong to the promise `name` and are not [`Results::unneeded`].
+    ///
+    /// The name of a promise changes with the values of its variables. So the failures of the same `rule` belong to it too, if the last
+    /// whole run has met them.
     pub fn failures_of(&self, name: &str, rule: &str) -> Vec<String> {
-        let has_rule = |other: &String| self.rules.get(other).is_some_and(|own| own == rule);
-        let is_own = |other: &&String| *other == name || (has_rule(other) && !self.unmet.contains(other));
+        let has_same_rule = |failed: &String| self.rules.get(failed).is_some_and(|its_rule| its_rule == rule);
+        let belongs = |failed: &&String| *failed == name || (has_same_rule(failed) && !self.unmet.contains(failed));
         self.failures
             .keys()
-            .filter(is_own)
-            .filter(|other| !self.unneeded.contains(*other))
+            .filter(belongs)
+            .filter(|failed| !self.unneeded.contains(*failed))
             .cloned()
             .collect()
     }
 
     /// The promises of these actions that the last whole run met.
     pub fn of_actions(&self, actions: &[&str]) -> Vec<String> {
+        // A name begins with the phase and the action.
         let is_wanted = |name: &&String| name.split(' ').nth(1).is_some_and(|action| actions.contains(&action));
         self.failures
             .keys()
@@ -137,7 +141,8 @@ impl Results {
 
     /// What to store after a run that has `met` these promises: their results, and the earlier ones of all others.
     pub fn over(&self, earlier: &Results, met: &HashSet<String>, is_whole_run: bool) -> Results {
-        // The promises that were unmet before come last, so that the limit drops them first.
+        // List the promises that have earlier results and were not met. Those that were already unmet before this run come last, so
+        // that the limit drops them first.
         let mut names: BTreeSet<_> = earlier.failures.keys().chain(earlier.sources.keys()).collect();
         let mut older = Vec::new();
         for name in &earlier.unmet {
@@ -153,6 +158,7 @@ impl Results {
             .cloned()
             .collect();
 
+        // Take the new results of the met promises, and the earlier results of the unmet ones.
         let mut all = self.clone();
         all.failures.retain(|name, _| met.contains(name));
         all.further_failures.retain(|(name, _)| met.contains(name));
@@ -169,6 +175,8 @@ impl Results {
         for (name, note) in earlier.further_failures.iter().filter(|(name, _)| unmet.contains(name)) {
             all.add_further_failure(name, note);
         }
+
+        // Keep only the rules, marks and classes that those results refer to.
         all.rules = earlier.rules.clone().into_iter().chain(all.rules).collect();
         all.rules.retain(|name, _| all.failures.contains_key(name));
         all.unneeded.extend(earlier.unneeded.iter().cloned());
@@ -177,6 +185,7 @@ impl Results {
             all.classes.clone_from(&earlier.classes);
         }
 
+        // Only a run of the whole policy shows which promises are unmet, and which revisions the host has.
         if is_whole_run {
             all.unmet = unmet;
         } else {

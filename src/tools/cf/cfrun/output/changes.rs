@@ -23,6 +23,7 @@ pub(super) const HIDDEN: &str = "(private content; --show-private prints it)";
 /// Joins the pieces of events that were longer than a line of the protocol.
 pub(super) fn join_events(lines: Vec<BString>) -> Vec<BString> {
     let mut joined: Vec<BString> = Vec::with_capacity(lines.len());
+    // An event is open if its last piece has filled a whole line, and it is not yet valid JSON.
     let mut is_open = false;
     for line in lines {
         let is_full = line.len() == MAX_TEXT;
@@ -98,7 +99,7 @@ struct Reader {
     described: HashSet<String>,
     /// The objects of these changes.
     objects: HashSet<String>,
-    /// The diff of the last change event; none after one that is not shown.
+    /// Collects the `Diff` events that follow a change. `None` if the last change is not shown, so that its diff is dropped.
     diff: Option<String>,
     /// Text since the last promise, without diffs.
     messages: Vec<BString>,
@@ -144,7 +145,8 @@ impl Reader {
     fn promise(&mut self, promise: &Promise) {
         let lines = std::mem::take(&mut self.messages);
         let has_changed = promise.outcome == "repaired" || promise.objects.repaired > 0;
-        if promise.phase == "main" && has_changed && !self.described.contains(&promise.action) && !lines.is_empty() {
+        let has_undescribed_change = has_changed && !self.described.contains(&promise.action);
+        if promise.phase == "main" && has_undescribed_change && !lines.is_empty() {
             let title = String::new();
             self.blocks.push(Block { title, lines });
         } else if self.is_real && promise.outcome != "failed" {
@@ -184,11 +186,12 @@ impl Reader {
     /// Takes a line that is not an event: a part of a diff, or a message.
     fn line(&mut self, line: &BString) {
         let path = line.strip_prefix(b"+++ ").and_then(|rest| rest.strip_suffix(b" (new)"));
+        // The list to which the previous line was added.
         let earlier_lines = match self.diffs.last_mut() {
             Some((_, lines)) if self.is_in_diff => lines,
             _ => &mut self.messages,
         };
-        // A diff begins with the lines `--- PATH` and `+++ PATH (new)`.
+        // A diff begins with the lines `--- PATH` and `+++ PATH (new)`. That shows only at the second, so the first is taken back.
         if let Some(path) = path
             && earlier_lines.last().and_then(|last| last.strip_prefix(b"--- ")) == Some(path)
         {
@@ -196,6 +199,7 @@ impl Reader {
             self.diffs.push((path.to_str_lossy().into_owned(), Vec::new()));
             self.is_in_diff = true;
         } else if self.is_in_diff && line.first().is_none_or(|first| b" +-@\\".contains(first)) {
+            // The line continues the diff.
             earlier_lines.push(line.clone());
         } else {
             self.is_in_diff = false;

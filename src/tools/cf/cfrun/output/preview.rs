@@ -84,6 +84,7 @@ impl Preview {
 
     /// Takes the changes that were added, and returns them as text. Those that most hosts share come first.
     pub fn text(&mut self, hosts: &[&CfrunHost]) -> Vec<u8> {
+        // Group the changes by the set of hosts that have them.
         let mut groups: BTreeMap<Vec<usize>, Vec<(usize, Block)>> = BTreeMap::new();
         for (block, mut seen) in merged(std::mem::take(&mut self.changes), hosts) {
             seen.numbers.sort_unstable();
@@ -135,10 +136,12 @@ fn push_line(out: &mut Vec<u8>, indent: &str, line: &[u8]) {
     out.push(b'\n');
 }
 
-/// Puts the changes of single hosts together: those that differ only in the host's name, then many versions of one change.
+/// Shortens the output by joining changes that only a single host has. Changes that several hosts share stay as they are.
 fn merged(changes: HashMap<Block, Seen>, hosts: &[&CfrunHost]) -> HashMap<Block, Seen> {
     let (singles, mut changes): (HashMap<_, _>, HashMap<_, _>) =
         changes.into_iter().partition(|(_, seen)| seen.numbers.len() == 1);
+
+    // Replace the name of the host in each change by `<host>`, and group the changes that are then equal.
     let mut alike: HashMap<Block, Vec<(Block, Seen)>> = HashMap::new();
     for (block, seen) in singles {
         let mark = |text: &[u8]| BString::from(with_mark(text, &hosts[seen.numbers[0]].name, HOST_MARK.as_bytes()));
@@ -149,6 +152,8 @@ fn merged(changes: HashMap<Block, Seen>, hosts: &[&CfrunHost]) -> HashMap<Block,
         alike.entry(marked).or_default().push((block, seen));
     }
 
+    // Each group of several hosts becomes one change. A change that is still alone is a variant among those with the same title,
+    // such as a file whose content differs from host to host.
     let mut variants: HashMap<String, Vec<(Block, Seen)>> = HashMap::new();
     for (marked, all) in alike {
         if all.len() == 1 {

@@ -91,6 +91,7 @@ pub(super) fn summary(overview: &Overview) -> Vec<String> {
 /// different revisions apart: the same words may stand for different contents.
 fn last_changes(hosts: &[HostView], by_revision: bool, now: i64) -> Vec<String> {
     let mut lines = Vec::new();
+    // The key is what was changed and the revision. The value is the time of the latest of these changes, and the hosts.
     let mut changes: BTreeMap<_, (i64, Vec<&HostView>)> = BTreeMap::new();
     for host in hosts {
         if let Some(LastChange { at, changes: notes }) = &host.last_change {

@@ -1,4 +1,5 @@
-//! Asks the log server which logs arrive. It is this master, or the package `clog` of its cluster.
+//! Asks the log server which logs arrive, for the overview. The log server is this master, or the node of its cluster that runs the
+//! package `clog`. Its daemon `clogd` is the *collector*.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -55,7 +56,7 @@ impl Collector {
         let applied = Applied::read(&paths.at("/etc/cmcluster/cmclconfig")).ok().flatten();
         let is_package = applied.is_some_and(|applied| applied.packages.contains_key("clog"));
 
-        // Invalid settings stop the collector, and are reported below.
+        // Invalid settings count as those of a server, so that reading the store below reports their error.
         let is_server = Settings::load(&paths).map_or(true, |settings| settings.server);
         let is_beside_master = master.is_package() && log_store(&paths).is_some();
         if !is_required && !is_package && !is_server && !is_beside_master {
@@ -77,9 +78,10 @@ impl Collector {
         is_low.then(|| ServerProblem::DiskLow.to_string())
     }
 
-    /// Every listed host of the site should be collected, unless it was left out on purpose.
+    /// The state of the logs of each host. Every listed host of the site should be collected, unless it was left out on purpose.
     pub fn collection(self, site: &[HostView], halts: &PlannedHalts) -> Collection {
-        // Unless collection is required, a host that a working collector does not list is no fault.
+        // Prepare `missing`, the state of a host about which the collector says nothing. If the collector itself has failed, that is a
+        // fault. If it works and does not list the host, that is a fault only where collection is required.
         let fault = if self.answer.is_err() {
             Some("collector")
         } else {
@@ -102,6 +104,8 @@ impl Collector {
         let mut hosts = BTreeMap::new();
         let mut matched = HashSet::new();
         for host in site {
+            // `coverage` records under which name the collector lists a host of the site, or why it does not. A host of which it
+            // knows nothing is matched by its address or name.
             let absent = answer.coverage.missing.iter().find(|absent| absent.name == host.name);
             let is_same_host = |summary: &&HostSummary| match answer.coverage.listed.get(&host.name) {
                 Some(name) => summary.host == *name,
@@ -194,6 +198,7 @@ fn rebooting(store: &Store, hosts: &[HostSummary]) -> HashSet<String> {
     };
 
     let mut rebooting = HashSet::new();
+    // The callback returns `true` to continue the search.
     query::search(&logs, &filter, false, &mut |host, line| {
         if Record::parse(line).is_some_and(|record| record.message == reboot::ANNOUNCEMENT.as_bytes()) {
             rebooting.insert(host.to_string());

@@ -1,4 +1,7 @@
-//! Collects what the master knows about its hosts.
+//! Collects what the master knows about its hosts, for the overview of `cfshow --fleet`.
+//!
+//! It compares the hosts that are *expected* (the master, the members of its cluster, and those in `cfrun.hosts`) with the reports of
+//! their runs, and with their *targets*, the revisions of the site that the master has assigned to them.
 
 use std::collections::{BTreeSet, HashSet};
 use std::io;
@@ -85,9 +88,10 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
         reports,
     };
     let mut hosts = sources.overview();
-    let copied = copied_keys(master, &mut hosts, now.as_second());
+    let copied_key_notes = check_copied_keys(master, &mut hosts, now.as_second());
     correct_states(master, targets.as_ref(), &mut hosts);
 
+    // Add the notes. A host is "inherited" if it was last seen while the master was still on another node.
     let inherited = hosts
         .iter()
         .filter(|host| host.seen > 0 && last_foreign.is_some_and(|at| host.seen <= at));
@@ -99,7 +103,7 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
             hosts.len()
         )],
     };
-    notes.extend(copied);
+    notes.extend(copied_key_notes);
     notes.extend(master.misnamed_hosts(hosts.iter().map(|host| (&*host.name, &*host.own_name))));
     notes.extend(collector.iter().flat_map(Collector::notes));
 
@@ -182,8 +186,9 @@ pub(super) fn is_server_down(master: &Master) -> bool {
     config.is_ok_and(|config| config.running.is_none() && (config.at_boot || master.is_package()))
 }
 
-/// A host whose key keeps changing between two addresses is failing. Returns a note for each that has gone back only once.
-fn copied_keys(master: &Master, hosts: &mut [HostView], now: i64) -> Vec<String> {
+/// Looks for keys that two machines use, as after cloning a host: such a key connects from two addresses in turn. If it has returned
+/// to its former address only once, the host gets a note, which is returned. Otherwise the host is marked as failing.
+fn check_copied_keys(master: &Master, hosts: &mut [HostView], now: i64) -> Vec<String> {
     let mut notes = Vec::new();
     for host in hosts {
         let location = Location::read(master.paths(), &host.name);
@@ -243,17 +248,19 @@ fn expected(
         }
     };
 
-    let own = HostName::new(&machine.name);
+    // The master comes first. `own_names` are the entries of `cfrun.hosts` that mean the master itself.
+    let master_name = HostName::new(&machine.name);
     let own_names: Vec<_> = listed
         .iter()
-        .filter(|name| own.is_alike(name) && HostName::new(name).is_this_machine(machine))
+        .filter(|name| master_name.is_alike(name) && HostName::new(name).is_this_machine(machine))
         .collect();
     let listed_name = own_names.first().copied().unwrap_or(&machine.name);
 
-    // If another host has the same short name, the calls of the master are found only by the name under which they were recorded.
+    // The master is shown under its full name. But if another host has the same short name, it needs the name that it has in the
+    // list, because only that finds the records of its calls.
     let has_namesake = listed
         .iter()
-        .any(|name| HostName::new(name).is_alike(own.short()) && !own_names.contains(&name));
+        .any(|name| HostName::new(name).is_alike(master_name.short()) && !own_names.contains(&name));
     let mut hosts = vec![ExpectedHost {
         name: if has_namesake {
             listed_name.clone()
@@ -265,15 +272,19 @@ fn expected(
         target: target(listed_name),
     }];
 
+    // The other members of its cluster follow. The list may have a member under its short name, or in the domain of the master.
     let cluster = dsau_cluster::here(master.paths());
     for member in cluster.iter().flat_map(|cluster| cluster.members()) {
-        let name = find_listed(member, listed).or_else(|| find_listed(&format!("{member}.{}", own.domain()?), listed));
-        // Members that get no configuration from a single master are not its hosts.
-        if !own.is_alike(member) && (name.is_some() || master.is_package()) {
+        let name =
+            find_listed(member, listed).or_else(|| find_listed(&format!("{member}.{}", master_name.domain()?), listed));
+        // A master that is a package configures all members. Any other master configures only those that it lists.
+        let is_managed = name.is_some() || master.is_package();
+        if is_managed && !master_name.is_alike(member) {
             hosts.push(host(name.map_or(member, |name| name), HostRole::ClusterMember));
         }
     }
 
+    // All other listed hosts are clients.
     let non_clients = hosts.len();
     let mut seen = HashSet::new();
     for name in listed {
