@@ -113,13 +113,17 @@ impl Collation {
     fn read(&mut self, from: &mut dyn BufRead) -> io::Result<()> {
         // The start of a line whose end has not been read yet.
         let mut rest = Vec::new();
+        // The host of the previous line.
         let mut last = None;
+        // Set in the middle of a line that was too long to be kept in `rest`.
         let mut long_line = None;
         loop {
             let buffer = match from.fill_buf() {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 buffer => buffer?,
             };
+
+            // At the end of the input, complete a last line that has no newline.
             if buffer.is_empty() {
                 if !rest.is_empty() {
                     self.add_line(&rest, &mut last);
@@ -147,6 +151,7 @@ impl Collation {
                 }
             }
 
+            // Add the complete lines. The first may have begun in the previous buffer.
             while let Some(size) = buffer[begin..].find_byte(b'\n') {
                 let line = &buffer[begin..begin + size];
                 begin += size + 1;
@@ -159,6 +164,7 @@ impl Collation {
                 }
             }
 
+            // Keep the incomplete line at the end. If it has grown too long, pass its start on now, so that memory stays limited.
             rest.extend_from_slice(&buffer[begin..]);
             let size = buffer.len();
             from.consume(size);
@@ -245,6 +251,7 @@ impl Collation {
         };
 
         let names: Vec<String> = set.iter().map(|host| hosts::written(&host.name).into_owned()).collect();
+        // A name that expands to itself is an ordinary host.
         if names != [name] {
             let find = |name: &String| {
                 self.numbers

@@ -171,6 +171,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         return print(source.groups.sources().map_err(|e| unusable_list(None, &e))?);
     }
 
+    // The number of `-l` options; `-L` counts as one.
     let depth = options.list_groups.max(u8::from(options.list_all));
     if depth > 0 {
         let within = if !options.operands.is_empty() || options.all {
@@ -239,8 +240,8 @@ fn print(lines: impl IntoIterator<Item = String>) -> Result<Exit, Fail> {
     Ok(Exit::Done)
 }
 
-/// Applies lists and operations in the order of the command line. If an operation stands first, the first run of lists is
-/// taken before it.
+/// Applies lists and operations in the order of the command line. The set starts as the first lists that stand together, even if an
+/// operation precedes them: `-x n2 n[1-3]` is the same as `n[1-3] -x n2`.
 fn combine(options: &Options, source: &mut SystemSources) -> Result<HostSet, Fail> {
     let mut operands: Vec<(Operation, String)> = options
         .operands
@@ -260,7 +261,8 @@ fn combine(options: &Options, source: &mut SystemSources) -> Result<HostSet, Fai
             first_lists(&texts.join(","), source)?
         };
     } else {
-        set.add(&default_hosts(source)?.0);
+        let (hosts, _) = default_hosts(source)?;
+        set.add(&hosts);
     }
 
     for (operation, text) in operands {
@@ -290,7 +292,7 @@ fn combine(options: &Options, source: &mut SystemSources) -> Result<HostSet, Fai
 fn first_lists(text: &str, source: &mut SystemSources) -> Result<HostSet, Fail> {
     let fail = |e: ListError| unusable_list(None, &e);
     if hosts::only_filters(text).map_err(fail)? {
-        let set = default_hosts(source)?.0;
+        let (set, _) = default_hosts(source)?;
         return hosts::filter_with(text, set, source).map_err(fail);
     }
     hosts::expand_with(text, source).map_err(fail)
@@ -325,7 +327,8 @@ fn numbers(texts: &[String], source: &mut SystemSources) -> Result<HostSet, Fail
     Ok(set)
 }
 
-/// The count, the folded list or all names, where no option needs the hosts one by one.
+/// A fast path for large sets: the count, the folded list or all names, made from the set as a whole. `None` if an option needs the
+/// hosts one by one.
 fn summary(options: &Options, style: &FoldStyle, set: &HostSet) -> Option<String> {
     let arranged = options.slice.is_some() || options.pick.is_some() || options.split.is_some();
     if arranged || options.output_format.is_some() || options.regroup || options.rangeset || options.contiguous {

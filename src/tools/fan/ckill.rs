@@ -67,8 +67,8 @@ fn add_options(command: clap::Command) -> clap::Command {
         .mut_arg("fanout", |arg| arg.short(None))
 }
 
-/// Turns `-HUP` and `-9`, the form of kill(1), into `-s HUP` and `-s 9`. Names in small letters could be options, so they count as
-/// the first argument only.
+/// Turns `-HUP` and `-9`, the form of kill(1), into `-s HUP` and `-s 9`. A name in small letters, such as `-hup`, could also be a row of
+/// options, so it counts as a signal only as the first argument.
 fn kill_style(args: &[OsString]) -> Vec<OsString> {
     let command = TOOL.command();
     let takes_value = |arg: &OsString| {
@@ -86,6 +86,7 @@ fn kill_style(args: &[OsString]) -> Vec<OsString> {
     let mut out = Vec::with_capacity(args.len() + 1);
     for (index, arg) in args.iter().enumerate() {
         let is_value = || index > 0 && takes_value(&args[index - 1]);
+        // `-HUP` and `-9` may stand anywhere before `--`, except as the value of an option.
         let is_in_place = |name: &str| {
             let has_lowercase = name.contains(|c: char| c.is_ascii_lowercase());
             index == 1 || (!has_lowercase && index < end && !is_value())
@@ -220,6 +221,7 @@ fn is_own_process(process: &Process) -> bool {
         .split(|byte| *byte == 0)
         .filter(|word| !word.is_empty())
         .collect();
+    // The process may be on another host, where the same PID means nothing. So its command line must be the local one too.
     (process.pid == own_pid || process.parent == own_pid)
         && String::from_utf8_lossy(&words.join(&b' ')) == process.command
 }

@@ -78,7 +78,7 @@ fn with_master(paths: &Paths, mut hosts: Vec<String>) -> Vec<String> {
     if paths.wizard_answers().exists() {
         let machine = this_machine(&HostFacts::detect());
         if !hosts.iter().any(|host| HostName::new(host).is_this_machine(&machine)) {
-            // The short name would also select a namesake in another domain.
+            // If a client in another domain has the same short name, the master needs its full name.
             let kernel_name = kernel_host_name();
             let is_ambiguous = hosts.iter().any(|host| HostName::new(host).is_alike(&kernel_name));
             hosts.push(if is_ambiguous { machine.name } else { kernel_name });
@@ -178,9 +178,12 @@ impl ListSources for SystemSources {
             Err(error) => error,
         };
 
-        // A name without a source that no group has may be a class of the policy.
+        // `@web` may be a class of the policy instead. That is not tried for `@source:web`, under the name of pdsh or clush
+        // (`names_as_written`), or if the group exists and has an error.
         let is_undefined = |names: Vec<String>| names.iter().all(|name| name != group.name);
-        if group.source.is_some() || self.names_as_written || !self.names(group.within).is_ok_and(is_undefined) {
+        let may_be_class =
+            group.source.is_none() && !self.names_as_written && self.names(group.within).is_ok_and(is_undefined);
+        if !may_be_class {
             return Err(error);
         }
 

@@ -51,6 +51,7 @@ impl Survey {
         for (label, answer) in survey.labels.iter().zip(&mut survey.answers) {
             match after_marker(&answer.out) {
                 Some(at) => drop(answer.out.drain(..at)),
+                // The login has succeeded, but the script has never started.
                 None if answer.report.state.is_ok() => {
                     stderr_line(&format!("{prog}: {label}: its login shell exits in a startup file"));
                     stderr_line("  hint: it should do so only on terminals (see .bashrc, .profile, .cshrc there)");

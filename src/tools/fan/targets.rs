@@ -99,6 +99,8 @@ impl Targets {
         Ok(())
     }
 
+    /// Removes the excluded hosts from `set`, and sets up ssh. `repeated` is the report of `--retry`, which supplies the user and the
+    /// ssh options where the command line has none.
     fn build(
         options: &TargetOptions,
         mut set: HostSet,
@@ -108,6 +110,8 @@ impl Targets {
     ) -> Result<Self, Fail> {
         for text in &options.exclude {
             let excluded = HostFilter::parse("-x", text, &mut source).map_err(|e| unusable_list(Some("-x"), &e))?;
+            // For pdsh and clush, `web1` and `web1.example.com` are two hosts. But `-x web1` removes the second if there is no first,
+            // which takes a second step.
             let before = source.names_as_written.then(|| set.clone());
             excluded.remove_from(&mut set, &mut source);
             if let Some(before) = before {
@@ -130,7 +134,8 @@ impl Targets {
         };
         let hosts: Vec<Host> = set.into_iter().collect();
 
-        // Of several values ssh takes the first.
+        // The options of the command line precede those of the report, because ssh takes the first value. `--user` replaces a
+        // `User=` of the report.
         let is_user = |option: &String| option.to_ascii_lowercase().starts_with("user=");
         let kept = repeated
             .iter()
@@ -311,7 +316,8 @@ pub fn without_domain(hosts: &[Host]) -> (Vec<Host>, Vec<String>) {
             host.name.truncate(host.name.find('.').unwrap_or(host.name.len()));
         }
     }
-    if hosts.iter().collect::<std::collections::HashSet<_>>().len() < full.len() {
+    let has_duplicates = hosts.iter().collect::<std::collections::HashSet<_>>().len() < full.len();
+    if has_duplicates {
         hosts = full.to_vec();
     }
     let labels = labels(&hosts);

@@ -1,4 +1,6 @@
 //! `ccp`: copy files to many hosts.
+//!
+//! The command line becomes one or more [`Transfer`]s, one for each target, which are carried out on all hosts one after the other.
 
 mod rcopy;
 mod record;
@@ -137,11 +139,13 @@ fn transfers<'a>(options: &Options, paths: &'a [&OsString]) -> Result<Vec<Transf
         return Err(Fail::usage("source and target must not be empty"));
     }
 
+    // Without a target each source goes to the same path on the hosts, so there is one transfer for each parent directory.
     let Some(target) = target else {
         let mut places: BTreeMap<PathBuf, Vec<&OsStr>> = BTreeMap::new();
         for source in sources {
             let fail = |e: io::Error| Fail::new(Exit::Failed, Path::new(source).display()).because(e);
             let mut path = std::path::absolute(source).map_err(fail)?;
+            // A path that ends in `..` must be resolved before its parent is known.
             if path.file_name().is_none() {
                 path = path.canonicalize().map_err(fail)?;
             }
@@ -234,6 +238,7 @@ pub(super) fn run(args: &[OsString], groups: &GroupsOf) -> Result<Exit, Fail> {
     targets.report_default(TOOL.name);
 
     let paths: Vec<&OsString> = options.paths.iter().collect();
+    // A first source that does not exist may be the rest of an unquoted list of hosts.
     if let Some(path) = paths.first().filter(|path| std::fs::symlink_metadata(path).is_err()) {
         split_list::warn(TOOL.name, &matches, &targets.hosts, path, "a file");
     }
@@ -292,9 +297,9 @@ fn copy_all(
 
 /// Says where files go when the command line names no host, or no target.
 fn say_where(options: &Options, targets: &Targets, paths: &[&OsString], transfers: &[Transfer<'_>]) {
-    let named = !options.targets.hosts.is_empty() || options.reports.retry.is_some();
+    let names_hosts = !options.targets.hosts.is_empty() || options.reports.retry.is_some();
     let without_target = paths.len() == 1 && !options.same_path;
-    if named && !without_target {
+    if names_hosts && !without_target {
         return;
     }
     let places: Vec<String> = transfers.iter().map(|transfer| transfer.target.to_string()).collect();
@@ -337,7 +342,7 @@ fn copy(
         deliveries.resize(targets.hosts.len(), delivery);
     }
 
-    // With --per-host, hosts without a file are skipped.
+    // Skip the hosts that have no file (with --per-host), and those where sudo has failed in an earlier transfer.
     let mut recipients = Vec::new();
     for ((host, label), delivery) in targets.hosts.iter().zip(targets.labels()).zip(deliveries) {
         if let Some(upload) = delivery
@@ -368,6 +373,7 @@ fn copy(
         None => deliver(targets, &recipients, 0, access.sudo.as_ref(), stop, &mut sink)?,
     };
 
+    // If the command has exited before the upload began, sudo has refused it.
     for (job, (Recipient { label, upload, .. }, report)) in recipients.iter().zip(&reports).enumerate() {
         if access.sudo.is_some() && matches!(report.state, State::Exited(_)) && !upload.outcome(job).started {
             access.refused.insert(label.clone());

@@ -42,6 +42,7 @@ pub(super) fn resume(args: &[OsString], options: &Options, run: &RunReport) -> R
         std::env::set_current_dir(from).map_err(fail)?;
     }
 
+    // Build a new command line: the options of this run, those of the report that are missing, and the paths of the report.
     let mut line: Vec<OsString> = args.iter().take_while(|arg| *arg != "--").cloned().collect();
     for (option, is_set) in kept_options(options) {
         if !is_set && run.options.iter().any(|kept| kept == option) {

@@ -31,15 +31,19 @@ exec ccp $options --no-mux -t "$wait" -w "$hosts" "$@" "${target%.}"
 /// Bytes of a relay's output that are kept.
 const MAX_RELAY_OUTPUT: usize = 64 * 1024;
 
-/// The number of relays; `None` without `--tree`, if all hosts would be relays, or if a relay might write something else than this
-/// machine: its own files in a directory, or into the home of another user.
+/// The number of relays. `None` if this machine copies to all hosts itself, as it does without `--tree`.
 pub(super) fn relays(options: &Options, targets: &Targets, target: &BStr, recipients: &[Recipient]) -> Option<usize> {
     let hosts = recipients.len();
     let relays = options.tree?.map_or_else(|| hosts.isqrt(), |relays| relays as usize);
     let user = |recipient: &Recipient| targets.login(&recipient.host).user.or(targets.ssh.user.clone());
     let first = user(recipients.first()?);
-    let is_alike = recipients.iter().all(|other| user(other) == first) && (first.is_some() || target.starts_with(b"/"));
-    (relays < hosts && is_alike && !options.recursive).then_some(relays)
+
+    // A relay must write exactly what this machine would write. So all hosts need the same login. A relative target lies in the home
+    // of that user, who must therefore be named. And a directory is not relayed, because the relay may have files of its own in it.
+    let has_one_user = recipients.iter().all(|recipient| user(recipient) == first);
+    let has_definite_target = first.is_some() || target.starts_with(b"/");
+    let can_relay = has_one_user && has_definite_target && !options.recursive;
+    (can_relay && relays < hosts).then_some(relays)
 }
 
 /// Copies to the relays, lets them pass the files on, then checks and completes the other hosts.
@@ -81,6 +85,7 @@ fn pass_on(
         shares[index % ready.len()].push(host);
     }
 
+    // The job of one relay runs `RELAY_SCRIPT` for its share of the hosts.
     let relay_options = if options.preserve { "-p" } else { "" };
     let wait = targets.ssh.connect_seconds.to_string();
     let job = |(&index, share): (&usize, &Vec<&Host>)| {

@@ -2,6 +2,8 @@
 //!
 //! `options` is the command line, `remote_command` what runs on each host, `run` one run with its report and exit status,
 //! `prompt` the loop of `--interactive`, `reboot` a run with `--reboot`. Output is in `fan/output`.
+//!
+//! Each run leaves a report with its command, options and results. `--retry` repeats the run of such a report on some of its hosts.
 
 mod gateways;
 mod options;
@@ -54,6 +56,8 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
     let matches = crate::tools::parse(&TOOL, args)?;
     let mut options = Options::from_arg_matches(&matches).map_err(Fail::usage)?;
     options.targets.interactive = options.interactive;
+
+    // First the options that run no command on a list of hosts.
     if let Some(exit) = gateways::serve(&options.gateways)? {
         return Ok(exit);
     }
@@ -69,6 +73,7 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         return reboot::wait_idle(&options.reboot);
     }
 
+    // With `--retry`, the hosts, the command and many settings come from the report of the earlier run.
     let retried = reports::retry(
         TOOL.name,
         &options.reports,
@@ -86,12 +91,12 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         reboot::check_retry(&options, &matches, run)?;
     }
 
-    let reboots =
-        (options.reboot.is_given() && !options.local) || earlier_run.is_some_and(|run| run.rolling.reboot.is_some());
-    if let Some(run) = earlier_run
-        && (reboots || matches!(options.reports.retry, Some(reports::Which::Unfinished)))
-    {
-        // A rolling run resumes as one.
+    // `reboots`: the module `reboot` takes the hosts in turn. `--upgrade` with `--local` runs like any other command instead.
+    let asks_for_reboots = options.reboot.is_given() && !options.local;
+    let reboots = asks_for_reboots || earlier_run.is_some_and(|run| run.rolling.reboot.is_some());
+    let resumes = reboots || matches!(options.reports.retry, Some(reports::Which::Unfinished));
+    if resumes && let Some(run) = earlier_run {
+        // A run that is resumed keeps its batches and limits, unless the command line has new ones.
         options.batch = options.batch.or(run.rolling.sizes());
         options.delay = options.delay.or(run.rolling.delay);
         options.max_failures = options.max_failures.or(run.rolling.max_failures.clone());
@@ -107,6 +112,7 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         return Ok(Exit::Done);
     }
 
+    // Select the hosts and the command.
     let mut targets = select_targets(&options, profile, retried.as_ref(), reboots)?;
     if let Some(exit) = targets.dry_run(&options.targets) {
         return Ok(exit);
@@ -138,6 +144,7 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         return Err(Fail::usage(format!("{} is not a directory", dir.display())));
     }
 
+    // Check the remaining options against each other.
     let halt = HaltLimit::from_args("--halt", options.halt.as_deref())?;
     let max_failures = HaltLimit::from_args("--max-failures", options.max_failures.as_deref())?;
     if max_failures.is_some() && !gateways.is_empty() && options.batch.is_none() {
@@ -152,6 +159,7 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         ));
     }
 
+    // `wrap` is what surrounds the command on each host: variables, directory, sudo and script.
     let (mut wrap, script) = remote_command::wrap(&options.command, options.targets.dry_run, earlier_run)?;
     if earlier_run.is_some_and(|run| run.subst) && !wrap.is_empty() {
         let why = "a command with --subst cannot be repeated with --env, --chdir, --sudo or --script";
@@ -162,7 +170,8 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         wrap.audit = dsau_fanout::fan::Audit::Task("cexec --upgrade".into());
     }
 
-    let needs_command = !(interactive || options.reboot.upgrade || (reboots && words.is_empty()));
+    let only_reboots = reboots && words.is_empty();
+    let needs_command = !interactive && !options.reboot.upgrade && !only_reboots;
     if needs_command && script.is_none() && words.iter().all(|word| word.is_empty()) {
         let fail = Fail::usage("no command given").hint("try 'cexec uptime', or 'cexec -i' for a prompt");
         return Err(split_list::hint_at_empty_variable(fail, &matches));
@@ -184,6 +193,7 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         gateways,
         subst: options.command.subst || earlier_run.is_some_and(|run| run.subst),
         halt,
+        // By default, reboots stop at the first failure.
         max_failures: max_failures.or(reboots.then_some(HaltLimit::Hosts(1))),
         headers: headers(&options, profile),
         show_saved: profile.shows_saved,
@@ -203,7 +213,8 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         stop: StopSignals::catch().map_err(cannot_run)?,
     };
 
-    let format = options.output_format(true);
+    let may_gather = true;
+    let format = options.output_format(may_gather);
     if reboots {
         reboot::run(&invocation, targets, &words, retried.as_ref())
     } else if interactive {
@@ -237,7 +248,9 @@ fn select_targets(
     if let Some(program) = &profile.ssh_program {
         Arc::make_mut(&mut targets.ssh).program.clone_from(program);
     }
-    targets.report_exclusions(profile.prog, profile.prog != TOOL.name);
+    // Under the name of another tool, such as pdsh, an exclusion that matches no host is not reported.
+    let only_effects = profile.prog != TOOL.name;
+    targets.report_exclusions(profile.prog, only_effects);
     if options.local {
         targets.local = true;
     }
@@ -249,6 +262,7 @@ fn select_targets(
         targets.hosts = chosts::pick(targets.hosts, count as usize).map_err(cannot_run)?;
     }
     if options.random {
+        // Sorting by a hash with a random seed shuffles the hosts.
         let order = RandomState::new();
         targets.hosts.sort_by_cached_key(|host| order.hash_one(host));
     }

@@ -137,7 +137,7 @@ impl Prompt<'_> {
             if line.last() != Some(&b'\n') && line.len() as u64 == MAX_LINE {
                 return Err(Fail::usage("a command is longer than 128 KiB").hint(place));
             }
-            // A failed change of hosts must not send the next lines to the wrong ones.
+            // An error ends the input: after a failed change of the hosts, the next commands would run on the wrong hosts.
             match self.execute(&line).map_err(|fail| fail.hint(place))? {
                 Next::Continue(code) => worst = worst.max(code),
                 Next::Exit(code) => return Ok(Exit::Code(worst.max(code))),
@@ -243,7 +243,7 @@ impl Prompt<'_> {
             ..SystemSources::new(&self.invocation.groups)
         };
 
-        // Without a host list the only target is this machine, which changes replace.
+        // If cexec was started without hosts, this machine is only the default target, and does not stay when hosts are added.
         let mut set = if self.targets.local && !self.invocation.options.local {
             HostSet::new()
         } else {

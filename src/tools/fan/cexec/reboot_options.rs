@@ -84,7 +84,9 @@ impl RebootOptions {
             when: match self.reboot.flatten() {
                 Some(WhenOption::Always) => When::Always,
                 Some(WhenOption::Needed) => When::Needed,
+                // There is no `--reboot`, as with `--upgrade` alone.
                 None if self.reboot.is_none() => earlier.map_or(When::Never, |earlier| earlier.when),
+                // `--reboot` has no value.
                 None => earlier.map_or(When::Always, |earlier| earlier.when),
             },
             upgrade: earlier.map_or(self.upgrade, |earlier| earlier.upgrade),

@@ -135,6 +135,7 @@ pub fn jobs(
     } else {
         OnDisconnect::Kill
     };
+
     let mark = targets.options.end_marker.as_ref();
     let hosts = targets.hosts.iter();
 
@@ -155,6 +156,8 @@ pub fn jobs(
             .collect());
     }
 
+    // Without a wrapper, the words are the command line of ssh. Input that is "held" stays open until the job ends, so that the host
+    // can tell from its end that the connection is lost.
     let mut input_size = None;
     let input = match on_disconnect {
         OnDisconnect::EndInput => {

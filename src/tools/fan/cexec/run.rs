@@ -64,7 +64,10 @@ impl Invocation<'_> {
         let mut sink = self.output_sink(targets, format);
         let results = self.run_batches(&jobs, targets, &mut sink).map_err(cannot_run)?;
         let written = history::write(&self.reports_dir, &self.report(targets, words, started, &results));
-        let halted = sink.halted() || (sink.draining() && results.iter().any(|result| result.attempts == 0));
+
+        // The run was cut short by `--halt`, or by `--max-failures` ("draining") if that has kept a host from starting.
+        let has_unstarted_host = results.iter().any(|result| result.attempts == 0);
+        let halted = sink.halted() || (sink.draining() && has_unstarted_host);
         let shown = sink.finish();
         let typed_ahead = sink.typed_ahead();
         let output_closed = sink.output_closed();
@@ -129,6 +132,7 @@ impl Invocation<'_> {
             let skips_pause = || results.is_empty() || self.stop.signal().is_some() || sink.halted() || sink.draining();
             wait::until(pause, Duration::from_millis(50), skips_pause);
             sink.first_job = results.len();
+            // After `--max-failures` no job starts, so the gateways are not needed to report the rest.
             results.extend(if self.gateways.is_empty() || sink.draining() {
                 fan::run(batch, &targets.options, Some(&self.stop), sink)?
             } else {
@@ -183,6 +187,7 @@ impl Invocation<'_> {
                 .iter()
                 .enumerate()
                 .map(|(place, result)| history::HostRecord {
+                    // The rank is the position of the host in the original run. It is stored only if it differs from this position.
                     rank: (targets.rank(place) != place).then(|| targets.rank(place)),
                     ..history::HostRecord::from(result)
                 })

@@ -1,4 +1,5 @@
-//! Gathered output line by line: each line once, after all hosts that have it at the same place.
+//! Gathered output line by line: the first lines of all hosts, then their second lines, and so on. Equal lines are printed once,
+//! prefixed with their hosts.
 
 use std::io;
 

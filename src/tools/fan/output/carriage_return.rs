@@ -46,6 +46,7 @@ fn escape_sequence(text: &[u8]) -> Option<(usize, Escape)> {
         (b'G', b"" | b"0" | b"1") => Escape::ToStart,
         _ => Escape::Other,
     };
+    // The sequence is ESC, `[`, the parameters, and the final byte that was found above.
     Some((length + 3, meaning))
 }
 

@@ -72,7 +72,7 @@ pub fn print_gathered(
         let is_diff = diff && index > 0;
         let mut printed = false;
         for &stream in streams {
-            // The diff, or empty if the output itself is shown.
+            // The diff, or empty if the output itself is shown. A stream that is empty, or equal to the common one, is skipped.
             let diff_text = if is_diff {
                 match diff_to_common(transcripts, [common, group], stream, headers)? {
                     Some(diff_text) => diff_text,
@@ -93,6 +93,8 @@ pub fn print_gathered(
                     &mut err
                 }
             };
+
+            // The three forms: a diff alone, the hosts before each line, or a header above the text.
             if bare {
                 to.write_all(&diff_text)?;
                 continue;

@@ -93,6 +93,7 @@ impl Write for StringWriter<'_> {
             self.put(chunk.valid())?;
             let wrong = chunk.invalid();
             let incomplete = std::str::from_utf8(wrong).is_err_and(|e| e.error_len().is_none());
+            // A character that is cut off at the end of these bytes is completed by the next write.
             match (wrong.is_empty(), chunks.peek()) {
                 (true, _) => {}
                 (false, None) if incomplete => self.partial = wrong.to_vec(),

@@ -283,8 +283,9 @@ impl OutputSink {
             return Ok(());
         };
 
-        // Hosts form a group only if they have also ended alike. The key is a number for the kind of end, and the status or signal.
-        // Partial output of a lost or stopped host is shown; without any, the host belongs to no group.
+        // Hosts with equal output form a group only if they have also ended alike, which means that they have the same key. The key
+        // is an arbitrary number for the kind of end, and the status or signal. A lost or stopped host that has printed nothing has no
+        // key, and belongs to no group.
         let key = |job: usize| match self.states[job].as_ref()? {
             State::Exited(code) => Some((0, i32::from(*code))),
             State::Killed(signal) => Some((1, *signal)),
@@ -295,6 +296,7 @@ impl OutputSink {
             }
         };
 
+        // What the header of a group says about its end.
         let state = |job: usize| match self.states[job].as_ref()? {
             State::Exited(0) | State::NotStarted(_) => None,
             State::Unreachable(_) => Some("connection lost".to_string()),
@@ -324,7 +326,8 @@ impl OutputSink {
         }
 
         let live_errors = self.options.errors == ErrorOutput::Live;
-        let is_due = |&stream: &Stream| !(self.only_saved(stream) || (live_errors && stream == Stream::Err));
+        let was_shown_live = |stream| live_errors && stream == Stream::Err;
+        let is_due = |&stream: &Stream| !self.only_saved(stream) && !was_shown_live(stream);
         let streams: Vec<Stream> = [Stream::Out, Stream::Err].into_iter().filter(is_due).collect();
         let Some(transcripts) = &self.transcripts else {
             return Ok(());
@@ -352,12 +355,11 @@ impl OutputSink {
 
     /// Stores output in the transcripts. `whole` is false for text without the end of a line.
     fn keep(&mut self, job: usize, host: &Host, stream: Stream, line: &[u8], whole: bool) {
-        // Errors that are shown at once do not make answers differ.
-        if self.buffers_output()
-            && !self.options.live
-            && self.is_live(stream)
-            && self.output_dirs[stream as usize].is_none()
-        {
+        // If only standard error is shown as it arrives, it is not stored, so that it does not split the groups of equal output.
+        // It must still be stored if it goes to files.
+        let is_live_error = self.is_live(stream) && !self.options.live;
+        let goes_to_files = self.output_dirs[stream as usize].is_some();
+        if self.buffers_output() && is_live_error && !goes_to_files {
             return;
         }
 
@@ -449,7 +451,8 @@ impl Sink for OutputSink {
 
     fn done(&mut self, job: usize, report: &Report) {
         let job = self.first_job + job;
-        if report.state != State::Cancelled || report.attempts > 0 {
+        let never_started = report.state == State::Cancelled && report.attempts == 0;
+        if !never_started {
             self.progress_line.done(job, !is_failure(&report.state));
         }
         self.states[job] = Some(report.state.clone());
@@ -480,7 +483,7 @@ impl Sink for OutputSink {
             self.hints.push(hint);
         }
 
-        // Otherwise `print_failures` names all hosts that failed alike in one line.
+        // Report the failure now if output is shown as it arrives. Otherwise `print_failures` does it at the end.
         if !self.buffers_output() || self.options.live {
             self.host_notice(job, &report.state.to_string());
         }

@@ -104,7 +104,7 @@ impl ProgressLine {
             wants_report |= matches!(signalled.read(&mut buffer), Ok(1..));
         }
         while self.watch_stdin && is_stdin_readable() {
-            // More than an Enter is the next command for the shell.
+            // A bare Enter is one byte. Anything longer is the next command for the shell, and must be left unread.
             if !self.keeps_typed && !matches!(typed_bytes(io::stdin()), Ok(1)) {
                 self.watch_stdin = false;
                 return false;

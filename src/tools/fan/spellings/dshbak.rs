@@ -114,6 +114,7 @@ fn clubak(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
     ccollate::run(&command.into_args(), &profile)
 }
 
+/// `dashes` is the length of the rules around a header. `count`: a header has the number of its hosts.
 fn profile(spelling: &Spelling, dashes: usize, count: bool) -> CompatProfile {
     CompatProfile {
         prog: spelling.name,

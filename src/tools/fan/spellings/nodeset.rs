@@ -166,7 +166,7 @@ impl Request {
     fn style(&self) -> Result<FoldStyle, Fail> {
         let axes = match self.value("--axis") {
             None | Some("") => None,
-            // No name has a number there: nothing is folded.
+            // Axes are counted from 1, so 0 means that nothing is folded.
             Some("0") => Some(Vec::new()),
             Some(text) => Some(chosts::axes(text).ok_or_else(|| {
                 Fail::usage(format!(
@@ -320,7 +320,7 @@ fn steps(text: &str) -> Result<Option<StepThreshold>, Fail> {
             let percent: f64 = percent.parse().ok().filter(|n| *n >= 0.0).ok_or_else(wrong)?;
             (percent <= 100.0).then(|| StepThreshold::Millionths((percent * 10_000.0).round() as u32))
         }
-        // Less than two numbers are no step; three are the default then.
+        // A step needs at least two numbers. A lower threshold is replaced by the default, 3.
         None => match text.parse::<i64>().map_err(|_| wrong())? {
             number @ 2.. => Some(StepThreshold::Count(number as usize)),
             _ => Some(StepThreshold::Count(3)),

@@ -90,6 +90,7 @@ pub fn read(
             };
             items.push(ParsedArg::Option(opt, value));
         } else {
+            // A row of short options, as in `-bw LIST`. One that takes a value gets the rest of the word, or else the next word.
             let mut rest = &bytes[1..];
             while let Some((&letter, more)) = rest.split_first() {
                 let name = format!("-{}", char::from(letter));

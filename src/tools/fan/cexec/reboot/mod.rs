@@ -59,7 +59,8 @@ pub fn check_retry(options: &super::Options, matches: &ArgMatches, earlier: &Run
     Ok(())
 }
 
-/// Refuses a command that has swallowed an option, because the hosts would be rebooted all the same.
+/// Refuses a command that contains what was meant as an option of cexec, as in `--reboot needed` or `--reboot CMD --plan`.
+/// The option would have no effect, and the hosts would be rebooted.
 pub fn check_command(words: &[OsString]) -> Result<(), Fail> {
     let words: Vec<_> = words.iter().map(|word| word.to_string_lossy()).collect();
     let Some((first, rest)) = words.split_first() else {
@@ -69,6 +70,7 @@ pub fn check_command(words: &[OsString]) -> Result<(), Fail> {
         return Err(Fail::usage(format!("'{first}' would be the command")).hint(format!("write --reboot={first}")));
     }
 
+    // If the first word has a blank, it is the whole command in quotes, so an option after it cannot belong to it.
     match rest
         .iter()
         .find(|word| *word == "--plan" || (word.starts_with('-') && first.contains(' ')))
@@ -97,6 +99,7 @@ pub fn run(
         return Err(Fail::usage("with --reboot, a script must not contain binary data"));
     }
 
+    // A retry continues the report of the earlier run, and takes its settings from there.
     let mut earlier = retried
         .map(|retried| OpenReport::reopen(&retried.path).map_err(cannot_record))
         .transpose()?;
@@ -134,6 +137,7 @@ pub fn run(
         words,
     };
 
+    // Survey the hosts. A new run first takes over the turns that other runs have left unfinished.
     let mut entries = entries(&targets, earlier_run, options.targets.user.is_some());
     if earlier.is_none() {
         unfinished::take_over(&mut entries, &invocation.reports_dir)?;
@@ -149,14 +153,15 @@ pub fn run(
     }
     targets.hosts = entries.iter().map(|entry| entry.host.clone()).collect();
 
-    let all = earlier_run.and_then(|run| run.select(HostFilter::All).ok());
+    // Plan the batches. The controller is this machine, which cannot reboot itself.
+    let original_hosts = earlier_run.and_then(|run| run.select(HostFilter::All).ok());
     let sizes = options.batch.clone().unwrap_or_else(|| BatchSizes::of(1));
     let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").map_err(cannot_run)?;
     let machine = LazyCell::new(|| this_machine(&HostFacts::detect()));
     let controller = Controller {
         boot_id: boot_id.trim().into(),
         is_named_by: &|host| {
-            // A port of a local address may be forwarded to a virtual machine.
+            // `localhost:2222` may be forwarded to a virtual machine. So with a port, only the real name means this machine.
             let name = HostName::new(&host.name);
             name.is_this_machine(&machine) && (host.port.is_none() || name.is_alike(&machine.name))
         },
@@ -164,7 +169,7 @@ pub fn run(
     let plan = Plan::new(
         &entries,
         &sizes,
-        all.as_ref().unwrap_or(&targets.hosts),
+        original_hosts.as_ref().unwrap_or(&targets.hosts),
         &controller,
         &settings,
     );
@@ -230,6 +235,7 @@ fn entries(targets: &Targets, earlier: Option<&RunReport>, has_new_user: bool) -
             Some(Some(progress)) => progress.clone(),
             _ => Default::default(),
         };
+        // A turn that is under way keeps the login with which it began, unless `--user` names another.
         if has_new_user || !progress.phase.is_open() {
             progress.login = Some(targets.login(host));
         }

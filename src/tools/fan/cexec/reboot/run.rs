@@ -68,14 +68,15 @@ impl<'a> Run<'a> {
     }
 
     pub fn carry_out(mut self, plan: Plan, access: &Access<'_>) -> Result<Exit, Fail> {
-        // What was taken over from an earlier run must be known to a retry of this one.
+        // A host may be in a state that an earlier run has caused, such as halted. Put that into this report too, for `--retry`.
         for index in 0..self.entries.len() {
             if self.entries[index].survey.is_some() && self.entries[index].progress.is_touched() {
                 self.update_record(index, &not_started(&self.entries[index].host));
             }
         }
 
-        // A turn that was interrupted is finished first, whatever is wrong with other hosts.
+        // The plan begins with the turns that an earlier run has left unfinished; those hosts have no survey. They run before the
+        // excluded hosts are counted as failures, which could stop the run.
         let interrupted_count = plan
             .batches
             .iter()
@@ -93,6 +94,7 @@ impl<'a> Run<'a> {
             self.run_batch(access, batch, batch_index, count)?;
         }
 
+        // Report the hosts whose turn never came, and print the summary.
         for index in 0..self.entries.len() {
             if self.endings[index].is_none() {
                 self.show(index, &not_started(&self.entries[index].host), None);
@@ -149,8 +151,11 @@ impl<'a> Run<'a> {
         count: usize,
     ) -> Result<(), Fail> {
         let delay = Duration::from_secs(self.invocation.options.delay.unwrap_or(0).into());
-        wait::until(delay, Duration::from_millis(50), || batch_index == 0 || self.is_over());
-        // Whatever --max-failures allows, a cluster is left alone after a failure in it.
+        let skips_delay = || batch_index == 0 || self.is_over();
+        wait::until(delay, Duration::from_millis(50), skips_delay);
+
+        // Leave out the hosts that must not be down together with a failed one, such as the other nodes of its cluster, whatever
+        // --max-failures allows.
         let failed: Vec<_> = self
             .entries
             .iter()
@@ -162,7 +167,7 @@ impl<'a> Run<'a> {
             .iter()
             .map(|index| (*index, self.entries[*index].clone()))
             .collect();
-        batch.retain(|(_, entry)| !failed.iter().any(|(other, _)| other.conflicts_with(entry)));
+        batch.retain(|(_, entry)| !failed.iter().any(|(failed, _)| failed.conflicts_with(entry)));
         if self.is_over() || batch.is_empty() {
             return Ok(());
         }
@@ -192,6 +197,7 @@ impl<'a> Run<'a> {
                 Event::Output(stream, line, true) => self.sink.line(index, host, stream, &line),
                 Event::Output(stream, text, false) => self.sink.partial(index, host, stream, &text),
                 Event::Notice(text) => self.sink.host_notice(index, &text),
+                // The turn has reached a new phase, and waits for the reply that this is saved.
                 Event::Record(progress, reply) => {
                     let state = if progress.phase == Phase::Done {
                         State::Exited(0)
@@ -244,6 +250,7 @@ impl<'a> Run<'a> {
         }
     }
 
+    /// Shows and records the end of a turn.
     fn end(&mut self, index: usize, ending: Ending, took: Duration) {
         let entry = &self.entries[index];
         let state = match &ending {
@@ -259,7 +266,7 @@ impl<'a> Run<'a> {
                 (false, true) => "not rebooted",
             };
 
-            // A turn that was continued after its command has not seen the output.
+            // A count of 0 is meaningless for a resumed turn (one without a survey), whose upgrade may have run earlier.
             let count = self.upgraded.count(index);
             let is_count_known = count > 0 || (self.settings.upgrade && entry.survey.is_some());
             let packages = if is_count_known {

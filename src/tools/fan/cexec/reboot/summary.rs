@@ -77,6 +77,7 @@ fn steps(entry: &Entry, access: &Access<'_>) -> String {
     let command = access
         .has_command()
         .then_some(if access.settings.upgrade { "upgrade" } else { "command" });
+    // All steps in their order; `None` for one that this host does not need.
     let steps = [
         halt.as_deref(),
         condition.needs_drain().then_some("drain"),
@@ -234,6 +235,7 @@ pub(super) fn print_end(
     }
 
     if is_stopped || !notes.is_empty() {
+        // `--retry` chooses the newest report with reboots. The hint must name any other.
         let newest = history::list(&invocation.reports_dir, invocation.prog).unwrap_or_default();
         let is_newest = newest
             .iter()
@@ -352,6 +354,7 @@ fn manual_command(invocation: &Invocation<'_>, access: &Access<'_>, is_node: boo
         words.push("--upgrade".into());
     }
 
+    // A plain command is run by the shell. One with a directory, variables or a script needs the cexec line from above.
     let command = if wrap.dir.is_none() && wrap.env.is_empty() && access.wrapper.script.is_none() {
         format!("$SHELL -c {}", quoted(access.words.join(OsStr::new(" "))))
     } else {

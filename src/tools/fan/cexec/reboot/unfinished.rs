@@ -91,6 +91,7 @@ pub(super) fn catch_up(report: &mut OpenReport, reports_dir: &Path) {
     // The name of a report contains its time.
     for turn in past_turns(reports_dir, |other| other.file_name() > path.file_name()) {
         for record in &mut open {
+            // A later turn counts if it has got at least as far as this one, and at least to the reboot.
             let is_ahead = record
                 .reboot
                 .as_ref()

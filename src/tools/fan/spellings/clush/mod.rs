@@ -139,6 +139,7 @@ fn run(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
         command.push("--quiet");
     }
 
+    // clush puts `command_prefix` before the command. If a password is wanted, the prefix must be sudo, which `--sudo` replaces.
     match (sudo, settings.get("command_prefix")) {
         (true, Some(prefix)) if !prefix.contains("sudo") => {
             return Err(Fail::usage(format!("'{prefix}' cannot be given a password")).hint("only sudo is supported"));
@@ -157,6 +158,8 @@ fn run(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
             .map(translate_placeholders)
             .collect::<Result<_, Fail>>()?;
     }
+
+    // Without a command clush shows a prompt. With one, it passes a pipe on to the hosts.
     if command.words.is_empty() {
         command.push(super::interactive_option()?);
     } else if !command.has("-n") && !sudo && !std::io::stdin().is_terminal() {
@@ -222,6 +225,7 @@ fn translate_limits(command: &mut CommandLine, settings: &Settings) -> Result<()
 }
 
 /// The form of the output, and where it goes.
+/// `hidden`: the names of hosts are not shown (`-N`).
 fn translate_output(command: &mut CommandLine, settings: &Settings, hidden: bool) -> Result<(), Fail> {
     if hidden && !OUTPUT_OPTIONS.iter().any(|(theirs, _)| command.has(theirs)) {
         command.push("--no-prefix");
@@ -289,7 +293,7 @@ fn translate_targets(command: &mut CommandLine, groups: &GroupsOf) -> Result<(),
         command.push_value("--exclude", group_list(&names));
     }
 
-    // An operator in one list changes that list alone, as on a line of a file.
+    // The lists are joined as lines, so that an operator in one of them, such as `!`, does not affect the others.
     command.push_value("--hosts", lists.join("\n"));
     if !command.has("-q") {
         for list in named
@@ -314,6 +318,7 @@ fn add_source(list: &str, source: Option<&str>) -> String {
     let mut out = String::new();
     let mut rest = list;
     while let Some(at) = rest.find('@') {
+        // An `@` names a group only at the start of the list or after an operator, and not in `user@host`.
         let begins_word = rest[..at]
             .chars()
             .next_back()

@@ -123,7 +123,8 @@ fn pdsh(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
         return modules();
     }
 
-    let local = common_options(&mut command, true)?;
+    let is_pdsh = true;
+    let local = common_options(&mut command, is_pdsh)?;
     if command.has("-q") {
         return settings::print(spelling.name, command, local);
     }
@@ -167,11 +168,13 @@ fn copy(spelling: &Spelling, items: Vec<ParsedArg>, extra_options: &[&str]) -> R
     if command.has("-L") {
         return modules();
     }
-    if common_options(&mut command, false)? {
+    let is_pdsh = false;
+    let local = common_options(&mut command, is_pdsh)?;
+    if local {
         return Err(Fail::usage("-R exec cannot copy files").hint("omit -R to copy over ssh"));
     }
     if command.has("-q") {
-        return settings::print(spelling.name, command, false);
+        return settings::print(spelling.name, command, local);
     }
 
     if command.words.len() < 2 {
@@ -238,7 +241,8 @@ fn common_options(command: &mut CommandLine, is_pdsh: bool) -> Result<bool, Fail
     Ok(local)
 }
 
-/// Translates the options that select hosts. Fails without any and without WCOLL; cexec would run on this machine.
+/// Translates the options that select hosts. Fails if neither they nor WCOLL name any, because cexec would then run the
+/// command on this machine. `all_exec`: each host has the prefix `exec:`.
 fn targets(command: &mut CommandLine, all_exec: bool) -> Result<(), Fail> {
     let lists = command.values("-w");
     let groups = command.values("-g");

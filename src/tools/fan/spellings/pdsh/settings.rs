@@ -21,7 +21,7 @@ pub fn print(prog: &str, command: CommandLine, local: bool) -> Result<Exit, Fail
         .map(|word| word.to_string_lossy().into_owned())
         .collect();
 
-    // Only the options that choose hosts, which are those of cexec too.
+    // Determine the hosts by parsing the translated options as those of cexec, without the ones that do not concern hosts.
     let is_of_targets = |arg: &OsString| {
         !["--recursive", "--preserve", "--no-prefix"]
             .iter()
