@@ -111,6 +111,8 @@ _{name}_values() {{
         hosts = pattern(hosts()),
         others = pattern(others),
     );
+
+    // The script of clap_complete ends with an `if` that registers its function. Insert ours before that, and register it instead.
     let (functions, registration) = text.split_at(text.rfind("\nif [[").unwrap_or(text.len()));
     let registration = registration.replace(&format!("-F _{name} "), &format!("-F _{name}_values "));
     format!("{functions}{function}{registration}")

@@ -35,6 +35,7 @@ pub fn send_alert(paths: &Paths, deliver: impl FnOnce(&Alert) -> Result<(), Fail
 
     // As long as all is well, the check needs no login on another node.
     let local_record = Alerted::read(paths);
+    // If no master runs, a failover may be under way, so wait for it.
     let is_settled = |snapshot: &Result<Snapshot, Fail>| match snapshot {
         Ok(snapshot) => snapshot.news(&local_record).master != Some(MasterState::Down),
         Err(_) => true,
@@ -44,6 +45,7 @@ pub fn send_alert(paths: &Paths, deliver: impl FnOnce(&Alert) -> Result<(), Fail
         return Ok(());
     }
 
+    // There is news by the record of this node. Lock and merge the records of all nodes, and decide again by those.
     let (nodes, _) = site.connect(&site.node_names());
     let Some((mut alerted, holders)) = lock(&nodes) else {
         return Ok(());
@@ -57,7 +59,7 @@ pub fn send_alert(paths: &Paths, deliver: impl FnOnce(&Alert) -> Result<(), Fail
         alerted.add(&news, snapshot.time);
     }
 
-    // One copy is enough, because the next sender merges all.
+    // Store the record on the locked nodes. That fails only if all of them fail: one copy is enough, because the next sender merges all.
     let request = Request::StoreAlerted { alerted };
     let results: Vec<_> = holders.iter().map(|member| member.ask(&request)).collect();
     match results.into_iter().reduce(Result::or) {
@@ -73,6 +75,7 @@ fn lock(nodes: &ClusterNodes) -> Option<(Alerted, Vec<&Member>)> {
     let mut holders = Vec::new();
     for member in &nodes.members {
         if let Ok(Reply::Alerted { alerted }) = member.ask(&Request::LockAlerted) {
+            // The reply has no record if another node holds the lock.
             merged.merge(alerted?);
             holders.push(member);
         }
@@ -94,6 +97,7 @@ impl Snapshot {
         let owner = owner(site);
         let events = cmviewcl::events(site)?;
 
+        // Without an owner, nothing is wrong if the cluster has no such package, or if it is halted for maintenance.
         let master = match owner {
             Some(node) => MasterState::Running(node),
             None if site.package(CSYNC).is_err() => MasterState::Expected,
@@ -108,7 +112,8 @@ impl Snapshot {
     }
 }
 
-/// The node that is the master. If Pacemaker knows none, the nodes are asked, because the package may be detached.
+/// The node that is the master. If Pacemaker knows none, the nodes are asked, because the package may be detached,
+/// which means that it runs on without the cluster.
 fn owner(site: &Site) -> Option<String> {
     if Master::find(&site.paths).is_ok_and(|master| !master.is_package()) {
         return Some(site.here.clone());

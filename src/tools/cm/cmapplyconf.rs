@@ -59,6 +59,8 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     };
     let refused = |error| super::refused(&TOOL, error);
     let proposal = Proposal::make(&request, &paths, &super::warner(&TOOL)).map_err(refused)?;
+
+    // The risk is that of packages on nodes that cannot be fenced.
     if let Some(risk) = proposal.risk() {
         if options.unfenced {
             stderr_line(&format!("{}: warning: {risk}", TOOL.name))

@@ -61,7 +61,8 @@ fn reset(node: &str, force: bool) -> Result<Exit, Fail> {
     protect_caller(&site.paths, || {
         let failure = [(node, NodeEvent::Fail)];
         let fail = |simulation: &Simulation, _: &Packages<'_>| {
-            errors([simulation.change_nodes(&failure, true).map_err(Into::into)])
+            let keeps_quorum = true;
+            errors([simulation.change_nodes(&failure, keeps_quorum).map_err(Into::into)])
         };
         Prediction::of(&site, &member, fail).map(Prediction::into_steps)
     })?;
@@ -72,7 +73,10 @@ fn reset(node: &str, force: bool) -> Result<Exit, Fail> {
 
 /// Prints why the cluster is degraded, except for the causes that the check of the files has `printed`.
 fn print_reasons(printed: &[String]) -> Result<(), Fail> {
-    let mut view = View::of(&Site::open(None)?, true)?;
+    let detailed = true;
+    let mut view = View::of(&Site::open(None)?, detailed)?;
+
+    // A trouble gives its cause after a colon. The check of the files has printed the same cause after another prefix.
     let is_printed = |trouble: &Trouble| match (&trouble.package, &trouble.node, trouble.what.split_once(": ")) {
         (Some(package), Some(node), Some((_, why))) => {
             printed.contains(&format!("package {package}: node {node}: {why}"))
@@ -109,6 +113,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     };
     // Without files, the command checks the configuration that is in force.
     let checks_applied = request.cluster.is_none() && request.packages.is_empty();
+    // The warnings are also kept, so that `print_reasons` does not repeat them.
     let warnings = Mutex::new(Vec::new());
     let warn = |text: &str| {
         super::warner(&TOOL)(text);

@@ -39,8 +39,10 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let site = Site::open(None)?;
     options.fail.iter().try_for_each(|node| site.check_node(node))?;
     let member = site.running_member()?;
-    let view = super::view::View::of(&site, true)?;
+    let detailed = true;
+    let view = super::view::View::of(&site, detailed)?;
 
+    // Collect the assumptions: the nodes of `--fail`, and the lines in which the file differs from the current state.
     let mut changes: Vec<Assumption> = options.fail.into_iter().map(Assumption::NodeFails).collect();
     if let Some(path) = &options.file {
         let failed = |error| Fail::new(Exit::Failed, error);

@@ -46,6 +46,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let mut site = Site::open(None)?;
     let name = site.cluster.name.to_string();
     let force = options.force;
+    // Try the halt on a copy of the cluster: check that it is permitted, and then halt all packages.
     let predict = |site: &Site, survey: &Survey, member: &Member| {
         Prediction::of(site, member, |_, copy| {
             let permitted = permit(Operation::HaltCluster { name: &name, force }, survey);

@@ -56,6 +56,8 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let site = Site::open(None)?;
     let chosen = site.nodes_or_here(&options.nodes)?;
     let nodes = site.connect_all(&chosen)?;
+
+    // Try the halt on a copy of the cluster, by moving the packages off each node.
     let predict = || {
         let (member, state) = nodes.running().ok_or(EngineError::NotRunning)?;
         Prediction::of(&site, member, |_, copy| {
@@ -85,7 +87,9 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
                 .ask(&Request::StayOut { stays_out: true })
                 .map_err(ControlError::from)?;
         }
-        if !(options.stay_out && is_halted) {
+        // For a node that is already halted, `--stay-out` only sets the mark. If a halt fails, a new mark is removed again.
+        let needs_only_mark = options.stay_out && is_halted;
+        if !needs_only_mark {
             let was_out = before.node(&member.name).is_some_and(|info| info.stays_out);
             halt(&site, member, &options, args).inspect_err(|_| {
                 if options.stay_out && !was_out {
@@ -123,8 +127,9 @@ fn halt(site: &Site, member: &Member, options: &Options, args: &super::Args) -> 
         halt_node(member, options.force, &say)?
     };
 
-    // A failure on a later node does not undo this halt.
-    super::conclude(true);
+    // Record this halt as a success now, because a failure on a later node does not undo it.
+    let succeeded = true;
+    super::conclude(succeeded);
     super::print(&format!("cmhaltnode: Node {} successfully halted.", member.name));
     if let Some(warning) = &warning {
         super::warner(&TOOL)(&warning.to_string());

@@ -1,4 +1,7 @@
 //! `cmmodpkg`: enables and disables the switching of packages.
+//!
+//! While *switching* is enabled, the cluster may start a package, or move it to another node. In *maintenance mode* it neither
+//! monitors nor moves the package.
 
 use std::time::Duration;
 
@@ -114,6 +117,7 @@ fn failing_node(site: &Site, running: &Packages<'_>, package: &PackageConfig) ->
         }
     }
 
+    // Have the node check the disks of the package. An older version does not know this request.
     let action = NodeRequest::Storage { package: name.clone() };
     match owner.tell_all(&Request::Package { action }) {
         Err(error) if error.is_unknown_request() => {}
@@ -178,6 +182,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         }
     }
 
+    // Try the change on a copy of the cluster, together with the failures that will follow the end of the maintenance.
     let predict = || {
         Prediction::of(&site, &member, |simulation, copy| {
             let modified = packages

@@ -94,6 +94,7 @@ fn luns_by_node(matches: &clap::ArgMatches, options: &Options) -> Result<Vec<(St
     let positions = |id: &str| matches.indices_of(id).into_iter().flatten().collect::<Vec<_>>();
     let nodes = positions("nodes");
     let luns = positions("luns");
+    // The positions on the command line must ascend in the order node, LUN, node, LUN.
     let alternating: Vec<usize> = nodes.iter().zip(&luns).flat_map(|(node, lun)| [*node, *lun]).collect();
     if nodes.len() != luns.len() || !alternating.is_sorted() {
         return Err(Fail::usage("give -L once for all nodes, or once after each -n"));
@@ -230,6 +231,7 @@ fn warn_of_gaps(cluster: &ClusterConfig, known: Option<&ClusterConfig>) {
 fn main(args: &super::Args) -> Result<Exit, Fail> {
     let matches = crate::tools::parse(&TOOL, args)?;
     let options = Options::from_arg_matches(&matches).map_err(Fail::usage)?;
+    // `-h` without a value asks for help.
     if options.family == Some(None) {
         super::print(TOOL.command().render_help().to_string().trim_end());
         return Ok(Exit::Done);
@@ -238,6 +240,8 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let luns = luns_by_node(&matches, &options)?;
     let paths = Paths::from_env();
     super::require_engine(&paths)?;
+
+    // Decide which nodes the file is to have, and connect with them. `known` is the existing cluster that is to be changed, if any.
     let here = this_node();
     let mut names = options.nodes;
     let known = existing_cluster(&paths, options.name.as_deref(), &names)?;
@@ -278,6 +282,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     super::progress_printer(&TOOL, options.verbose)("Querying the networks of the nodes.");
     let mut infos = query_nodes(&nodes, &names, known.as_ref())?;
 
+    // Make the configuration from the addresses of the chosen family. The networks are checked with all addresses.
     let family = options.family.flatten();
     let unfiltered = infos.clone();
     for interface in infos.iter_mut().flat_map(|info| &mut info.interfaces) {
@@ -295,6 +300,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         cluster.address_family = AddressFamily::Ipv6;
     }
 
+    // Add the quorum server. Its second address is "inert": it is written to the file, but has no effect.
     if let Some(host) = options.server.first() {
         cluster.quorum_server = Some(QuorumServer::new(host.clone()));
     }
@@ -306,6 +312,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         cluster.inert.push(Inert { keyword, value });
     }
 
+    // Add the lock LUN and the fence devices of each node.
     let common_lun = if luns.is_empty() { options.luns.first() } else { None };
     for node in &mut cluster.nodes {
         let node_lun = luns.iter().find(|(name, _)| *name == *node.name).map(|(_, lun)| lun);
@@ -322,6 +329,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     }
     warn_of_gaps(&cluster, known.as_ref());
 
+    // Write the cluster file, or only list the networks.
     let listing = options.format.or(options.limit.map(|_| Format::Table));
     let text = match listing {
         Some(format) if options.file.is_none() => networks(&cluster, format),

@@ -111,6 +111,8 @@ fn exclude(site: &Site, others: &[&str], survey: &Survey, force: bool) -> Result
     let may_be_outdated = may_miss_a_change(survey.nodes.len(), site.cluster.nodes.len());
     let others: Vec<_> = others.iter().filter_map(|name| site.cluster.node(name)).collect();
     let presence = presence(&others, &site.paths);
+
+    // Warn of each node that is not known to be down (a "silent" one), and say what the cluster will do about it.
     let mut silent = Vec::new();
     let mut unfenced = BTreeSet::new();
     for node in others {
@@ -120,6 +122,7 @@ fn exclude(site: &Site, others: &[&str], survey: &Survey, force: bool) -> Result
         };
 
         let warn = |text: &str| stderr_line(&format!("{}: warning: {name} is not known to be down{text}", TOOL.name));
+        // `device_error` is what went wrong when the fence device of the node was asked.
         match device_error {
             _ if !can_be_fenced(node) => {
                 warn(" and cannot be fenced: make sure that it is powered off");

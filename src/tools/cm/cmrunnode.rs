@@ -78,11 +78,12 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         let member = nodes
             .member(name)
             .ok_or_else(|| Fail::new(Exit::Failed, format!("cannot reach node {name}")))?;
+        let later_nodes = &chosen[index + 1..];
         run_node(
             &nodes,
             &survey,
             member,
-            &chosen[index + 1..],
+            later_nodes,
             start_time,
             site.start_timeout(),
             &say,

@@ -1,4 +1,6 @@
-//! `cmrunpkg`: runs halted packages.
+//! `cmrunpkg`: runs halted packages, or with `--move`, moves running ones to another node.
+//!
+//! A package is a service with its disks and addresses. While its *switching* is enabled, the cluster may start it on another node.
 
 use std::io;
 use std::sync::Arc;
@@ -101,8 +103,8 @@ fn check_modules(running: &Packages<'_>, package: &PackageConfig, options: &Opti
 fn check_disks(site: &Site, running: &Packages<'_>, package: &PackageConfig, node: &str) -> Result<(), ControlError> {
     let state = running.engine.state()?;
     // A lost node is not asked, because the connection may take long to fail. A halted node is asked: it may have the disk mounted.
-    let is_up = |name: &str| state.node(name).is_none_or(|node| node.online || !node.expected_up);
-    let mut check = check_start(running.config, package, node, is_up, &site.paths)?;
+    let should_ask = |name: &str| state.node(name).is_none_or(|node| node.online || !node.expected_up);
+    let mut check = check_start(running.config, package, node, should_ask, &site.paths)?;
     // A halted node may be switched off, so it causes no warning if it does not answer.
     check
         .unchecked
@@ -132,15 +134,19 @@ fn run(
 ) -> Result<(), ControlError> {
     check_disks(site, running, package, node)?;
     let partial = options.last_module.is_some() || !options.excluded.is_empty();
+
+    // It is an ordinary start, unless the package is in maintenance on this node, and this start or the previous one is partial.
     let was_partial = match running.maintenance_mode(package)? {
         Some((maintenance_node, was_partial)) if maintenance_node == node && (partial || was_partial) => was_partial,
         _ => return running.run(package, node),
     };
     let is_up = !running_on(&running.engine.state()?, &package.name).is_empty();
+    // A package that runs completely has no further modules to start.
     if is_up && !was_partial {
         return running.run(package, node);
     }
 
+    // Tell the node which modules are to run. Only a package that is down needs a start by the cluster as well.
     let action = NodeRequest::Partial {
         package: package.name.to_string(),
         up_to: options.last_module.clone(),
@@ -170,7 +176,7 @@ fn relocate(cluster: &Packages<'_>, packages: &[&PackageConfig], node: &str, say
         })
     };
     let moved = halt_and_run();
-    // Also after a failure, so that the packages start wherever they can.
+    // Switching is enabled also after a failure, so that the packages start wherever they can.
     let enabled = packages.iter().rev().map(|package| cluster.switch(package, &[], true));
     errors([moved].into_iter().chain(enabled))
 }
@@ -194,8 +200,8 @@ fn check_target(site: &Site, running: &Packages<'_>, packages: &[&PackageConfig]
     Ok(())
 }
 
-/// Half a move would leave the packages down, or without switching. The handlers protect the threads that exist, and the mask
-/// protects the programs that are started from now on, which get the signals of the terminal too.
+/// Keeps signals from ending a move halfway, which would leave the packages down, or without switching. Handlers that do nothing
+/// protect this process. Blocking the signals protects the programs that it starts from now on, which get Control-C too.
 fn ignore_interruptions() -> io::Result<()> {
     let signals = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP];
     for signal in signals {
@@ -221,6 +227,8 @@ fn move_packages(
     let running = site.running_packages(member);
     let node = options.nodes.first().unwrap_or(&site.here);
     let packages = running.halt_order(packages)?;
+
+    // Try the move on a copy of the cluster, and refuse it if a package would not stay on the node.
     let prediction = Prediction::of(site, member, |_, copy| relocate(copy, &packages, node, &|_| {}))?.succeeds()?;
     for PackageConfig { name, .. } in &packages {
         if let Some(last) = prediction.last_start(name).filter(|last| last != node) {
@@ -282,6 +290,8 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     packages
         .iter()
         .try_for_each(|package| check_modules(&running, package, &options))?;
+
+    // Try the starts on a copy of the cluster. The disks are checked on the real one.
     let predict = || {
         Prediction::of(&site, &member, |_, copy| {
             let mut results = Vec::new();

@@ -131,6 +131,9 @@ pub(super) fn events(site: &Site) -> Result<Vec<Event>, Fail> {
         packages: Vec::new(),
     };
     let recorder = Recorder::new(&site.paths, &configuration, &site.here);
+
+    // While the cluster runs here, the nodes publish their events through it, and only those that cannot be read need to be asked.
+    // Otherwise all nodes are asked.
     match Engine::new(&LocalRunner).state() {
         Ok(_) => {
             let unreadable = recorder.synchronize(fetch_history);
@@ -168,7 +171,7 @@ fn state(site: &Site, options: &Options, selection: &Selection, events: &[&Event
 
     if options.json {
         let latest = &events[events.len().saturating_sub(LATEST_EVENTS)..];
-        // A command may have begun while the nodes were asked.
+        // The history is read again, because a command may have begun a planned halt while the nodes were asked.
         let halts = PlannedHalts::at(&self::events(site)?, began);
         return Ok(format!(
             "{:#}\n",

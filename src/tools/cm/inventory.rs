@@ -4,6 +4,9 @@
 //!
 //! The calling command asks the nodes over its own ssh connections. So the answer is current, a failover has no part in it, and the digests
 //! of files reach neither Pacemaker nor its logs.
+//!
+//! Three things are compared: the files that the services of a package watch, such as `/etc/nginx`; what a node needs in order to be the
+//! master, which is the package `csync`; and whether the port of each node's cfservd can be reached.
 
 mod port;
 
@@ -75,6 +78,7 @@ fn busy_since(paths: &Paths) -> Option<i64> {
     let push = Master::find(paths).ok().and_then(|master| {
         let file = File::open(master.records().join("push.lock")).ok()?;
         let meta = file.metadata().ok()?;
+        // The holder of the lock writes into the file, so its mtime is the start of the push.
         (meta.size() > 0 && lock::is_held(file).ok()?).then_some(meta.mtime())
     });
     let run = AgentLock::holder(&paths.state()).ok().flatten();
@@ -199,13 +203,15 @@ pub(super) fn troubles(site: &Site, nodes: &ClusterNodes, state: &EngineState, a
         .collect();
     troubles.extend(port::troubles(CSYNC, &needs.ports, &probes));
 
-    // A push may begin or end while the files are read, so both answers count.
+    // Files that have changed since the start of a running push may still be on their way to the other nodes, and are excused.
+    // A push may begin or end while the files are read, so the earliest start in either round counts.
     let starts = inventories.values().filter_map(|inventory| inventory.busy_since);
     let since = match arriving {
         Arriving::Excused => starts.chain(needs.busy_since).min().map(|start| start - SKEW),
         Arriving::Reported => None,
     };
 
+    // Compare the files of each standby with those of the owner. For the master, also report what any node lacks.
     for package in packages {
         let name = package.name.as_str();
         let Some(owner) = running_on(state, name).pop() else {
@@ -263,7 +269,7 @@ fn stale_files(
     };
 
     let trouble = |((side, cause), paths): ((Side, Cause), Vec<String>)| {
-        // `node` is the side on which the cause lies.
+        // `node` is the node on which the cause lies, which may be the owner or the standby. `other` is the other one of the two.
         let ((node, files), (other, other_files)) = if side == Side::Owner {
             (owner, standby)
         } else {
@@ -311,7 +317,8 @@ fn stale_files(
             return Trouble::not_ready(node, package, &format!("it {why}"), &hint);
         }
 
-        // A move to the standby would lose an edit, but cures the other causes.
+        // The cause lies on the owner. If it is a local edit, a move would lose it, so the warning is about the standby. In the other
+        // cases the standby has the right files, and the warning is about the owner.
         let at_risk = if cause == Cause::Edited { other } else { node };
         Trouble::new(format!("package {package} runs on {node}, which {why}"), hint)
             .of_node(at_risk)

@@ -1,4 +1,7 @@
-//! Connections with the members of the cluster, by the newest list of nodes that any of them has.
+//! Connects with the members of the cluster, and brings their configuration up to date.
+//!
+//! A node that was down may have missed a change, even of the list of nodes. That can be this node too. So the newest configuration that
+//! any member has is passed on first, and decides who the members are.
 
 use super::{Site, fail};
 use dsau_base::diag::Fail;
@@ -67,7 +70,8 @@ impl Listed {
         }
     }
 
-    /// Gives the newest configuration to the members that missed a change, and to `site`.
+    /// Gives the newest configuration to the members that missed a change, and reloads `site`. If that changes the list of nodes, it
+    /// starts over, because a newly listed node may have a still newer configuration.
     fn current(site: &mut Site, purpose: Purpose<'_>) -> Result<Listed, Fail> {
         loop {
             let listed = Listed::of(site);
@@ -105,7 +109,8 @@ pub(super) fn connect(site: &mut Site, purpose: Purpose<'_>) -> Result<(ClusterN
         });
     }
 
-    // A needed node without a configuration is given that of the members.
+    // Sort out the nodes that answer but are not members. A deletion leaves them alone. A node of another cluster ("foreign") is an
+    // error if it is needed, or if it is running and this start would fence it. Any other needed node is blank: it has no configuration.
     let mut blank = Vec::new();
     for (member, standing, info) in others {
         if matches!(purpose, Purpose::Delete) {
@@ -121,6 +126,7 @@ pub(super) fn connect(site: &mut Site, purpose: Purpose<'_>) -> Result<(ClusterN
         }
     }
 
+    // Blank nodes get the configuration of the members, provided that enough members answer to be sure that it is current.
     if let Some(first) = blank.first() {
         distribution::vouch_for(&Survey::of(&nodes)?, &first.name)?;
         nodes.members.extend(blank);

@@ -1,4 +1,7 @@
 //! The `cm*` commands of Serviceguard: their options and output. The work is done in [`dsau_cluster`]. This file has what they share.
+//!
+//! A *package* is a service with its disks and addresses, which moves between the nodes. The *engine* is Pacemaker with Corosync. A
+//! [`Member`] is a connection with one node, and the *applied* configuration is the one that `cmapplyconf` has put in force.
 
 mod alerts;
 pub mod cmapplyconf;
@@ -263,7 +266,8 @@ impl Site {
         if let Some(state) = Engine::new(&here).state().ok().filter(|state| state.dc.is_some()) {
             return Ok((here, state));
         }
-        self.connect(&self.node_names()).0.into_running()
+        let (nodes, _) = self.connect(&self.node_names());
+        nodes.into_running()
     }
 
     /// A node on which the cluster runs.
@@ -362,6 +366,7 @@ pub(super) fn with_role(tool: &'static Tool, args: &Args) -> Result<(), Fail> {
             .args(args.iter().skip(1));
         command
     };
+    // `sudo -l` only asks whether the command is allowed.
     let allowed = child::output(&mut sudo(&["-n", "-l"]), child::QUERY_TIMEOUT);
     if !allowed.is_ok_and(|output| output.status.success()) {
         let fail = Fail::new(Exit::Failed, "only root and users with a role may do this");
@@ -374,6 +379,7 @@ pub(super) fn with_role(tool: &'static Tool, args: &Args) -> Result<(), Fail> {
 /// The user who logged in, even after su(1) or sudo(8).
 fn login_name() -> String {
     let login = std::fs::read_to_string("/proc/self/loginuid").unwrap_or_default();
+    // The kernel has `u32::MAX` for a process that no login has started.
     let login = login.trim().parse::<u32>().ok().filter(|uid| *uid != u32::MAX);
     let name = |uid: nix::unistd::Uid| {
         let user = nix::unistd::User::from_uid(uid).ok().flatten();

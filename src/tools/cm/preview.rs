@@ -1,4 +1,7 @@
-//! Trying a command on a copy of the cluster: for `-t`, and to see whether the command would end its own caller.
+//! Tries a command on a copy of Pacemaker's configuration and state (the CIB), to predict which packages would halt and start.
+//!
+//! `-t` prints that prediction. It also protects the caller: a session that uses the address or the disk of a package would end when
+//! that package halts.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +56,8 @@ impl Prediction {
         Prediction::of_cib(site, &Engine::new(member).cib()?, command)
     }
 
-    /// Leaves out the starts of packages that are detached: they stay where they are.
+    /// Leaves out the starts of packages that are detached, which means that they still run without the cluster. A failover package
+    /// then needs no start at all; a package that runs on several nodes needs none on those where it is detached.
     pub fn without(mut self, site: &Site, detached: &Detached) -> Prediction {
         let stays = |step: &Step| {
             let is_failover = site
@@ -71,7 +75,8 @@ impl Prediction {
     /// Warns of the packages that would stay down, and of the starts on nodes that are not ready for them. The simulation takes every
     /// start for a success.
     pub fn warn_of_risks(self, tool: &'static Tool, site: &Site) -> Result<Prediction, Fail> {
-        self.warn_of(tool, &View::of(site, true)?.troubles, &[]);
+        let detailed = true;
+        self.warn_of(tool, &View::of(site, detailed)?.troubles, &[]);
         let failover = site
             .packages
             .iter()
@@ -158,6 +163,7 @@ pub(super) fn protect_caller(
         let holdings = package::holdings(paths, &name);
         Some((name, caller.dependency(&holdings.mount_points, &holdings.addresses)?))
     };
+    // The packages on this node that the caller depends on, each with the reason.
     let used: BTreeMap<_, _> = packages.filter_map(dependency).collect();
     if used.is_empty() {
         return Ok(());
@@ -196,6 +202,7 @@ pub(super) fn announce(tool: &'static Tool, proposal: &Proposal, paths: &Paths) 
 
 /// One sentence for each package that the steps affect.
 fn describe(steps: &[Step]) -> Vec<String> {
+    // For each package: the nodes on which it halts, and those on which it starts.
     let mut packages: BTreeMap<&str, (Vec<&str>, Vec<&str>)> = BTreeMap::new();
     for step in steps {
         let (halted, started) = packages.entry(&step.package).or_default();

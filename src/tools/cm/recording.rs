@@ -1,4 +1,6 @@
-//! Telling the cluster's history when a command begins and how it ends.
+//! Records in the history of the cluster when a command begins and how it ends, so that later events can name it as their cause.
+//!
+//! [`record`] is called before a command changes anything, and [`conclude`] when it has ended.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -32,7 +34,8 @@ pub(super) enum Effect {
 struct Recording {
     /// The nodes that record the command. These are separate connections, because those of the command end before its result is known.
     nodes: ClusterNodes,
-    /// The nodes that get a copy of the events. What a node has published ends with its halt, perhaps before anybody has read it.
+    /// During a halt: the online nodes, which are sent a copy of the events. Normally they read the events that a node publishes in
+    /// the cluster, but those disappear when it halts, perhaps before anybody has read them.
     witnesses: Vec<Member>,
 }
 
@@ -123,8 +126,8 @@ pub(super) fn record<'a>(
 
     let targets = targets.iter().map(ToString::to_string).collect();
     let halts = matches!(effect, Effect::HaltsNode | Effect::HaltsCluster);
-    let others = if halts { online(&nodes) } else { Vec::new() };
-    let (witnesses, _) = site.connect(&others.iter().map(String::as_str).collect::<Vec<_>>());
+    let witness_names = if halts { online(&nodes) } else { Vec::new() };
+    let (witnesses, _) = site.connect(&witness_names.iter().map(String::as_str).collect::<Vec<_>>());
     let witnesses = witnesses.members;
     let mut recording = Recording { nodes, witnesses };
     recording.tell(Command::Begin { line, user, targets });

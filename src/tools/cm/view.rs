@@ -1,4 +1,7 @@
 //! The state of the cluster, collected from Pacemaker and from the nodes.
+//!
+//! A [`Trouble`] is a warning with a hint. Each node periodically checks its *readiness* to run the packages, and *publishes* the
+//! result in Pacemaker. A plain view uses only what Pacemaker has; a detailed one also asks each node over ssh.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -75,12 +78,16 @@ impl View {
 
         let mut status = status::running(&configured(site), state, &flags.disabled);
         status.apply_modes(&flags.modes);
+
+        // While the cluster is still forming, a node that is absent without a recorded halt or fencing is "unasked": it may be running
+        // packages of which Pacemaker knows nothing. A node that is just joining (`pending`) does not count, unless it is on standby.
         let is_unasked = |node: &&EngineNode| node.standby || !node.pending;
         let unasked: Vec<&EngineNode> = control::unrecorded(state).filter(is_unasked).collect();
         if !unasked.is_empty() && !is_formed {
             status.mark_down_as_unknown();
             for node in &unasked {
                 status.mark_unasked(&node.name);
+                // An unclean node, which is yet to be fenced, already has a warning.
                 if !node.unclean {
                     let error = ControlError::Unaccounted(node.name.clone());
                     troubles.push(Trouble::new(error.to_string(), error.hint().unwrap_or_default()));
@@ -120,6 +127,8 @@ impl View {
         let (nodes, _) = site.connect(&site.node_names());
         let mut node_reports = reports(site, &nodes);
         for (node, report) in &mut node_reports {
+            // The fresh state of the node's connections replaces the published one. But only the published report knows whether the
+            // quorum server is silent, so that is carried over.
             let known = &mut published.entry(node.clone()).or_default().connections;
             if let Some(server) = &mut report.connections.server
                 && let Some(known_server) = &known.server
@@ -129,13 +138,15 @@ impl View {
             known.clone_from(&report.connections);
         }
 
-        // A query of a fence device could be in the way of the fencing.
+        // The checks query the fence devices. They are left out without a quorum, and while a node is to be fenced, because a query
+        // could be in the way of that.
         if state.quorate && state.nodes.iter().all(|node| !node.unclean) {
             self.troubles.extend(check_now(site, &nodes, state, published));
             self.troubles
                 .extend(inventory::troubles(site, &nodes, state, Arriving::Excused));
         }
 
+        // The vote of the quorum server counts only if all running nodes have it.
         let readiness = site.readiness(state, published);
         let counted = |votes: Votes| {
             if readiness.has_server_vote() {
@@ -151,6 +162,7 @@ impl View {
             ..status::details(&site.cluster, &site.packages, Some(state), &node_reports)
         };
 
+        // A node is not ready for a package if there is a warning about that pair, whatever its own check says.
         let unready: BTreeSet<_> = self
             .troubles
             .iter()
@@ -194,7 +206,8 @@ impl View {
     }
 }
 
-/// The packages that should run, and that no node may start. A failure has a warning of its own.
+/// A warning for each package that should run, but that no node may start. Packages in a special mode, such as maintenance, are left
+/// out, and so are failed ones, which have a warning of their own.
 fn stranded(site: &Site, member: &Member, running: &Running) -> Vec<Trouble> {
     let packages = site.running_packages(member);
     let trouble = |package: &PackageConfig| match control::outcome(&packages, running, package) {
@@ -210,6 +223,7 @@ fn stranded(site: &Site, member: &Member, running: &Running) -> Vec<Trouble> {
 /// The packages with `auto_run no` that are down, though nobody has halted them.
 fn lost(site: &Site, state: &EngineState, status: &ClusterStatus) -> Vec<Trouble> {
     let events = std::cell::LazyCell::new(|| History::new(&site.paths).read().unwrap_or_default());
+    // In the status, `auto_run` is the current switching. A package that Pacemaker is told to keep down was halted on purpose.
     let is_down = |name: &&str| {
         status
             .packages
@@ -265,6 +279,7 @@ fn check_now(site: &Site, nodes: &ClusterNodes, state: &EngineState, published: 
         .into_iter()
         .map(String::from)
         .collect();
+    // A node whose periodic check is overdue is not asked, because a new check would probably hang too.
     let is_due =
         |name: &String| unchecked.contains(name) && published.get(name).is_none_or(|report| !report.is_overdue);
     let check = |member: &Member| {

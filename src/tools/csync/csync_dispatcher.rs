@@ -97,13 +97,13 @@ fn others(paths: &Paths, member: &str, added: bool) -> Result<(Vec<String>, Clus
         failed(first.unwrap_or_default())
     })?;
 
-    let own = kernel_host_name();
-    let own = HostName::new(&own).short();
+    let kernel_name = kernel_host_name();
+    let this_node = HostName::new(&kernel_name).short();
     let state = Engine::new(&LocalRunner)
         .state()
         .map_err(|error| Fail::new(Exit::Failed, error))?;
     let masters = running_on(&state, "csync");
-    if !masters.iter().any(|master| master == own) {
+    if !masters.iter().any(|master| master == this_node) {
         return Err(match masters.first() {
             Some(master) => failed(format!("the package csync is running on {master}, not here"))
                 .hint(format!("run the command on {master}")),
@@ -120,14 +120,14 @@ fn others(paths: &Paths, member: &str, added: bool) -> Result<(Vec<String>, Clus
             "{member} is still a node of the cluster {}",
             configuration.cluster.name
         ))),
-        _ if member == own => Err(failed(format!("{member} is the master itself"))),
+        _ if member == this_node => Err(failed(format!("{member} is the master itself"))),
         _ => {
             let others = configuration
                 .cluster
                 .nodes
                 .iter()
                 .map(|node| node.name.to_string())
-                .filter(|name| name != own && name != member)
+                .filter(|name| name != this_node && name != member)
                 .filter(|name| state.node(name).is_some_and(|node| node.online));
             Ok((others.collect(), configuration.cluster))
         }

@@ -112,6 +112,7 @@ impl Options {
             && (is_terminal || self.undo.is_none())
     }
 }
+
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let mut options: Options = crate::tools::options(&TOOL, args)?;
     if options.quick {
@@ -211,6 +212,7 @@ fn run_command(
         (None, None) if !options.remove.is_empty() => wizard.remove_clients(&expand(&options.remove)?),
         (None, None) if options.rename.len() == 2 => wizard.rename(&options.rename[0], &options.rename[1]),
         (None, None) if options.check => {
+            // The check of the clients is followed by that of the policy.
             let done = wizard.check(options.json).map_err(failed)?;
             return match policy_check::check(paths, None, &[], Purpose::Check, false) {
                 Ok(_) => Ok(done),

@@ -1,6 +1,8 @@
 //! `clog --check`, and the warnings of a search about hosts whose logs are incomplete.
+//!
+//! The *collector* is `clogd`, and a [`Store`] is the directory in which it keeps the logs of all hosts.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::mem::{Discriminant, discriminant};
 use std::time::{Duration, Instant};
 
@@ -26,7 +28,8 @@ fn newest(status: &HostStatus, zone: &TimeZone) -> String {
     status.newest.map_or_else(|| "none".to_string(), text)
 }
 
-/// Finds the selected hosts of csync that the collector lacks. There are none unless `store` is this machine's log directory.
+/// Finds the selected hosts that csync manages, but whose logs are not collected. That is known only for the log directory of this
+/// machine, so for another `store` there are none.
 fn coverage(store: &Store, is_selected: &dyn Fn(&str) -> bool) -> LogCoverage {
     let mut coverage = log_coverage(&Paths::from_env());
     let is_own = coverage.store.as_ref().is_some_and(|own| own.dir() == store.dir());
@@ -49,16 +52,20 @@ fn warn_of(missing: &[MissingHost]) {
     }
 }
 
+/// `clog --check`: prints the state of each selected host, and fails if any host or the server has a problem.
 pub(super) fn check(store: &Store, selection: &Selection, zone: &TimeZone, json: bool) -> Result<Exit, Fail> {
+    // A search accepts any directory with `-D`, such as a copy. The check needs a real log directory, and opening it verifies that.
     let store = &Store::open(store.dir()).map_err(failed)?;
     let listed = store.hosts().map_err(failed)?;
     let mut names: Vec<_> = listed.iter().map(|host| host.name.clone()).collect();
     let LogCoverage {
         is_enabled, missing, ..
     } = coverage(store, &|name| selection.contains(name, &names));
-    // Only a collector that follows csync fails for a client that it lacks.
-    let (required, others): (Vec<_>, Vec<_>) = missing.into_iter().partition(|host| is_enabled && !host.is_excluded);
-    warn_of(&others);
+
+    // If the site has enabled collection for all its hosts, a missing one is listed as a problem, unless it was excluded on purpose.
+    // Other missing hosts get only a warning.
+    let (required, optional): (Vec<_>, Vec<_>) = missing.into_iter().partition(|host| is_enabled && !host.is_excluded);
+    warn_of(&optional);
     names.extend(required.iter().map(|host| host.name.clone()));
 
     let exit = selection.check(&names)?;
@@ -116,7 +123,8 @@ pub(super) fn check(store: &Store, selection: &Selection, zone: &TimeZone, json:
     Ok(if is_healthy { exit } else { Exit::Failed })
 }
 
-/// Says why the answer of a search may be incomplete: each kind of problem of a host once for as long as it lasts.
+/// Warns that the answer of a search may be incomplete. With `-f` it looks again from time to time, and does not repeat a kind of
+/// problem for the same host while that problem lasts.
 pub(super) struct Warner<'a> {
     store: &'a Store,
     scope: Scope<'a>,
@@ -166,27 +174,35 @@ impl<'a> Warner<'a> {
 
     /// One line for each new cause, those of the server first.
     fn new_warnings(&mut self, hosts: &[HostStatus]) -> Vec<String> {
-        let known = std::mem::take(&mut self.known);
-        let mut causes = BTreeMap::<_, Vec<&HostStatus>>::new();
+        let previous = std::mem::take(&mut self.known);
+        let mut server_causes = BTreeSet::new();
+        let mut hosts_by_cause = BTreeMap::<String, Vec<&HostStatus>>::new();
         for host in hosts {
             for problem in &host.problems {
                 let key = (host.name.clone(), discriminant(problem));
-                if !known.contains(&key) {
-                    let is_of_host = !matches!(problem, LogProblem::Server(_));
-                    causes.entry((is_of_host, problem.to_string())).or_default().push(host);
-                }
+                let is_new = !previous.contains(&key);
                 self.known.insert(key);
+                if !is_new {
+                    continue;
+                }
+                if matches!(problem, LogProblem::Server(_)) {
+                    server_causes.insert(problem.to_string());
+                } else {
+                    hosts_by_cause.entry(problem.to_string()).or_default().push(host);
+                }
             }
         }
 
-        let line = |((is_of_host, cause), hosts): ((bool, String), Vec<&HostStatus>)| match hosts[..] {
-            _ if !is_of_host => cause,
-            [host] => format!("{} (newest entry: {}): {cause}", host.name, newest(host, &self.zone)),
-            _ => {
+        let mut lines = Vec::from_iter(server_causes);
+        for (cause, hosts) in hosts_by_cause {
+            let subject = if let [host] = hosts[..] {
+                format!("{} (newest entry: {})", host.name, newest(host, &self.zone))
+            } else {
                 let names: Vec<_> = hosts.iter().flat_map(|host| Host::named(&host.name)).collect();
-                format!("{}: {cause}", hosts::fold(&names))
-            }
-        };
-        causes.into_iter().map(line).collect()
+                hosts::fold(&names)
+            };
+            lines.push(format!("{subject}: {cause}"));
+        }
+        lines
     }
 }

@@ -206,6 +206,7 @@ fn filter(options: &Options) -> Result<Filter, Fail> {
     Ok(filter)
 }
 
+/// How many entries around each match `-A`, `-B` and `-C` ask for; `None` without these options.
 fn reach(options: &Options) -> Result<Option<Reach>, Fail> {
     let before = options.before_context.or(options.context);
     let after = options.after_context.or(options.context);
@@ -262,7 +263,8 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
 
     let hosts: HashSet<String> = logs.iter().map(|log| log.host.clone()).collect();
     if hosts.iter().all(|host| store.host_dir(host).read_dir().is_err()) {
-        // A user who may read nothing gets one message, not one for each host.
+        // No directory of a host can be read. If this user may not read the store at all, this call fails, which gives one message
+        // instead of one for each host.
         store.try_is_collecting().map_err(failed)?;
     }
 
@@ -295,11 +297,13 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     // Print what arrives, until nobody reads the output.
     if options.follow {
         let mut follower = Follower::default();
+        // Caches whether a log is selected.
         let mut selected = HashMap::new();
         let mut context = reach.map(|reach| Context::new(&filter, reach.before, reach.after, usize::MAX));
         if let Some(context) = &mut context {
             context.skip_to_end(&logs);
         }
+        // The follower returns only what was added since its previous call. This first call skips what is already printed.
         follower.advance(logs);
 
         while !printer.is_closed() && !wait_for_hangup() {
@@ -320,6 +324,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         }
     }
 
+    // As with grep, a pattern without any match is a failure.
     Ok(if filter.pattern.is_some() && printer.matches == 0 {
         Exit::Failed
     } else {

@@ -107,7 +107,8 @@ fn run_daemon(paths: &Paths) -> Result<(), Fail> {
     result.map_err(failed)
 }
 
-/// Also returns the errors of invalid drop-in files. While there is one, no log that is already followed is dropped.
+/// Loads the settings, and also returns the errors of invalid drop-in files. Such a file may have named any of the logs that are
+/// followed, so all of these are kept until it is repaired.
 fn load_settings(paths: &Paths, tailer: &Tailer) -> Result<(Settings, Vec<Error>), Error> {
     let (mut settings, invalid) = Settings::load_with_drop_ins(paths)?;
     if !invalid.is_empty() {
@@ -154,7 +155,7 @@ fn follow(
         report.problems.extend(invalid.iter().map(ToString::to_string));
         status.write(report)?;
         if !has_more {
-            // Large directories are scanned less often.
+            // Sleep ten times as long as the poll has taken, within limits, so that large directories are scanned less often.
             std::thread::sleep((start.elapsed() * 10).clamp(POLL_INTERVAL, 8 * POLL_INTERVAL));
         }
     }

@@ -117,7 +117,8 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if !hosts.is_empty()
         && let Some(store) = log_store(&paths)
     {
-        // cfrun.hosts may have been edited. A failure is reported by the second attempt below.
+        // Update the store's copy of the hosts and groups of csync, because cfrun.hosts may have been edited. `refresh_with` below
+        // does it again, and reports a failure.
         let _ = super::site::publish(&paths, &store);
     }
 
@@ -156,7 +157,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         group: names_group(&list).then_some(list),
     };
     let result = result.and_then(|()| wizard.change_text_logs(&hosts, &text_logs));
-    // The package calls --add-members every few seconds.
+    // This is left out for --add-members, because the package clog runs that every few seconds.
     if result.is_ok() && !options.add_members {
         super::site::refresh_with(TOOL.name, &paths, &logins);
         for line in log_coverage(&paths).lines() {

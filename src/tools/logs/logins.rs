@@ -17,7 +17,8 @@ use dsau_wizard::remembered_logins;
 
 /// Has a line `USER@HOST` for each host that was reached as a named user.
 const FILE: &str = "/var/opt/dsau/clog_wizard.logins";
-/// The same for hosts that were reached as the user of csync_wizard. That wizard forgets the user when it removes the client.
+/// The same for hosts that were reached as the user of csync_wizard. The copy is needed because that wizard forgets the user when it
+/// removes a client, whose logs may still be collected.
 const COPIES: &str = "/var/opt/dsau/clog_wizard.logins.csync";
 
 pub(super) struct Logins {
@@ -45,6 +46,7 @@ fn entry_of<'a>(mut hosts: impl DoubleEndedIterator<Item = &'a Host> + Clone, na
         .or_else(|| hosts.rfind(|host| HostName::new(&host.name).is_same_host(name)))
 }
 
+/// As [`entry_of`], among the entries that have a user.
 fn find<'a>(hosts: &'a [Host], name: &str) -> Option<&'a Host> {
     entry_of(hosts.iter().filter(|host| host.user.is_some()), name)
 }
@@ -81,7 +83,7 @@ impl LoginFile {
         if new.is_empty() {
             return Ok(());
         }
-        // Another run may have added logins, and a file that cannot be read must not be replaced.
+        // Read the file again, because another run may have added logins. If it cannot be read, it must not be replaced.
         *stored = read_file(&self.path)?;
         for login in new {
             stored.retain(|old| !HostName::new(&old.name).is_same_host(&login.name));
@@ -96,7 +98,8 @@ impl Logins {
     pub fn read(paths: &Paths, remote: SshRemote) -> Logins {
         let copies = LoginFile::read(paths.at(COPIES));
         let mut of_csync = remembered_logins(paths);
-        // If csync_wizard has no user for a host of which there is a copy, it has gone back to root there.
+        // If csync_wizard lists a host without a user, it logs in as root there. Make that explicit where an older copy names a user,
+        // because the copy would otherwise be used.
         for host in of_csync
             .iter_mut()
             .filter(|host| find(&copies.logins.borrow(), &host.name).is_some())
@@ -153,6 +156,7 @@ impl ScriptRunner for Logins {
         for call in calls {
             let stored = self.stored.logins.borrow();
             let copies = self.copies.logins.borrow();
+            // The first of these lists that has a user for the host decides.
             let lists = [&self.named.borrow()[..], &stored, &self.of_csync, &copies];
             if let Some(user) = lists.iter().find_map(|hosts| find(hosts, &call.host)?.user.clone()) {
                 self.remote.set_user(&call.host, &user);

@@ -58,14 +58,16 @@ impl Printer {
         self.out.closed()
     }
 
-    /// Prints the last `lines` entries. Only a limited forward listing is held in memory.
+    /// Prints the last `lines` entries; `usize::MAX` means all. With `reverse` the newest comes first.
     pub fn show(&mut self, logs: &[Log], filter: &Filter, lines: usize, reverse: bool) -> Result<(), Fail> {
         let mut last = Vec::new();
         let errors = match lines {
             0 => Vec::new(),
+            // The entries are found in the order of the output, and are printed at once.
             _ if reverse || lines == usize::MAX => query::search(logs, filter, reverse, &mut |name, line| {
                 self.print(name, line) && self.matches < lines
             }),
+            // The last entries are found by reading backwards. They are held, and printed in forward order below.
             _ => query::search(logs, filter, true, &mut |name, line| {
                 last.push((name, line.to_vec()));
                 last.len() < lines
@@ -92,11 +94,13 @@ impl Printer {
             return self.show_groups(&mut Context::new(filter, before, after, lines), logs, false);
         }
 
+        // When reading backwards, the entries after a match come first, so `before` and `after` change places.
         let mut backwards = Context::new(filter, after, before, lines);
         if reverse {
             return self.show_groups(&mut backwards, logs, true);
         }
 
+        // The last matches are wanted in forward order, so they are found backwards and held.
         let mut last = Vec::new();
         let errors = backwards.search(logs, true, &mut |shown| {
             last.push(HeldLine {
@@ -108,6 +112,8 @@ impl Printer {
             true
         });
 
+        // A group is a match with its surrounding entries, and the groups of several logs may overlap in time. A line starts a
+        // group if its log has none open.
         let mut open_groups = BTreeSet::new();
         for held in last.iter().rev() {
             let starts_group = open_groups.insert(&held.log);

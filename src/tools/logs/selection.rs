@@ -56,10 +56,11 @@ impl Selection {
         self.other_names.get(name).into_iter().flatten()
     }
 
-    /// Whether a host is selected. Where `known` has a host's name in another spelling too, the two may be namesakes, and the
-    /// resolver decides.
+    /// Whether a host is selected. `known` are all hosts with logs. If it has both `web1` and `web1.example.com`, these may be
+    /// different machines, and the resolver decides which of them a list means.
     pub fn contains(&self, name: &str, known: &[String]) -> bool {
-        // A filter has a name if it removes that name from a set of the similar names.
+        // A filter can only be applied to a set. So the name is put into a set, together with the known hosts that have the same
+        // short name. The filter matches the name if it removes it from there.
         let has_name = |filter: &HostFilter, name: &str| {
             let mut set: HostSet = known
                 .iter()

@@ -55,8 +55,10 @@ pub(in crate::tools) fn refresh_with(program: &str, paths: &Paths, remote: &dyn 
         stderr_line(&format!("{program}: warning: {error}"));
     }
 
+    // Warn of hosts whose dsau is too old for the drop-in files of clog_tail that they get.
     for name in store.site().with_drop_ins {
-        let problems = host_status(&store, &name, true, jiff::Timestamp::now()).problems;
+        let is_collecting = true;
+        let problems = host_status(&store, &name, is_collecting, jiff::Timestamp::now()).problems;
         if let Some(problem) = problems
             .iter()
             .find(|problem| matches!(problem, LogProblem::DropInsIgnored))
@@ -86,6 +88,8 @@ fn hosts_with_drop_ins(paths: &Paths, site: &Site) -> Option<BTreeSet<String>> {
         let files = fs::read_dir(dir.path().join(DROP_INS.trim_start_matches('/')));
         files.is_ok_and(|mut files| files.next().is_some())
     };
+
+    // `master_files/CLASS` has the files for the hosts of that class. Find the classes that have a drop-in file.
     let dirs = fs::read_dir(master.tree().join("master_files")).ok()?.flatten();
     let class_of = |name: &str| name.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
     let classes: Vec<String> = dirs
@@ -96,6 +100,7 @@ fn hosts_with_drop_ins(paths: &Paths, site: &Site) -> Option<BTreeSet<String>> {
         return None;
     }
 
+    // A host has such a class as a member of that group, by its own name, or because the class is `all`.
     let members: BTreeSet<_> = classes
         .iter()
         .filter_map(|class| site.groups.get(class)?.as_ref().ok())

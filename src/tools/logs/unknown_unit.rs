@@ -20,7 +20,8 @@ const KINDS: [(Field, &str); 5] = [
     (Field::Identifier, "-t "),
 ];
 
-/// After a search for `units` that found nothing: warns if none of them has any entry in its time, or in the day before its end.
+/// To be called after a search for `units` has found nothing. Searches again without the other conditions, over the same period, but at
+/// least its last 24 hours. If that finds nothing either, the name is probably wrong: warns, and suggests a name from those 24 hours.
 pub(super) fn warn(units: &[String], logs: &[Log], filter: &Filter) {
     let Some(first) = units.first() else { return };
     let end = filter
@@ -40,6 +41,7 @@ pub(super) fn warn(units: &[String], logs: &[Log], filter: &Filter) {
         ..last_day.clone()
     };
 
+    // Search backwards, and stop at the first entry.
     let mut is_known = false;
     query::search(logs, &of_units, true, &mut |_, _| {
         is_known = true;

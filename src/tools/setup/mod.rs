@@ -89,6 +89,7 @@ pub(super) fn main(args: &[OsString]) -> Result<Exit, Fail> {
         ));
     }
 
+    // The mark is installed first, so that an interrupted run can be repeated.
     let mut changed = 0;
     let mark = Entry::file(MARK, 0o644, b"");
     for entry in std::iter::once(&mark).chain(&entries) {
@@ -130,7 +131,8 @@ fn refuse_foreign_program(paths: &Paths, entry: &Entry) -> Result<(), Fail> {
     let is_program = entry.path.starts_with("/usr/bin/") || entry.path.starts_with("/usr/sbin/");
     let ours =
         || fs::read_link(&path).is_ok_and(|target| target.as_os_str().as_encoded_bytes().contains_str("opt/dsau/"));
-    if is_program && matches!(entry.content, Content::Link(_)) && fs::symlink_metadata(&path).is_ok() && !ours() {
+    let is_link_to_tool = is_program && matches!(entry.content, Content::Link(_));
+    if is_link_to_tool && fs::symlink_metadata(&path).is_ok() && !ours() {
         return Err(
             Fail::new(Exit::Failed, format!("{} belongs to another program", path.display()))
                 .hint("remove the package that owns it; find it with 'dpkg -S' or 'rpm -qf'"),

@@ -24,7 +24,7 @@ pub(super) fn targets(cluster: &ClusterConfig, package: &PackageConfig, is_selec
         let addresses = cluster.node(name)?.ips();
         let address = match addresses.iter().find(is_public) {
             Some(address) => SocketAddr::new(*address, sync::port()),
-            // The cluster file lists only a private network, and a push goes by the name.
+            // The cluster file has no address in that subnet. A push finds the node by its name, so the name is resolved here too.
             None => *sync::resolve(name, sync::port())
                 .ok()?
                 .iter()

@@ -1,4 +1,7 @@
 //! `cmserviced`: the program behind the OCF resource agent `ocf:dsau:package`.
+//!
+//! Pacemaker calls it with the standard actions (`start`, `stop`, `monitor` and so on), which [`package_action`] carries out. The other
+//! actions are internal helpers, which control scripts, other nodes and this program itself call.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -183,7 +186,7 @@ fn package_action(action: &str, paths: &Paths) -> Result<Exit, Fail> {
             .map_err(fail);
     }
 
-    // Pacemaker omits an interval of 0.
+    // A probe is a single `monitor` that asks whether the package runs at all. It has the interval 0, which Pacemaker may omit.
     let probe = std::env::var_os("OCF_RESKEY_CRM_meta_interval").is_none_or(|interval| interval == "0");
     let agent = Agent::new(parameters.clone(), paths);
     let cluster = Checks {

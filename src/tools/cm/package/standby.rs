@@ -32,6 +32,7 @@ pub(super) fn ask_owner(package: &str) -> Result<Exit, Fail> {
     let question = read_question()?;
     let site = Site::open(None)?;
     let failed = |why: &dyn std::fmt::Display| Fail::new(Exit::Failed, why.to_string());
+    // If the cluster runs on no node that answers, it is known to be halted only if all nodes have answered.
     let owners = match site.find_running() {
         Ok((_, state)) => running_on(&state, package),
         Err(answered) if answered.members.len() == site.cluster.nodes.len() => Vec::new(),
@@ -49,6 +50,7 @@ pub(super) fn ask_owner(package: &str) -> Result<Exit, Fail> {
     print(&match member.ask(&Request::AnswerStandby { question }) {
         Ok(Reply::Tool(output)) => serde_json::from_str(&output.stdout).map_err(|_| failed(&output.stderr))?,
         Err(error) if !error.is_unknown_request() => return Err(failed(&error)),
+        // An owner with an older version does not know the question.
         _ => Verdict::Accepted,
     })
 }
