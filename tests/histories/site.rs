@@ -72,7 +72,7 @@ impl SnapshotSite {
     pub fn new(tree: &Tree) -> SnapshotSite {
         static SUBNETS: AtomicU8 = AtomicU8::new(0);
         let mut site = SnapshotSite {
-            dir: support::new_root(),
+            dir: tempfile::tempdir().unwrap(),
             subnet: SUBNETS.fetch_add(1, Ordering::Relaxed),
             servers: [None, None, None],
         };

@@ -20,7 +20,9 @@ pub struct Ran {
 
 impl Client {
     pub fn new() -> Client {
-        let lab = Client { top: crate::new_root() };
+        let lab = Client {
+            top: tempfile::tempdir().unwrap(),
+        };
         fs::create_dir_all(lab.inputs()).unwrap();
         fs::create_dir(lab.w()).unwrap();
         fs::set_permissions(lab.w(), fs::Permissions::from_mode(0o755)).unwrap();
@@ -43,10 +45,24 @@ impl Client {
         self.top.path().join("W")
     }
 
+    /// Replaces the word `W` before a slash by the path of the folder. The random name of a temporary directory may end in W, and stays.
+    pub fn with_paths(&self, text: &str) -> String {
+        let folder = self.w().display().to_string();
+        let mut replaced = String::new();
+        let mut pieces = text.split("W/");
+        replaced += pieces.next().unwrap_or_default();
+        for piece in pieces {
+            let ends_a_name = replaced.ends_with(|c: char| c.is_ascii_alphanumeric()) && !replaced.ends_with("\\n");
+            replaced += if ends_a_name { "W" } else { &folder };
+            replaced += "/";
+            replaced += piece;
+        }
+        replaced
+    }
+
     /// Writes a policy file; `W` stands for the folder.
     pub fn policy(&self, name: &str, text: &str) {
-        let text = text.replace("W/", &format!("{}/", self.w().display()));
-        fs::write(self.inputs().join(name), text).unwrap();
+        fs::write(self.inputs().join(name), self.with_paths(text)).unwrap();
     }
 
     pub fn file(&self, name: &str, content: &str, mode: u32) -> PathBuf {

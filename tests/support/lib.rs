@@ -37,11 +37,6 @@ pub fn programs() -> PathBuf {
     std::env::var_os("DSAU_TEST_PROGRAMS").map_or_else(|| own.into(), PathBuf::from)
 }
 
-/// The root directory of a machine. A wholly random name could end in W, which [`agent::Client::policy`] replaces.
-pub fn new_root() -> tempfile::TempDir {
-    tempfile::TempDir::with_suffix(".d").unwrap()
-}
-
 /// The name of a user who is not the one that runs the tests. That one may be `nobody`.
 pub const OTHER_USER: &str = "somebody-else";
 

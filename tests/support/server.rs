@@ -26,7 +26,7 @@ pub struct Host {
 
 impl Host {
     pub fn new(address: &str) -> Host {
-        Host::in_root(crate::new_root(), address)
+        Host::in_root(tempfile::tempdir().unwrap(), address)
     }
 
     /// Uses an existing root directory.

@@ -28,7 +28,7 @@ fn with_method(argument: &str, rules: &str, (parameter, method): (&str, &str)) -
     let call = format!("{control}\nmethods: any:: Put({argument}) action=put\n{rules}");
     client.policy("cfagent.conf", &call);
     let control = format!("control: MethodName = ( Put ) MethodParameters = ( {parameter} ) actionsequence = ( copy )");
-    let method = format!("{control}\n{method}").replace("W/", &format!("{}/", client.w().display()));
+    let method = client.with_paths(&format!("{control}\n{method}"));
     client.file("modules/put", &method, 0o600);
     client
 }
