@@ -46,13 +46,20 @@ fn split_chains(code: &str) -> Vec<usize> {
         Regex::new(r"let (?:mut )?(\w+) = [^;\n]*\.(?:iter|into_iter|values|keys|lines|split)\([^;\n]*;\n").unwrap()
     });
     static NEXT: LazyLock<Regex> =
-        LazyLock::new(|| Regex::new(r"^\s*(?:let [^=\n]+= |if |match |for \w+ in )?!?(\w+)\.").unwrap());
+        LazyLock::new(|| Regex::new(r"^\s*(?:let [^=\n]+= |if |match |for \w+ in )?!?(\w+)\.(\w+)").unwrap());
+
+    // After such a call the variable holds a result, and no iterator.
+    static CONSUMER: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r"\.(all|any|collect|count|find|find_map|max|min|next|position|rfind)\b").unwrap());
 
     let mut offsets = Vec::new();
     for binding in LET.captures_iter(code) {
         let statement = binding.get(0).unwrap();
-        let next = NEXT.captures(&code[statement.end()..]);
-        if next.is_some_and(|next| next[1] == binding[1]) {
+        let Some(next) = NEXT.captures(&code[statement.end()..]) else {
+            continue;
+        };
+        // An iterator that is consumed item by item needs its variable.
+        if next[1] == binding[1] && &next[2] != "next" && !CONSUMER.is_match(statement.as_str()) {
             offsets.push(statement.start());
         }
     }

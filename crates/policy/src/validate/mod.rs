@@ -296,7 +296,7 @@ fn is_true(value: &[u8]) -> bool {
     value.eq_ignore_ascii_case(b"true") || value.eq_ignore_ascii_case(b"on")
 }
 
-/// References without a closing bracket. Text for a shell is exempt.
+/// Reports references without a closing bracket in the promiser, the target of a link and the attributes.
 fn unclosed(rule: &Rule, report: &mut dyn FnMut(Pos, String, Option<&str>)) {
     let mut look = |text: &[u8], pos: &Pos| {
         if undefined::unclosed(text) {
