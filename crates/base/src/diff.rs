@@ -65,17 +65,23 @@ fn myers(a: &[&[u8]], b: &[&[u8]]) -> Option<Vec<Edit>> {
     let mut trace = Vec::new();
     for d in 0..=most {
         trace.push(furthest[offset - d..=offset + d].to_vec());
-        for at in (offset - d..=offset + d).step_by(2) {
-            // Come from the neighbouring diagonal that has got further.
-            let down = at == offset - d || (at != offset + d && furthest[at - 1] < furthest[at + 1]);
-            let mut x = if down { furthest[at + 1] } else { furthest[at - 1] + 1 };
-            // y = x - k, with k = at - offset.
-            let mut y = (x + offset).checked_sub(at)?;
+        for diagonal in (offset - d..=offset + d).step_by(2) {
+            // Come from the neighbouring diagonal that has got further: down from k + 1, or right from k - 1. The lowest and the
+            // highest diagonal of a round have only one neighbour.
+            let down =
+                diagonal == offset - d || (diagonal != offset + d && furthest[diagonal - 1] < furthest[diagonal + 1]);
+            let mut x = if down {
+                furthest[diagonal + 1]
+            } else {
+                furthest[diagonal - 1] + 1
+            };
+            // y = x - k, with k = diagonal - offset.
+            let mut y = (x + offset).checked_sub(diagonal)?;
             while x < a.len() && y < b.len() && a[x] == b[y] {
                 x += 1;
                 y += 1;
             }
-            furthest[at] = x;
+            furthest[diagonal] = x;
             if x >= a.len() && y >= b.len() {
                 return walk_back(a.len(), b.len(), &trace, d);
             }
@@ -91,9 +97,11 @@ fn walk_back(mut x: usize, mut y: usize, trace: &[Vec<usize>], last: usize) -> O
         let row = &trace[d];
 
         // The row holds the diagonals from -d to d, so diagonal k has the index k + d.
-        let at = (x + d).checked_sub(y)?;
-        let down = at == 0 || (at != 2 * d && row.get(at.wrapping_sub(1))? < row.get(at + 1)?);
-        let from = if down { at + 1 } else { at - 1 };
+        let diagonal = (x + d).checked_sub(y)?;
+        // Repeat the choice of `myers`, to find the point from which this round came.
+        let down =
+            diagonal == 0 || (diagonal != 2 * d && row.get(diagonal.wrapping_sub(1))? < row.get(diagonal + 1)?);
+        let from = if down { diagonal + 1 } else { diagonal - 1 };
         let from_x = *row.get(from)?;
         let from_y = (from_x + d).checked_sub(from)?;
 
@@ -136,7 +144,7 @@ fn hunks(edits: &[Edit], a: &[&[u8]], b: &[&[u8]], out: &mut Vec<BString>) {
 /// Writes the header and the lines of `edits[start..end]`.
 fn hunk(edits: &[Edit], start: usize, end: usize, a: &[&[u8]], b: &[&[u8]], out: &mut Vec<BString>) {
     // The lines of `a` are all edits but insertions, and those of `b` all but deletions.
-    let count_without = |range: &[Edit], other: Edit| range.iter().filter(|edit| **edit != other).count();
+    let count_without = |range: &[Edit], left_out: Edit| range.iter().filter(|edit| **edit != left_out).count();
     let mut in_a = count_without(&edits[..start], Edit::Insert);
     let mut in_b = count_without(&edits[..start], Edit::Delete);
     let len_a = count_without(&edits[start..end], Edit::Insert);

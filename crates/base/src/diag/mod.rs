@@ -117,6 +117,7 @@ impl Fail {
 
 /// Removes Rust's `(os error N)`.
 pub fn plain(text: &str) -> String {
+    // Each part after the first should begin with `N)`. If it does not, the text at which it was split off is put back.
     let mut parts = text.split(" (os error ");
     let mut plain = parts.next().unwrap_or_default().to_string();
     for part in parts {

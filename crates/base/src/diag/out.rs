@@ -102,6 +102,7 @@ pub fn harmless(line: &[u8]) -> Vec<u8> {
             let shown = if c.is_control() && c != '\t' { '?' } else { c };
             out.extend_from_slice(shown.encode_utf8(&mut [0; 4]).as_bytes());
         }
+        // Bytes that are not UTF-8 are at least 0x80, and those below 0xa0 are the C1 controls.
         out.extend(chunk.invalid().iter().map(|b| if *b < 0xa0 { b'?' } else { *b }));
     }
     out

@@ -79,7 +79,8 @@ pub struct Chunker {
 impl Chunker {
     /// For a file of `size` bytes. Client and server both use the size of the new version.
     pub fn new(size: u64) -> Chunker {
-        // Beyond 2^LARGE_BITS bytes, the normal size doubles whenever the size of the file does.
+        // Beyond 2^LARGE_BITS bytes, the normal size doubles whenever the size of the file does: the number of significant bits in
+        // `over` is the number of doublings.
         let over = size.saturating_sub(1) >> LARGE_BITS;
         let bits = NORMAL_BITS + (u64::BITS - over.leading_zeros()).min(MAX_GROWTH);
         let normal = 1usize << bits;
@@ -128,6 +129,7 @@ impl Chunker {
         // The offset in `bytes` at which the chunk reaches a size. Bytes below the minimum size are not hashed.
         let offset_of = |size: usize| size.saturating_sub(self.len).min(bytes.len());
         let mut at = offset_of(self.min);
+        // Look for a cut with the strict mask up to the normal size, and then with the loose mask up to the maximum.
         for (end, mask) in [
             (offset_of(self.normal), self.strict_mask),
             (offset_of(self.max), self.loose_mask),
@@ -138,6 +140,7 @@ impl Chunker {
                 None => at += part.len(),
             }
         }
+        // The hash gave no cut, so the chunk ends only if it is full.
         (at, self.len + at >= self.max)
     }
 }

@@ -88,6 +88,7 @@ pub fn chunks_of(size: u64, chunker: &Chunker, read_at: &ReadAt<'_>, tick: &mut 
     };
     let segments = for_each(count, &cut, tick)?;
 
+    // Join the segments, from the first to the last.
     let mut chunks: Vec<Chunk> = Vec::new();
     // The offset of the last true cut.
     let mut end = 0;
@@ -105,19 +106,21 @@ pub fn chunks_of(size: u64, chunker: &Chunker, read_at: &ReadAt<'_>, tick: &mut 
             }
             at == place
         };
-        let mut joined = skip_to(end);
+        let mut in_step = skip_to(end);
 
-        if !joined {
+        // Cut again from the last true cut, until a cut agrees with one of the segment or the segment ends.
+        if !in_step {
             let limit = size.min((number as u64 + 1) * SEGMENT);
             cut_from(end..limit, size, chunker, read_at, tick, &mut |chunk| {
                 end += u64::from(chunk.len);
                 chunks.push(chunk);
-                joined = skip_to(end);
-                !joined
+                in_step = skip_to(end);
+                !in_step
             })?;
         }
 
-        if joined {
+        // The remaining chunks of the segment are true.
+        if in_step {
             end += cuts.as_slice().iter().map(|chunk| u64::from(chunk.len)).sum::<u64>();
             chunks.extend(cuts);
         }
@@ -143,7 +146,11 @@ pub fn cut_from(
         read_at,
         tick,
         &mut |bytes| {
-            chunker.feed(bytes, &mut |chunk| more = more && found(chunk));
+            chunker.feed(bytes, &mut |chunk| {
+                if more {
+                    more = found(chunk);
+                }
+            });
             more
         },
     )?;

@@ -77,6 +77,7 @@ impl fmt::Display for AddrRange {
 /// Parses a CIDR block or a single address.
 fn net(text: &str) -> Option<Form> {
     if let Some((address, bits)) = text.split_once('/') {
+        // `parse` would accept a plus sign.
         if bits.starts_with('+') {
             return None;
         }
@@ -93,6 +94,7 @@ fn net(text: &str) -> Option<Form> {
 
 /// Turns a network of IPv4-mapped IPv6 addresses into an IPv4 network, as [`AddrRange::contains`] does with addresses.
 fn unmapped(net: IpNetwork) -> Option<IpNetwork> {
+    // The IPv4 address follows the first 96 bits: `::ffff:10.1.0.0/112` is `10.1.0.0/16`.
     match (net.ip().to_canonical(), net.prefix().checked_sub(96)) {
         (address @ IpAddr::V4(_), Some(bits)) if net.is_ipv6() => IpNetwork::new(address, bits).ok(),
         _ => Some(net),

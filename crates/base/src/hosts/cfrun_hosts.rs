@@ -429,6 +429,7 @@ impl CfrunHostsFile {
 
     /// Removes every line of this host; returns whether there was one.
     pub fn remove(&mut self, name: &str) -> bool {
+        // With `domain=example.org`, `box` may mean the line `box.` or the host `box.example.org`. The former takes precedence.
         let exact = self.spelling(name);
         let name = if self.contains(&exact) { &exact } else { name };
         let wanted = Some(identity(name, self.domain()));
@@ -491,12 +492,13 @@ impl CfrunHostsFile {
     }
 }
 
+/// If the file has a domain, a short name gets a final dot, which keeps [`qualify`] from adding that domain.
 fn spelling(name: &str, domain: Option<&str>) -> String {
     let is_short = domain.is_some() && !name.contains(['.', ':']);
     format!("{name}{}", if is_short { "." } else { "" })
 }
 
-/// Equal for all ways to write one host.
+/// A text that is equal for all ways to write one host: its qualified name in lower case, without a port.
 fn identity(name: &str, domain: Option<&str>) -> String {
     let (name, _) = parse_host(name.as_bytes()).unwrap_or_else(|_| (name.to_string(), None));
     text::normalized_host_name(&qualify(&name, domain)).into_owned()

@@ -67,15 +67,17 @@ impl std::error::Error for ListError {}
 /// a slice of `text`.
 fn pointer(text: &str, part: &str) -> Option<String> {
     let at = (part.as_ptr() as usize).checked_sub(text.as_ptr() as usize)?;
-    let before = text.get(..at)?.chars().count();
+    let column = text.get(..at)?.chars().count();
+
+    // Show a window of the text, with dots where it is cut. All positions are counted in characters.
     let text: Vec<char> = text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
-    let from = before.saturating_sub(MAX_SHOWN / 2);
+    let from = column.saturating_sub(MAX_SHOWN / 2);
     let to = text.len().min(from + MAX_SHOWN);
     let left = if from > 0 { "..." } else { "" };
     let right = if to < text.len() { "..." } else { "" };
     let middle: String = text.get(from..to)?.iter().collect();
-    let blank = " ".repeat(left.len() + before - from);
-    let width = part.chars().count().clamp(1, (to - before).max(1));
+    let blank = " ".repeat(left.len() + column - from);
+    let width = part.chars().count().clamp(1, (to - column).max(1));
     Some(format!("{left}{middle}{right}\n{blank}{}", "^".repeat(width)))
 }
 

@@ -86,7 +86,7 @@ pub(super) fn write_products(
 ) -> Vec<String> {
     products.sort_unstable();
     if style.largest_first && style.axes.is_some() {
-        // By the numbers that are not folded, the last one first.
+        // As nodeset does with `--axis`: sort by the numbers at the places that are not folded, comparing the last place first.
         products.sort_by_key(|sets| {
             (0..sets.len())
                 .rev()
@@ -155,6 +155,7 @@ fn bracket(text: &str) -> String {
     }
 }
 
+/// Collects the hosts that differ only in numbers. The templates are sorted by their texts, user and port.
 fn group_by_template<'a>(hosts: &mut dyn Iterator<Item = &'a Host>) -> Vec<Template<'a>> {
     let mut templates: Vec<Template<'a>> = Vec::new();
     let mut known: HashMap<Vec<u8>, usize> = HashMap::new();
@@ -277,7 +278,8 @@ fn write_set(set: &[Number], style: &FoldStyle) -> Vec<String> {
     // Padded and plain numbers of several widths are mixed.
     let mut remaining: BTreeSet<Number> = set.iter().copied().collect();
     let mut parts = Vec::new();
-    // Removes the run that begins at a number. Returns its first value and width, by which it is sorted, and its text.
+    // Removes the consecutive numbers from `first` on that are written with at least `width` digits. Returns the first value and the
+    // width, by which the runs are sorted, and the text of the run.
     let take_run = |remaining: &mut BTreeSet<Number>, (first, digits): Number, width: u8| {
         remaining.remove(&(first, digits));
         let mut last = first;
@@ -290,9 +292,11 @@ fn write_set(set: &[Number], style: &FoldStyle) -> Vec<String> {
     // Padded numbers first, because a padded range must begin with one.
     for number in set.iter().filter(|number| padded(number)) {
         if remaining.contains(number) {
-            parts.push(take_run(&mut remaining, *number, number.1));
+            let (_, digits) = *number;
+            parts.push(take_run(&mut remaining, *number, digits));
         }
     }
+    // The numbers that remain have no padding.
     while let Some(&number) = remaining.first() {
         parts.push(take_run(&mut remaining, number, 1));
     }
@@ -313,12 +317,14 @@ fn runs(set: &[Number], width: usize, steps: Option<StepThreshold>) -> Vec<Strin
         Some(StepThreshold::Millionths(share)) => (set.len() * share as usize).div_ceil(1_000_000).max(3),
     };
     let mut parts = Vec::new();
+    let value = |index: usize| set[index].0;
     let mut at = 0;
     while at < set.len() {
-        let first = set[at].0;
-        let step = set.get(at + 1).map_or(1, |next| next.0 - first);
+        // The first two numbers set the step, and `set[at..end]` is the longest run with that step.
+        let first = value(at);
+        let step = set.get(at + 1).map_or(1, |(second, _)| second - first);
         let mut end = at + 1;
-        while end < set.len() && set[end].0 - set[end - 1].0 == step {
+        while end < set.len() && value(end) - value(end - 1) == step {
             end += 1;
         }
         if step != 1 && end - at < min_stepped_run {
@@ -331,7 +337,7 @@ fn runs(set: &[Number], width: usize, steps: Option<StepThreshold>) -> Vec<Strin
             at = end - 1;
             continue;
         }
-        parts.push(write_run(first, set[end - 1].0, step, width));
+        parts.push(write_run(first, value(end - 1), step, width));
         at = end;
     }
     parts

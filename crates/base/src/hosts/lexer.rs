@@ -15,8 +15,8 @@ pub(super) struct Token<'a> {
 /// The limit for the number of words on one line.
 const MAX_WORDS: usize = super::HOST_LIMIT;
 
-/// An operator stands directly after a word, or between two words with blanks around it.
-/// `is_file` says which files exist, see [`file_end`].
+/// Splits one line into words, each with the operator before it. An operator stands directly after a word (`a!b`), or between two
+/// words with blanks around it (`a ! b`). `is_file` says which files exist, see [`file_end`].
 pub(super) fn tokens<'a>(text: &'a str, is_file: &dyn Fn(&str) -> bool) -> Result<Vec<Token<'a>>, ListError> {
     let bytes = text.as_bytes();
     let mut found = Vec::new();
@@ -60,13 +60,10 @@ pub(super) fn tokens<'a>(text: &'a str, is_file: &dyn Fn(&str) -> bool) -> Resul
 
         // `a - b` looks like a difference, but would add the hosts of standard input.
         let rest = text[end..].trim_start();
-        let between_blanks = rest.len() < text.len() - end && text[..at].ends_with(|c: char| c.is_ascii_whitespace());
-        if token == "-"
-            && !found.is_empty()
-            && between_blanks
-            && !rest.is_empty()
-            && !rest.starts_with([',', '!', '&', '^'])
-        {
+        let has_blank_before = text[..at].ends_with(|c: char| c.is_ascii_whitespace());
+        let has_blank_after = rest.len() < text[end..].len();
+        let between_words = !found.is_empty() && !rest.is_empty() && !rest.starts_with([',', '!', '&', '^']);
+        if token == "-" && has_blank_before && has_blank_after && between_words {
             let why = "a '-' by itself means standard input; '-NAME' excludes a host";
             return Err(ListError::new(why).at(text, token));
         }
@@ -106,7 +103,8 @@ fn file_end(text: &str, start: usize, is_file: &dyn Fn(&str) -> bool) -> Option<
         .chain([name.len()])
         .take(MAX_PARTS)
         .find(|&at| is_file(&name[..at]))?;
-    Some(text.len() - name.len() + length)
+    let name_start = text.len() - name.len();
+    Some(name_start + length)
 }
 
 /// The end of the word that begins at `start`.
@@ -116,6 +114,7 @@ fn word_end(text: &str, start: usize) -> Result<usize, ListError> {
     if matches!(bytes[at], b'!' | b'-') {
         at += 1;
     }
+    // A regular expression ends with its closing slash. The `^` before a file name is no operator.
     match bytes.get(at) {
         Some(b'/') => {
             if let Some(end) = closing_slash(bytes, at + 1) {
@@ -126,6 +125,7 @@ fn word_end(text: &str, start: usize) -> Result<usize, ListError> {
         _ => {}
     }
 
+    // Any other word ends at a blank or an operator outside brackets. `open` is the offset of a `[` that is not closed yet.
     let mut open = None;
     while let Some(&c) = bytes.get(at) {
         match (c, open) {

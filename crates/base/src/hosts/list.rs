@@ -20,7 +20,7 @@ use std::path::Path;
 use super::error::ListError;
 use super::host::{HOST_LIMIT, Host, HostParts};
 use super::lexer::{Token, tokens};
-use super::matcher::Matcher;
+use super::matcher::{Matcher, Purpose};
 use super::range;
 use super::set::{HostPattern, HostSet};
 use super::sources::{GroupName, GroupText, ListSources, TextOnly};
@@ -182,7 +182,8 @@ struct Expander<'a> {
     filters: usize,
     globs: usize,
     work: u64,
-    /// Whether the hosts being read are added. A list of hosts to remove, or to compare with, must be complete.
+    /// Whether the hosts being read are added to the list. Only then may an invalid entry be skipped: if it were skipped among hosts
+    /// to remove, a host that the user has excluded would stay in the list.
     adding: bool,
     /// The number of invalid entries that were skipped.
     skipped: usize,
@@ -254,27 +255,32 @@ impl<'a> Expander<'a> {
         self.sources.skip(error)
     }
 
-    /// Reads a line of a file or a group. `at` adds the place to an error.
+    /// Reads a line of a file or a group. If the line only adds hosts, each word is an entry that may be skipped. With an operator, an
+    /// exclusion or a filter, the whole line must be valid. `with_place` adds the file and line to an error.
     fn line(
         &mut self,
         text: &str,
         selection: &mut Selection,
-        at: &dyn Fn(ListError) -> ListError,
+        with_place: &dyn Fn(ListError) -> ListError,
     ) -> Result<(), ListError> {
-        let seen = without_look_alikes(text).map_err(at)?;
+        let visible = without_look_alikes(text).map_err(with_place)?;
         let only_adds = |token: &Token<'_>| token.operator == b',' && !token.excluded && !token.word.starts_with('/');
-        match self.tokens(&seen) {
+        match self.tokens(&visible) {
             Ok(tokens) if tokens.iter().all(only_adds) => {
                 for token in tokens {
-                    self.entry(|this| this.token(token, selection).map_err(|e| at(e.at(&seen, token.word))))?;
+                    self.entry(|this| {
+                        this.token(token, selection)
+                            .map_err(|e| with_place(e.at(&visible, token.word)))
+                    })?;
                 }
                 Ok(())
             }
-            // Unbalanced brackets, on a line that removes no hosts.
-            Err(error) if !seen.contains(['!', '&', '^', '/']) && !seen.trim_start().starts_with('-') => {
-                self.entry(|_| Err(at(error)))
+            // The line cannot be split into words, as with unbalanced brackets. It has no sign that could remove hosts, so it may be
+            // skipped as a whole.
+            Err(error) if !visible.contains(['!', '&', '^', '/']) && !visible.trim_start().starts_with('-') => {
+                self.entry(|_| Err(with_place(error)))
             }
-            _ => self.text(text, selection).map_err(at),
+            _ => self.text(text, selection).map_err(with_place),
         }
     }
 
@@ -351,7 +357,7 @@ impl<'a> Expander<'a> {
         Ok(Operand::Hosts(hosts))
     }
 
-    /// The hosts of all groups that wildcards match.
+    /// The hosts of the default source that match a word with wildcards, such as `web*`.
     fn matching(&mut self, matcher: &Matcher) -> Result<HostSet, ListError> {
         if let Matcher::Regex(_) = matcher {
             return Err(ListError::new("a regular expression cannot follow '^'"));
@@ -360,12 +366,13 @@ impl<'a> Expander<'a> {
         self.all(None, &mut all)?;
         let mut all = all.finish(self.sources);
         let as_written = self.sources.names_as_written();
-        all.keep(|host| matcher.matches_host(&host.name, as_written, false));
+        all.keep(|host| matcher.matches_host(&host.name, as_written, Purpose::Select));
         Ok(all)
     }
 
     /// Applies one word with its operator to the selection.
     fn token(&mut self, token: Token<'_>, selection: &mut Selection) -> Result<(), ListError> {
+        // A word without an operator adds hosts. Only a regular expression filters the whole list instead.
         if token.operator == b',' && !token.excluded {
             match self.pattern(token.word)? {
                 None => self.hosts(token.word, selection)?,
@@ -379,23 +386,24 @@ impl<'a> Expander<'a> {
         }
 
         let operand = self.operand(token.word)?;
-        // A group or file may exclude hosts that it does not have; only the user's own words are reported.
-        let word = |sign: char| self.open.is_empty().then(|| format!("{sign}{}", token.word));
+        // A word that removes nothing gets a note, but only if the user typed it: a group or file may well exclude hosts that it lacks.
+        let word_for_note = |sign: char| self.open.is_empty().then(|| format!("{sign}{}", token.word));
         if token.excluded {
-            selection.excluded.push(word('-'), operand);
+            selection.excluded.push(word_for_note('-'), operand);
             return selection.check_size();
         }
 
         let mut filter = HostFilter::default();
         match (token.operator, operand) {
             (b'!', operand) => {
-                filter.push(word('!'), operand);
+                filter.push(word_for_note('!'), operand);
                 filter.remove_from(&mut selection.set, self.sources);
             }
             (b'&', operand) => {
                 filter.push(None, operand);
                 filter.keep_in(&mut selection.set, self.sources);
             }
+            // The remaining operator is `^`.
             (_, Operand::Hosts(hosts)) => symmetric_difference(&mut selection.set, &hosts, self.sources),
             (_, Operand::Pattern(matcher)) => {
                 let hosts = self.matching(&matcher)?;
@@ -444,6 +452,7 @@ impl<'a> Expander<'a> {
 
     /// Expands a group reference; `word` has no `@`.
     fn groups(&mut self, word: &str, selection: &mut Selection) -> Result<(), ListError> {
+        // `@@source` stands for the names of the groups themselves.
         if let Some(source) = word.strip_prefix('@') {
             let source = if source.is_empty() { None } else { Some(source) };
             for name in self.sources.names(source)? {
@@ -499,15 +508,16 @@ impl<'a> Expander<'a> {
         })?;
         self.enter(&format!("@{}:{name}", found.source))?;
 
-        let skipped = self.skipped;
+        let skipped_before = self.skipped;
         let set = self.group_text(found)?;
         self.open.pop();
         self.count_work(set.len_at_most())?;
         selection.set.add(&set);
         self.group_hosts = self.group_hosts.saturating_add(set.len_at_most());
 
-        // An incomplete group must not serve to take hosts away later.
-        if self.group_hosts <= HOST_LIMIT && self.skipped == skipped {
+        // A group with skipped entries is not cached, because a later word might use it to remove hosts, and would miss some.
+        let is_complete = self.skipped == skipped_before;
+        if self.group_hosts <= HOST_LIMIT && is_complete {
             self.groups.insert(word, set);
         }
         Ok(())

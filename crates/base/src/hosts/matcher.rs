@@ -21,6 +21,13 @@ pub(super) enum Matcher {
     Globs(Vec<String>),
 }
 
+/// What is done with the hosts that match a pattern.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Purpose {
+    Select,
+    Remove,
+}
+
 impl Matcher {
     /// `None` if the word is a plain name.
     pub fn parse(word: &str) -> Result<Option<Self>, ListError> {
@@ -57,9 +64,9 @@ impl Matcher {
 
     /// Whether the pattern matches a host. With `as_written`, only the name as it is written counts.
     ///
-    /// Otherwise wildcards also try the name in lower case and its short form. A regular expression tries these only if it `removes`
+    /// Otherwise wildcards also try the name in lower case and its short form. A regular expression tries these only to remove
     /// hosts: one that selects hosts must not reach more of them than its author expects.
-    pub fn matches_host(&self, name: &str, as_written: bool, removes: bool) -> bool {
+    pub fn matches_host(&self, name: &str, as_written: bool, purpose: Purpose) -> bool {
         if self.matches(name) {
             return true;
         }
@@ -70,7 +77,7 @@ impl Matcher {
         let name = normalized_host_name(name);
         let spellings = [&*name, HostName::new(&name).short_in_list()];
         match self {
-            Matcher::Regex(regex) => removes && spellings.iter().any(|name| regex.is_match(name)),
+            Matcher::Regex(regex) => purpose == Purpose::Remove && spellings.iter().any(|name| regex.is_match(name)),
             Matcher::Globs(globs) => globs.iter().any(|glob| {
                 let glob = normalized_host_name(glob);
                 spellings

@@ -87,8 +87,8 @@ impl<'a> HostName<'a> {
                 || same_host(self.0, HostName(other).short()))
     }
 
-    /// Whether two names are alike, and not known to be two machines, as `admin` in `dc1` and `admin.dc2` are. The resolver is
-    /// asked only about a short name and a full one that are alike.
+    /// Whether two names are alike, and not known to be two machines. For example, `admin` and `admin.dc2` are alike, but they are two
+    /// machines if `admin` resolves to `admin.dc1` from here. The resolver is asked only about such a pair of a short and a full name.
     pub fn is_same_host(self, other: &str) -> bool {
         if !self.is_alike(other) {
             return false;
@@ -97,6 +97,8 @@ impl<'a> HostName<'a> {
         if same_host(self.0, other) {
             return true;
         }
+
+        // One name is short and the other full. If the short one leads to no known machine, nothing tells them apart.
         let Some(machine) = machine_called(full.short()) else {
             return true;
         };
@@ -105,8 +107,8 @@ impl<'a> HostName<'a> {
         is_known && full.is_this_machine(&machine)
     }
 
-    /// Whether this name, as somebody has typed it, can mean a listed host. It is [`HostName::is_same_host`], except that the short
-    /// name of another machine abbreviates a name in any domain, without a look-up.
+    /// Whether this name, as somebody has typed it, can mean a listed host. A short name such as `web1` can mean `web1` in any domain,
+    /// without a look-up. For a full name, and for the short name of this machine, [`HostName::is_same_host`] decides.
     pub fn can_mean(self, listed: &str) -> bool {
         if !self.is_alike(listed) {
             return false;
@@ -172,6 +174,7 @@ impl<'a> HostName<'a> {
             return true;
         }
 
+        // The short names are equal, but the domains differ. The addresses decide, or else the pinned key.
         let addresses = resolve(self.0);
         let is_local = |address: &IpAddr| address.is_loopback() || machine.addresses.contains(address);
         if addresses.iter().any(is_local) {
@@ -185,7 +188,8 @@ impl<'a> HostName<'a> {
     }
 }
 
-/// The machine that a short name leads to from here; `None` for another machine whose domain is unknown.
+/// The full name and the addresses of the machine that a short name leads to from here. `None` if that is not this machine, and the
+/// resolver knows no address or no domain for it.
 fn machine_called(short: &str) -> Option<ThisMachine> {
     let mut name = short.to_string();
     let mut addresses = addresses_of(short);

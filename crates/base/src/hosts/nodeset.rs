@@ -81,6 +81,7 @@ pub fn expand_nodeset(text: &str, sources: &mut dyn ListSources) -> Result<HostS
 
 /// A set of host names in the form of [`exact`].
 pub fn exact_set(set: HostSet) -> HostSet {
+    // The folded form shows whether any name needs an escape, without expanding large ranges.
     let folded = set.fold_parts(&FoldStyle::default());
     if folded.iter().all(|part| matches!(exact(part), Cow::Borrowed(_))) {
         set
@@ -105,7 +106,7 @@ fn node(name: &str) -> Host {
     }
 }
 
-/// Splits a text at its operators, outside brackets. The first operand has a comma.
+/// Splits a text at its operators, outside brackets. Returns each operand with the operator before it; the first gets a comma.
 fn operands(text: &str) -> Result<Vec<(char, &str)>, ListError> {
     let mut found = Vec::new();
     if text.trim().is_empty() {
@@ -161,6 +162,8 @@ fn nodes(word: &str) -> Result<HostSet, ListError> {
     }
 
     let word = without_blanks(word);
+
+    // Check each pair of brackets against the stricter rules of node sets.
     let mut rest = word.as_str();
     while let Some((_, inside)) = rest.split_once('[') {
         let (ranges, after) = inside.split_once(']').unwrap_or((inside, ""));

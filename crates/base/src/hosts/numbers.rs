@@ -15,8 +15,9 @@ pub(super) fn split_numbers<'a>(name: &'a str, piece: &mut dyn FnMut(&'a str, Op
     let mut at = 0;
     let mut places = 0;
     let bytes = name.as_bytes();
-    let address = name.contains(':');
-    while at < bytes.len() && !address && places < MAX_NUMBERS {
+    // An IPv6 address stays one text.
+    let is_ipv6 = name.contains(':');
+    while at < bytes.len() && !is_ipv6 && places < MAX_NUMBERS {
         if !bytes[at].is_ascii_digit() {
             at += 1;
             continue;

@@ -6,6 +6,9 @@
 //! The result is found place by place. The numbers at a place are divided by which members contain them, and each such group is
 //! followed into the next place with only those members. After the last place, the remaining members decide whether the names are in
 //! the result.
+//!
+//! Take `r[1-2]n[1-3]` minus `r2n3`. At the first place, 1 is only in the first member, and 2 is in both. After `r1` all of `n[1-3]` is
+//! in the result, and after `r2` only `n[1-2]`. So the result has two products, `r1n[1-3]` and `r2n[1-2]`.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -87,6 +90,7 @@ impl Combination<'_> {
     /// Each span gives an event at its first number and one after its last. Between two events in sorted order, the same members are
     /// open.
     fn segments(&self, place: usize, members: &[usize]) -> BTreeMap<Vec<usize>, Spans> {
+        // An event has the number, the member, and whether its span begins there (`true`) or has ended.
         let mut events = Vec::new();
         for &member in members {
             for &(digits, first, last) in &self.members[member].numbers[place] {
@@ -106,6 +110,8 @@ impl Combination<'_> {
             if *count == 0 {
                 open.remove(&member);
             }
+
+            // After the last event at this number, the numbers up to the next event belong to the open members.
             if let Some(&((_, next), ..)) = events.get(index + 1)
                 && !open.is_empty()
                 && next > value

@@ -214,6 +214,7 @@ impl<'a> Pattern<'a> {
     pub fn product(&self) -> Option<(Vec<String>, Vec<Spans>)> {
         let mut texts: Vec<String> = vec![String::new()];
         let mut numbers: Vec<Spans> = Vec::new();
+        // Whether the pieces so far end in a digit or a range.
         let mut after_number = false;
         for piece in &self.pieces {
             match piece {
@@ -245,8 +246,8 @@ impl<'a> Pattern<'a> {
         }
 
         let spans: usize = numbers.iter().map(Vec::len).sum();
-        let address = texts.iter().all(|text| text.bytes().all(|b| b == b'.'));
-        (numbers.len() <= MAX_NUMBERS && spans <= MAX_SPANS && !address).then_some((texts, numbers))
+        let may_be_address = texts.iter().all(|text| text.bytes().all(|b| b == b'.'));
+        (numbers.len() <= MAX_NUMBERS && spans <= MAX_SPANS && !may_be_address).then_some((texts, numbers))
     }
 
     /// All names; the last bracket counts fastest. Check [`Pattern::count`] first, as memory is not limited here.

@@ -278,8 +278,10 @@ impl HostSet {
         }
     }
 
-    /// A shortcut to the names of a set that is not written out: in the order in which they were named, or in that of
-    /// [`super::in_fold_order`]. `None` if the caller has to use [`HostSet::iter`].
+    /// The names of a set with unexpanded ranges, as plain strings, which is faster than building its hosts. With `fold_order` they
+    /// have the order of [`super::in_fold_order`], and otherwise that in which they were named.
+    ///
+    /// `None` if this shortcut does not apply, and the caller has to use [`HostSet::iter`].
     pub fn texts(&self, fold_order: bool) -> Option<Vec<String>> {
         if !self.is_product() {
             return None;
@@ -287,11 +289,13 @@ impl HostSet {
 
         let lists = match (fold_order, self.steps.as_slice()) {
             (true, _) => self.fold_parts(&FoldStyle::node_set()),
+            // The original order is simple only for a set of a single word.
             (false, [Step { words, .. }]) if words.len() == 1 => vec![words[0].host.to_string()],
             _ => return None,
         };
         let mut texts = Vec::new();
         for list in lists {
+            // A user, a port or an IPv6 address is more than `Pattern` can read.
             if list.contains([':', '@']) {
                 return None;
             }
@@ -311,7 +315,8 @@ impl HostSet {
         (hosts.len() <= MAX_WORDS).then(|| hosts.iter().map(HostPattern::of).collect())
     }
 
-    /// Applies an operator. If one side is not written out, this becomes a further step, as long as the words are few.
+    /// Applies an operator to this set and `other`. If one of them has unexpanded ranges, and both can be described by a few words,
+    /// the operation is only recorded as a further step. Otherwise it is carried out on the hosts.
     fn combine(&mut self, operator: Operator, other: &HostSet) {
         if (self.is_product() || other.is_product())
             && let Some(words) = other.words()
@@ -319,6 +324,7 @@ impl HostSet {
             let mut steps = if self.is_product() {
                 std::mem::take(&mut self.steps)
             } else {
+                // The hosts of this set become the first step, unless they are too many.
                 match self.words() {
                     Some(words) if !words.is_empty() => vec![Step {
                         operator: Operator::Union,
@@ -342,6 +348,7 @@ impl HostSet {
             return;
         }
 
+        // A union with an empty set is a copy, which keeps the ranges of `other` unexpanded.
         if operator == Operator::Union && !self.is_product() && self.hosts().is_empty() {
             *self = other.clone();
             return;

@@ -18,7 +18,8 @@ fn may_differ_in_spelling(one: &HostSet, other: &HostSet) -> bool {
     mixed(one, other) || mixed(other, one)
 }
 
-/// The pairs of a host of `set` and a host of `other` of which one has the short name of the other.
+/// Pairs each host of `set` with the hosts of `other` that have its name in the opposite spelling: `web1` with `web1.example.com`,
+/// and `web1.example.com` with `web1`.
 fn pairs<'a>(set: &'a HostSet, other: &'a HostSet) -> Vec<(&'a Host, &'a Host)> {
     if !may_differ_in_spelling(set, other) {
         return Vec::new();
@@ -66,10 +67,12 @@ fn same_machine(one: &Host, other: &Host, sources: &mut dyn ListSources) -> bool
 pub(super) fn named_otherwise(set: &HostSet, other: &HostSet, sources: &mut dyn ListSources) -> HostSet {
     let mut found = HostSet::new();
     for (host, named) in pairs(set, other) {
-        if named.covers_login(host)
-            && !other.contains(host)
-            && (!set.contains(named) || same_machine(host, named, sources))
-        {
+        // A name with another user or port does not mean this host, and a host that `other` has literally needs no other spelling.
+        if !named.covers_login(host) || other.contains(host) {
+            continue;
+        }
+        let has_both_spellings = set.contains(named);
+        if !has_both_spellings || same_machine(host, named, sources) {
             found.insert(host.clone());
         }
     }
@@ -81,6 +84,7 @@ pub fn merge_spellings(set: &mut HostSet, sources: &mut dyn ListSources) {
     if sources.names_as_written() {
         return;
     }
+    // Each pair appears twice, once from each side. `first` has the spellings that stay, and `repeated` those that are dropped.
     let mut first = HostSet::new();
     let mut repeated = HostSet::new();
     for (host, other) in pairs(set, set) {
@@ -98,6 +102,7 @@ pub fn symmetric_difference(set: &mut HostSet, other: &HostSet, sources: &mut dy
     let mut common = HostSet::new();
     if !sources.names_as_written() {
         for (host, named) in pairs(set, other) {
+            // If one side has both spellings, they may be two machines, and `sources` decides.
             let ambiguous = set.contains(named) || other.contains(host);
             if same_login(host, named) && (!ambiguous || same_machine(host, named, sources)) {
                 common.insert(host.clone());

@@ -103,17 +103,19 @@ pub(super) fn parse(raw: &[u8], unknown_lines: UnknownLines) -> Result<RcLine, S
     let name = at..at + key.len();
     let start = skip_blanks(raw, equals + 1);
     let spaced = equals > name.end || start > equals + 1;
+    // `A= # text` has an empty value and a comment, whereas `A=#text` has the value `#text`.
     let (mut value, mut end) = match raw.get(start) {
         Some(b'#') if spaced => (Vec::new(), equals + 1),
         _ => word(raw, start)?,
     };
+    // A semicolon at the end of the line, as in `A=1;`, begins no second command.
     if raw.get(end) == Some(&b';') && is_blank(&raw[end + 1..]) {
         end += 1;
     }
 
     let rest = skip_blanks(raw, end);
-    let comment = raw.get(rest) == Some(&b'#') && rest > end;
-    if !comment && !raw[rest..].trim_ascii().is_empty() {
+    let comment_follows = raw.get(rest) == Some(&b'#') && rest > end;
+    if !comment_follows && !raw[rest..].trim_ascii().is_empty() {
         // More words follow the value. In an rc file that is shell code: `A=1 command` or `A=1; B=2`. In a file that no shell
         // reads they are part of the value, unless they have quotes or backslashes.
         let text = raw[start..]
@@ -133,6 +135,7 @@ pub(super) fn parse(raw: &[u8], unknown_lines: UnknownLines) -> Result<RcLine, S
         value: BString::from(value),
         spaced,
         name,
+        // An empty value before a comment ends directly after the `=`, and so before `start`.
         word: start.min(end)..end,
     }))
 }
@@ -195,6 +198,8 @@ fn word(raw: &[u8], mut at: usize) -> Result<(Vec<u8>, usize), String> {
                 at += 2;
             }
             Some(b) if !b.is_ascii() => {
+                // Text pasted from a document may have special spaces, invisible characters or typographic quotes. They are refused
+                // where they would silently give a value other than the one that the author sees.
                 let found = look_alike(&raw[at..]);
                 match found.map(|found| found.kind) {
                     Some(Kind::Blank) => return Ok((value, at)),
@@ -202,7 +207,7 @@ fn word(raw: &[u8], mut at: usize) -> Result<(Vec<u8>, usize), String> {
                     Some(Kind::Invisible) => return Err(look_alike_error(found)),
                     Some(Kind::Quote) if at == start => return Err(look_alike_error(found)),
                     _ => {
-                        let length = bstr::decode_utf8(&raw[at..]).1;
+                        let (_, length) = bstr::decode_utf8(&raw[at..]);
                         value.extend_from_slice(&raw[at..at + length]);
                         at += length;
                     }

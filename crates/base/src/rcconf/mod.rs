@@ -160,6 +160,7 @@ impl RcFile {
         match last {
             Some(found) => found.replace(value),
             None => {
+                // The last line of the file may lack its line end.
                 if let Some(RcLine::Verbatim(raw) | RcLine::Setting(line::Assignment { raw, .. })) =
                     self.lines.last_mut()
                     && !raw.ends_with(b"\n")

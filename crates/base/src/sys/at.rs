@@ -166,8 +166,11 @@ impl Dir {
         match fcntl::openat2(&self.0, component(name)?, how) {
             Ok(fd) => Ok(Dir(fd)),
             Err(Errno::ENOSYS | Errno::EPERM) => {
+                // Without openat2(2), only the devices can be compared. That misses a bind mount from the same file system.
                 let dir = self.dir(name)?;
-                if dir.self_meta()?.inode().0 == self.self_meta()?.inode().0 {
+                let (inner_device, _) = dir.self_meta()?.inode();
+                let (outer_device, _) = self.self_meta()?.inode();
+                if inner_device == outer_device {
                     Ok(dir)
                 } else {
                     Err(Errno::EXDEV.into())
@@ -185,7 +188,8 @@ impl Dir {
         }
         let here = self.self_meta()?;
         let is_writable_by_others = here.mode() & 0o022 != 0;
-        Ok(is_writable_by_others || (here.uid() != 0 && here.uid() != meta.uid()))
+        let belongs_to_another_user = here.uid() != 0 && here.uid() != meta.uid();
+        Ok(is_writable_by_others || belongs_to_another_user)
     }
 
     /// Duplicates the descriptor.

@@ -72,6 +72,7 @@ impl Moment {
     /// Reads the clock.
     pub fn now() -> Moment {
         static BOOT_ID: OnceLock<[u8; BOOT]> = OnceLock::new();
+        // Only a successful read is cached. Without /proc the ID is all zeros.
         let read_id = || {
             let id = *std::fs::read("/proc/sys/kernel/random/boot_id").ok()?.first_chunk()?;
             Some(BOOT_ID.get_or_init(|| id))
@@ -92,8 +93,9 @@ impl Moment {
     /// reboot only the system clock itself can tell.
     pub fn follows(&self, earlier: &Moment) -> bool {
         if self.boot == earlier.boot {
-            // `real - up` is the time of the boot, which moves when the clock is set.
-            self.up >= earlier.up && self.real - self.up >= earlier.real - earlier.up - SLACK
+            // The time of the boot, as the system clock gives it, moves when that clock is set.
+            let boot_time = |moment: &Moment| moment.real - moment.up;
+            self.up >= earlier.up && boot_time(self) >= boot_time(earlier) - SLACK
         } else {
             self.real >= earlier.real
         }

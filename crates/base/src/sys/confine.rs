@@ -221,7 +221,8 @@ fn compile(rules: Rules, otherwise: SeccompAction, action: SeccompAction) -> io:
 fn rules() -> Result<Rules, seccompiler::BackendError> {
     let mut rules: Rules = CALLS.iter().map(|call| (*call, Vec::new())).collect();
 
-    // Allows a call if the argument with this index matches one of the values.
+    // Allows a call if the argument with this index matches one of the values. `op` gives the comparison for a value: `Eq`, or
+    // `MaskedEq(mask)`, which tests `argument & mask == value`.
     let mut allow_if = |call: libc::c_long, argument: u8, op: &dyn Fn(u64) -> SeccompCmpOp, values: &[u64]| {
         let rule_for = |value: &u64| {
             // The kernel, too, ignores the upper half of an int argument.
@@ -235,7 +236,8 @@ fn rules() -> Result<Rules, seccompiler::BackendError> {
 
     let word = |value: libc::c_int| u64::from(value.unsigned_abs());
     let equal = |_| SeccompCmpOp::Eq;
-    // Threads, not processes.
+
+    // Threads, not processes: the flag is both mask and value, so it must be set.
     let thread = word(libc::CLONE_THREAD);
     allow_if(libc::SYS_clone, 0, &SeccompCmpOp::MaskedEq, &[thread])?;
 

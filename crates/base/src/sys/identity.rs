@@ -22,6 +22,7 @@ pub fn assume(uid: Option<u32>, gid: Option<u32>, root: Option<&Path>, dir: Opti
 
     if let Some(uid) = uid {
         setuid(Uid::from_raw(uid))?;
+        // Verify the change: the user must be the new one, and unless that is root, there must be no way back.
         if geteuid().as_raw() != uid || (uid != 0 && setuid(Uid::from_raw(0)).is_ok()) {
             return Err(io::Error::other("cannot drop root privileges"));
         }

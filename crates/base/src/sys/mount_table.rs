@@ -79,6 +79,7 @@ impl Mounts {
             // After an error, the kernel stops writing to the file system without changing the options of its mounts.
             let is_stopped = |option: &[u8]| matches!(option, b"ro" | b"emergency_ro" | b"shutdown");
             let writable = writable && !options.clone().any(is_stopped);
+            // FUSE records who has mounted the file system.
             let user = options.find_map(|option| option.strip_prefix(b"user_id="));
             Some(Mount {
                 id,

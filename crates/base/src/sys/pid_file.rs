@@ -49,7 +49,9 @@ impl PidFile {
             let opened = file.metadata()?;
             if !lock::try_exclusive(&file)? {
                 let pid = fs::read_to_string(path).unwrap_or_default().trim().to_string();
-                if opened.mode() & 0o077 == 0 || is_own_process(&pid) {
+                // The holder is our daemon if nobody else can open the file, or if the recorded process is one of this user.
+                let is_private = opened.mode() & 0o077 == 0;
+                if is_private || is_own_process(&pid) {
                     return Err(PidFileError::Running(pid));
                 }
                 // Older versions left the file open to other users. One of those holds the lock, so the file is replaced.
@@ -97,11 +99,17 @@ fn remove_if_same(path: &Path, opened: &fs::Metadata) -> io::Result<()> {
 /// make the start of the daemon fail.
 pub fn is_running(path: &Path, name: &str) -> bool {
     let pid = fs::read_to_string(path).ok().and_then(|text| text.trim().parse().ok());
-    let program = |process: &str| fs::metadata(format!("/proc/{process}/exe")).map(|file| (file.dev(), file.ino()));
-    pid.and_then(super::procfs::Stat::of).is_some_and(|process| {
-        process.name == name
-            && matches!((program(&process.pid.to_string()), program("self")), (Ok(theirs), Ok(own)) if theirs == own)
-    })
+    let Some(process) = pid.and_then(super::procfs::Stat::of) else {
+        return false;
+    };
+    if process.name != name {
+        return false;
+    }
+    let program = |process: &str| fs::metadata(format!("/proc/{process}/exe"));
+    match (program(&process.pid.to_string()), program("self")) {
+        (Ok(theirs), Ok(ours)) => is_same_file(&theirs, &ours),
+        _ => false,
+    }
 }
 
 /// Whether the process exists and runs as the same user as this one.

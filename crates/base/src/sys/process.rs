@@ -321,8 +321,9 @@ fn read_output(
     deadline: Option<Instant>,
     lines: &mut Lines,
 ) -> io::Result<bool> {
-    // Set once the child has exited: the time of that, or of the last output since.
-    let mut ended: Option<Instant> = None;
+    // A daemon that the child has started may keep the pipe open. So once the child has exited, the pipe is read only until it has been
+    // silent for `DRAIN_TIMEOUT`. `silent_since` is `None` before that exit.
+    let mut silent_since: Option<Instant> = None;
     let mut buffer = [0; 8192];
     loop {
         let now = Instant::now();
@@ -336,19 +337,19 @@ fn read_output(
                     if lines.take(&buffer[..n]).is_break() {
                         return Ok(true);
                     }
-                    if ended.is_some() {
-                        ended = Some(now);
+                    if silent_since.is_some() {
+                        silent_since = Some(now);
                     }
                 }
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
                 Err(e) => return Err(e),
             }
-        } else if let Some(since) = ended {
+        } else if let Some(since) = silent_since {
             if now.duration_since(since) > DRAIN_TIMEOUT {
                 return Ok(true);
             }
         } else if child.try_wait()?.is_some() {
-            ended = Some(now);
+            silent_since = Some(now);
         }
     }
 }

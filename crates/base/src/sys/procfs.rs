@@ -69,7 +69,9 @@ pub fn is_in_container(pid: i32) -> bool {
     };
 
     // NSpid has one number for each level of PID namespaces.
-    depth(&pid.to_string()) > depth("self").or(Some(1))
+    let its_depth = depth(&pid.to_string());
+    let our_depth = depth("self").unwrap_or(1);
+    its_depth.is_some_and(|depth| depth > our_depth)
 }
 
 /// Whether root runs a program of this name outside of containers.

@@ -26,6 +26,7 @@ pub fn for_each<T: Send>(
 ) -> io::Result<Vec<T>> {
     let next = AtomicUsize::new(0);
     let stopped = AtomicBool::new(false);
+    // The loop of each thread. It returns the results of that thread with their numbers.
     let work_off = |tick: &mut Tick<'_>| -> io::Result<Vec<(usize, T)>> {
         let mut done = Vec::new();
         loop {
@@ -44,7 +45,7 @@ pub fn for_each<T: Send>(
     } else {
         1
     };
-    let others = processors.min(MAX_THREADS).min(count).saturating_sub(1);
+    let extra_threads = processors.min(MAX_THREADS).min(count).saturating_sub(1);
     let caller = thread::current();
     let mut done = thread::scope(|scope| {
         let worker = || {
@@ -59,7 +60,7 @@ pub fn for_each<T: Send>(
             done
         };
         // Where no thread can be started, this one does it all.
-        let started: Vec<_> = (0..others)
+        let started: Vec<_> = (0..extra_threads)
             .map_while(|_| thread::Builder::new().spawn_scoped(scope, worker).ok())
             .collect();
         let mut done = work_off(tick);
@@ -75,11 +76,12 @@ pub fn for_each<T: Send>(
             thread::park_timeout(WAIT);
         }
 
+        // Collect the results of the other threads, or pick one error.
         for thread in started {
-            let other = thread
+            let its_result = thread
                 .join()
                 .unwrap_or_else(|_| Err(io::Error::other("a worker thread terminated")));
-            done = match (done, other) {
+            done = match (done, its_result) {
                 (Ok(mut done), Ok(more)) => {
                     done.extend(more);
                     Ok(done)

@@ -15,6 +15,8 @@ pub fn is_in_use(path: &Path) -> bool {
 pub fn is_any_in_use(directory: &Path) -> bool {
     let is_socket = |path: PathBuf| path.symlink_metadata().is_ok_and(|meta| meta.file_type().is_socket());
     any_bound(&|name| {
+        // The path to which a socket was bound may be relative, or below another root. So it counts if the directory has a socket with
+        // its last component, or with its known ending, or if the path really leads into the directory.
         name.file_name().is_some_and(|last| is_socket(directory.join(last)))
             || is_socket(directory.join(known_part(name)))
             || fs::canonicalize(name).is_ok_and(|name| name.starts_with(directory))
@@ -41,6 +43,7 @@ fn known_part(name: &Path) -> PathBuf {
 fn names(table: &[u8]) -> impl Iterator<Item = PathBuf> + '_ {
     table.split(|byte| *byte == b'\n').skip(1).filter_map(|line| {
         let mut rest = line;
+        // Skip seven columns. The line cannot simply be split, because the path may have blanks.
         for _ in 0..7 {
             let start = rest.iter().position(|byte| *byte != b' ')?;
             let end = rest[start..].iter().position(|byte| *byte == b' ')?;

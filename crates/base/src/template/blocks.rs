@@ -28,15 +28,18 @@ pub(super) fn split(text: &str) -> Split {
     let mut at = 0;
     let mut part_start = 0;
 
-    // Partials and decorators are known in the whole template; raw blocks have rules of their own.
+    // A template with partials or decorators is not split, because what they define must be known in all of it. Neither is one with
+    // raw blocks, whose content this scan would misread.
     let stays_whole = ["{{>", "{{#>", "{{*", "{{#*", "{{~>", "{{~#>", "{{{{"]
         .iter()
         .any(|tag| text.contains(tag));
     loop {
-        let next = bytes[at..].find("{{").map_or(bytes.len(), |found| at + found);
+        let tag_start = bytes[at..].find("{{").map_or(bytes.len(), |found| at + found);
+
+        // Outside all blocks, the text before the next tag may be cut at the start of a line, once the current part is long enough.
         if open.is_empty() && !stays_whole {
             let mut from = at.max(part_start + MIN_PART);
-            while let Some(line) = bytes.get(from..next).and_then(|text| text.find_byte(b'\n')) {
+            while let Some(line) = bytes.get(from..tag_start).and_then(|text| text.find_byte(b'\n')) {
                 from += line + 1;
                 if is_boundary(bytes, from) {
                     parts.push(from);
@@ -46,15 +49,15 @@ pub(super) fn split(text: &str) -> Split {
             }
         }
 
-        if next == bytes.len() {
+        if tag_start == bytes.len() {
             return Split::Parts(parts);
         }
 
-        // Find the end of the tag. Comments and escaped tags do not change the depth.
-        let inner = &bytes[next + 2..];
+        // Find the end of the tag. A long comment, `{{!-- ... --}}`, may contain `}}`.
+        let inner = &bytes[tag_start + 2..];
         let word = inner.trim_start_with(|c| c == '~' || c.is_whitespace());
-        let comment = word.starts_with(b"!--");
-        let length = if comment {
+        let is_long_comment = word.starts_with(b"!--");
+        let length = if is_long_comment {
             inner
                 .find("--}}")
                 .or_else(|| inner.find("--~}}"))
@@ -62,9 +65,13 @@ pub(super) fn split(text: &str) -> Split {
         } else {
             inner.find("}}")
         };
-        let end = length.map_or(bytes.len(), |length| next + 2 + length + 2);
+        let end = length.map_or(bytes.len(), |length| tag_start + 2 + length + 2);
         at = end;
-        if comment || word.starts_with(b"!") || (next > 0 && bytes[next - 1] == b'\\') {
+
+        // Comments and escaped tags do not change the depth.
+        let is_comment = word.starts_with(b"!");
+        let is_escaped = bytes[..tag_start].ends_with(b"\\");
+        if is_comment || is_escaped {
             continue;
         }
 
@@ -83,8 +90,8 @@ pub(super) fn split(text: &str) -> Split {
             _ => {}
         }
 
-        if depth + brackets(&bytes[next + 2..end]) > MAX_DEPTH {
-            return Split::TooDeep(next);
+        if depth + brackets(&bytes[tag_start + 2..end]) > MAX_DEPTH {
+            return Split::TooDeep(tag_start);
         }
     }
 }
@@ -104,8 +111,9 @@ fn brackets(tag: &[u8]) -> usize {
     most
 }
 
-/// Whether a part may begin at the start of this line. `{{~` and `~}}` take away blanks and line ends beside them, and lines with
-/// nothing but a block vanish.
+/// Whether a part may begin at `at`, the start of a line. The engine removes white space beside `{{~` and `~}}`, and around a block tag
+/// that has a line to itself; it could not do so across two parts. So the line above must not be blank or end in `~}}`, and this line
+/// must not begin with white space or `{{~`.
 fn is_boundary(bytes: &[u8], at: usize) -> bool {
     let above = bytes[..at].trim_ascii_end();
     let follows_text = bytes[above.len()..at].iter().filter(|b| **b == b'\n').count() == 1;

@@ -28,8 +28,8 @@ pub struct Examined {
     is_all: bool,
 }
 
-/// Whether a value is a number or a short text, and true. Where such values are not examined, the template renders with one of them if
-/// it renders with any other.
+/// Whether a value is *typical*: a number or a short text that counts as true. If a template renders with one typical value in a place
+/// that it does not examine, it also renders with any other typical value there.
 pub fn is_typical(value: &Value) -> bool {
     let is_plain = |text: &str| text.len() <= MAX_TEXT && !text.contains('\0');
     (value.is_number() || value.as_str().is_some_and(is_plain)) && typed::is_true(value)
@@ -52,7 +52,8 @@ impl Examined {
         }
     }
 
-    /// Adds a printed tag. The helpers named here do not depend on the text of their arguments.
+    /// Adds a tag whose result is printed. Whether `default`, `first`, `join` and `json` succeed does not depend on the text of their
+    /// arguments, so only the calls nested in them are looked at. The arguments of any other helper are examined.
     fn print(&mut self, call: &HelperTemplate) {
         if !matches!(call.name.as_name(), Some("default" | "first" | "join" | "json")) || !call.hash.is_empty() {
             return self.examine_arguments(call);
@@ -63,6 +64,7 @@ impl Examined {
     }
 
     fn block(&mut self, block: &HelperTemplate) {
+        // `{{#if x}}` and the like only ask whether `x` is true or a collection. Any other block examines its arguments.
         let asks_only_type = matches!(block.name.as_name(), Some("if" | "unless" | "each" | "with"));
         let has_single_name = matches!(block.params[..], [Parameter::Path(_)]) && block.hash.is_empty();
         if !asks_only_type || !has_single_name {
@@ -76,6 +78,7 @@ impl Examined {
     }
 
     fn examine_arguments(&mut self, call: &HelperTemplate) {
+        // A helper whose name is computed could be any.
         self.is_all |= call_in(&call.name).is_some();
         for parameter in call.params.iter().chain(call.hash.values()) {
             self.examine(parameter);
@@ -86,6 +89,7 @@ impl Examined {
         match parameter {
             Parameter::Literal(_) | Parameter::Path(Path::Local(_)) => {}
             Parameter::Path(Path::Relative((segments, _))) => {
+                // `web.ports.0` is recorded as `ports`. An alias or `this` may stand for any value.
                 let last_key = segments.iter().rev().find_map(|segment| match segment {
                     PathSeg::Named(name) if name.parse::<usize>().is_err() => Some(name),
                     _ => None,
@@ -97,6 +101,7 @@ impl Examined {
                     None => self.is_all = true,
                 }
             }
+            // A nested call, such as `(eq a b)`.
             _ => match call_in(parameter).filter(|inner| !inner.params.is_empty()) {
                 Some(inner) => self.examine_arguments(inner),
                 None => self.is_all = true,

@@ -22,7 +22,7 @@ pub struct GoldenTemplate {
     file: String,
     engine: Handlebars<'static>,
     /// For each part, the number of lines above it. A part is registered in the engine under its index.
-    parts: Vec<usize>,
+    lines_above_parts: Vec<usize>,
     format: TextFormat,
     uses: Uses,
     usage: Usage,
@@ -43,14 +43,16 @@ struct Uses {
     depth: usize,
 }
 
-/// Where an element is.
+/// Where an element is in the syntax tree.
 #[derive(Clone, Copy)]
 struct Place {
     line: usize,
     depth: usize,
     /// Within `each`, `with` or a partial, where names need not be those of the host's values.
     is_nested: bool,
+    /// Within what `if`, `unless`, `not`, `and` or `or` tests.
     is_condition: bool,
+    /// Within the arguments of a helper.
     is_argument: bool,
 }
 
@@ -72,7 +74,7 @@ impl GoldenTemplate {
         let mut engine = engine();
         let budget = typed::register(&mut engine);
         let mut uses = Uses::default();
-        let mut starts = Vec::new();
+        let mut lines_above_parts = Vec::new();
         let mut lines = 0;
         let mut usage = Usage::default();
         let mut examined = Examined::default();
@@ -84,6 +86,7 @@ impl GoldenTemplate {
                 is_condition: false,
                 is_argument: false,
             };
+            // `uses` comes last, because it rewrites the tree, and the others must see it as it is written.
             let mut adapt = |template: &mut Template| {
                 usage.add(file, lines, template);
                 examined.add(template);
@@ -91,14 +94,14 @@ impl GoldenTemplate {
             };
             partials::register(&mut engine, &index.to_string(), part, STACK_BYTES, &mut adapt)
                 .map_err(|error| super::handlebars::syntax_error(file, lines, &error))?;
-            starts.push(lines);
+            lines_above_parts.push(lines);
             lines += part.matches('\n').count();
         }
 
         Ok(GoldenTemplate {
             file: file.into(),
             engine,
-            parts: starts,
+            lines_above_parts,
             format,
             uses,
             usage,
@@ -150,7 +153,7 @@ impl GoldenTemplate {
             let mut out = Limited(Vec::new());
             self.budget.reset();
             partials::start();
-            for (index, lines) in self.parts.iter().enumerate() {
+            for (index, lines) in self.lines_above_parts.iter().enumerate() {
                 self.engine
                     .render_with_context_to_write(&index.to_string(), &context, &mut out)
                     .map_err(|error| render_error(&self.file, *lines, &error))?;
@@ -165,6 +168,7 @@ impl GoldenTemplate {
         if !self.format.is_utf16() {
             return Ok(out);
         }
+        // `write` gives all lines the line ends of the template, so a CRLF from a value must first become `\n`.
         let out = bstr::ByteSlice::replace(out.as_slice(), "\r\n", "\n");
         self.format.write(&out).map_err(|error| text_error(&self.file, &error))
     }
@@ -193,7 +197,7 @@ impl io::Write for Limited {
     }
 }
 
-/// Makes a parameter the argument of a helper.
+/// Makes a parameter the argument of a helper: `x` becomes `(helper x)`.
 fn pass_through(parameter: &mut Parameter, helper: &str) {
     let inner = std::mem::replace(parameter, Parameter::Literal(Value::Null));
     let call = Subexpression::new(Parameter::Name(helper.into()), vec![inner], Default::default());
@@ -202,9 +206,12 @@ fn pass_through(parameter: &mut Parameter, helper: &str) {
 
 /// Notes what a template uses, and passes each value through the helper that checks its type.
 impl Uses {
+    /// Walks a part, or the body of a block. `lines` is the number of lines above the part, and `outer` the place of the block.
     fn template(&mut self, template: &mut Template, lines: usize, outer: Place) {
         for (index, element) in template.elements.iter_mut().enumerate() {
-            let line = template.mapping.get(index).map_or(outer.line, |at| lines + at.0);
+            // The engine's mapping has the line and column of each element within its part.
+            let line_in_part = template.mapping.get(index).map(|position| position.0);
+            let line = line_in_part.map_or(outer.line, |line| lines + line);
             let place = Place { line, ..outer };
             match element {
                 TemplateElement::Expression(tag) | TemplateElement::HtmlExpression(tag) => self.printed(tag, place),
@@ -247,6 +254,7 @@ impl Uses {
     }
 
     /// Rewrites a printed tag, so that its value becomes the argument of the helper [`typed::TEXT`].
+    /// `{{x}}` becomes `{{TEXT x}}`, and `{{join x}}` becomes `{{TEXT (join x)}}`.
     fn printed(&mut self, tag: &mut HelperTemplate, place: Place) {
         let mut value = std::mem::replace(&mut tag.name, Parameter::Name(typed::TEXT.into()));
         if !tag.params.is_empty() || !tag.hash.is_empty() {
@@ -258,8 +266,10 @@ impl Uses {
         tag.params = vec![value];
     }
 
+    /// Walks the arguments of a helper, and then wraps those that need a check: `{{#if x}}` becomes `{{#if (TRUTH x)}}`.
     fn call(&mut self, call: &mut HelperTemplate, place: Place) {
-        // The hidden helper that checks the arguments, and the number of arguments that it applies to.
+        // The hidden helper that checks the arguments, and the number of arguments that it applies to. The `OPTIONAL` ones allow a
+        // missing value: in a comparison within a condition, and in a loop that has an `else`.
         let check = match call.name.as_name().unwrap_or_default() {
             "if" | "unless" if !call.hash.contains_key("includeZero") => Some((typed::TRUTH, 1)),
             "not" | "and" | "or" => Some((typed::TRUTH, usize::MAX)),
@@ -298,6 +308,7 @@ impl Uses {
                     PathSeg::Named(name) => Some(name.clone()),
                     _ => None,
                 });
+                // Outside `each`, `with` and partials, the first name of a path is that of a value of the host.
                 if let Some(name) = names.clone().next()
                     && place.is_condition
                     && !place.is_nested

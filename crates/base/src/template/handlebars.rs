@@ -19,7 +19,7 @@ pub(super) fn render(file: &str, template: &[u8], values: &Values) -> Result<Vec
     let (text, parts) = parts_of(file, template)?;
     on_large_stack(file, || {
         let context = Context::from(values.data().clone());
-        // A part alone can be wrong only where the template is, or where `split` misread it.
+        // A part may fail only because `split` has cut the template in a wrong place. So the whole is tried, if that is fast enough.
         render_parts(file, &parts, &context).or_else(|e| match parts.len() {
             2.. if work(text) <= RETRY_WORK => render_parts(file, &[text], &context),
             _ => Err(e),
@@ -91,43 +91,48 @@ pub(super) fn engine() -> Handlebars<'static> {
     engine
 }
 
-/// An error at a line and column of a part, above which the template has `lines` lines.
-fn error_at(file: &str, lines: usize, (line, column): (Option<usize>, Option<usize>), what: Cause) -> TemplateError {
+/// An error at a line and column of a part. `lines_above` is the number of lines in the earlier parts.
+fn error_at(
+    file: &str,
+    lines_above: usize,
+    (line, column): (Option<usize>, Option<usize>),
+    what: Cause,
+) -> TemplateError {
     TemplateError::Bad {
         file: file.to_string(),
-        line: lines + line.unwrap_or(1),
+        line: lines_above + line.unwrap_or(1),
         column: column.unwrap_or(1),
         what,
     }
 }
 
-pub(super) fn syntax_error(file: &str, lines: usize, error: &handlebars::TemplateError) -> TemplateError {
+pub(super) fn syntax_error(file: &str, lines_above: usize, error: &handlebars::TemplateError) -> TemplateError {
     let what = match error.reason() {
         reason @ TemplateErrorReason::InvalidSyntax(_) => Cause::Syntax(reason.to_string()),
         reason => Cause::Other(reason.to_string()),
     };
-    error_at(file, lines, error.pos().unzip(), what)
+    error_at(file, lines_above, error.pos().unzip(), what)
 }
 
-pub(super) fn render_error(file: &str, lines: usize, error: &handlebars::RenderError) -> TemplateError {
+pub(super) fn render_error(file: &str, lines_above: usize, error: &handlebars::RenderError) -> TemplateError {
     let what = match error.reason() {
         RenderErrorReason::MissingVariable(Some(name)) => Cause::NoValue(name.clone()),
         reason => Cause::Other(reason.to_string()),
     };
-    error_at(file, lines, (error.line_no, error.column_no), what)
+    error_at(file, lines_above, (error.line_no, error.column_no), what)
 }
 
 fn render_parts(file: &str, parts: &[&str], context: &Context) -> Result<Vec<u8>, TemplateError> {
     let mut engine = engine();
     let mut out = String::new();
-    let mut lines = 0;
+    let mut lines_above = 0;
     for part in parts {
         partials::register(&mut engine, file, part, STACK_BYTES, &mut |_| {})
-            .map_err(|error| syntax_error(file, lines, &error))?;
+            .map_err(|error| syntax_error(file, lines_above, &error))?;
         partials::start();
         let text = engine.render_with_context(file, context);
-        out.push_str(&text.map_err(|error| render_error(file, lines, &error))?);
-        lines += part.matches('\n').count();
+        out.push_str(&text.map_err(|error| render_error(file, lines_above, &error))?);
+        lines_above += part.matches('\n').count();
     }
     Ok(out.into_bytes())
 }

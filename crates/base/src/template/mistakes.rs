@@ -72,7 +72,7 @@ const HELPERS: &[(&[&str], usize, usize, Form, &str)] = &[
 ];
 
 fn helper_names() -> impl Iterator<Item = &'static str> {
-    HELPERS.iter().flat_map(|helper| helper.0).copied()
+    HELPERS.iter().flat_map(|(names, ..)| *names).copied()
 }
 
 pub fn is_helper(name: &str) -> bool {
@@ -87,7 +87,7 @@ fn mistake(check: &'static str, pos: &Pos, message: String, hint: String) -> Mis
 pub(super) fn in_call(call: &HelperTemplate, pos: &Pos) -> Option<Mistake> {
     let name = call.name.as_name()?;
     let count = call.params.len();
-    let Some(&(_, fewest, most, form, usage)) = HELPERS.iter().find(|helper| helper.0.contains(&name)) else {
+    let Some(&(_, fewest, most, form, usage)) = HELPERS.iter().find(|(names, ..)| names.contains(&name)) else {
         let hint = handlebars_form(name)
             .map(String::from)
             .or_else(|| did_you_mean(name.as_bytes(), helper_names()))
@@ -95,17 +95,15 @@ pub(super) fn in_call(call: &HelperTemplate, pos: &Pos) -> Option<Mistake> {
         return Some(mistake("unknown-helper", pos, format!("unknown helper '{name}'"), hint));
     };
 
-    let option = call
-        .hash
-        .keys()
-        .filter(|key| *key != "includeZero" || !matches!(name, "if" | "unless"))
-        .min();
+    // The only option that has an effect is `includeZero=` of `if` and `unless`. Of the others, the first by name is reported.
+    let has_effect = |option: &str| option == "includeZero" && matches!(name, "if" | "unless");
+    let ignored_option = call.hash.keys().filter(|option| !has_effect(option)).min();
     let is_decimal = |parameter: &Parameter| matches!(parameter, Parameter::Literal(value) if value.is_f64());
     let problem = if count > most {
         format!("has {count} arguments, and uses only {most}")
     } else if count < fewest {
         "needs another argument".into()
-    } else if let Some(option) = option {
+    } else if let Some(option) = ignored_option {
         format!("ignores {option}=")
     } else if call.block_param.is_some() && !matches!(name, "each" | "with") {
         "ignores the names after 'as'".into()
@@ -179,6 +177,7 @@ fn is_plain(tag: &str) -> bool {
 /// The mistakes in the text of a template, which need not compile. `is_name` knows the names of values and variables.
 pub fn mistakes_in_text(file: &str, text: &str, is_name: &dyn Fn(&str) -> bool) -> Vec<Mistake> {
     let mut all = Vec::new();
+    // `pos` is the line and column of the offset `counted`, and moves on from match to match.
     let mut counted = 0;
     let mut pos = Pos {
         file: file.into(),

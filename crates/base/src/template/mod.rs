@@ -121,6 +121,7 @@ pub fn render(language: Language, file: &str, template: &[u8], values: &Values) 
     };
     let bad = |error: TextError| golden::text_error(file, &error);
     match TextFormat::read(template).map_err(bad)? {
+        // `write` gives all lines the line ends of the template, so a CRLF from a value must first become `\n`.
         (format, text) if format.is_utf16() => format.write(&render(&text)?.replace("\r\n", "\n")).map_err(bad),
         _ => render(template),
     }

@@ -28,6 +28,8 @@ pub(super) fn pieces<'a>(file: &str, template: &'a [u8]) -> Result<Vec<Part<'a>>
         if open > at {
             pieces.push(Part::Text(&template[at..open]));
         }
+
+        // Keep track of the line, for messages.
         for (n, _) in template[at..open].iter().enumerate().filter(|(_, b)| **b == b'\n') {
             line += 1;
             line_start = at + n + 1;
@@ -41,6 +43,7 @@ pub(super) fn pieces<'a>(file: &str, template: &'a [u8]) -> Result<Vec<Part<'a>>
             what: format!("{what}; write '<%%' for a plain '<%'").into(),
         };
         let inner = open + 2;
+        // `<%%` stands for a plain `<%`.
         if template.get(inner) == Some(&b'%') {
             pieces.push(Part::Text(&template[open..inner]));
             at = inner + 1;

@@ -140,7 +140,8 @@ impl Data {
         }
     }
 
-    /// Follows [`Data::set_element`] for `list`: if `table` has that key, `table.list` stands for the element too.
+    /// To be called after [`Data::set_element`] for the name `list`. If the table with the name `table` has a key `list`, then
+    /// `{{table.list}}` stands for the current element too, as `{{list}}` does.
     pub fn set_element_in(&mut self, table: &str, list: &str) {
         if let (Some(Value::Object(keys)), Some(element)) = (self.values.get(table), self.values.get(list))
             && keys.contains_key(list)
@@ -156,6 +157,7 @@ impl Data {
         let mut root = self.values.clone();
         let mut lists = self.lists.clone();
         for name in rooted {
+            // `@root.NAME` means the value of the host, also where the current element has replaced it.
             let current = || [self.values.get(name).cloned(), self.lists.get(name).cloned()];
             let [value, list] = self.replaced.get(name).map_or_else(current, Clone::clone);
             if let Some(value) = value {
@@ -203,6 +205,7 @@ struct TypedHelper {
 
 /// Registers all helpers, and returns the budget that they share.
 pub(super) fn register(engine: &mut Handlebars<'_>) -> Budget {
+    // The names in capitals are the hidden helpers. The numbers are indices of arguments.
     let helpers: [(&str, Work); 19] = [
         (TEXT, |call| call.text(call.required(0)?).map(Value::from)),
         (TRUTH, |call| {
@@ -339,12 +342,15 @@ impl Call<'_, '_> {
         let parameter = self.helper.param(index)?;
         if !parameter.is_value_missing() {
             let value = parameter.value();
+            // A value with the hidden key is the whole data, as for `{{this}}`, and stands for the current element.
             return Some(value.get(ELEMENT).unwrap_or(value).clone());
         }
         let path = self.path(index)?;
         if path == "@key" {
             return self.root.get(KEY).cloned();
         }
+
+        // `top` is the first name of the path.
         let path = path.trim_start_matches("@root.").trim_start_matches("../");
         let top = Value::from(path.split(['.', '/']).next()?);
         let is_unknown = self.root.get(UNKNOWN)?.as_array()?.contains(&top);
@@ -356,8 +362,8 @@ impl Call<'_, '_> {
     fn optional(&self, index: usize) -> Result<Option<Value>, Cause> {
         let value = self.get(index);
         let path = self.path(index).unwrap_or_default();
-        let outer = path.split('.').try_fold(self.root, |value, name| value.get(name));
-        if value.is_none() && outer.is_some_and(is_true) {
+        let value_of_host = path.split('.').try_fold(self.root, |value, name| value.get(name));
+        if value.is_none() && value_of_host.is_some_and(is_true) {
             return Err(format!(
                 "no value for {{{{{path}}}}} in this element; write @root.{path} for that of the host, or this.{path}"
             )
@@ -490,6 +496,7 @@ fn indent(call: &Call<'_, '_>) -> Result<Value, Cause> {
         .ok_or(format!("indent needs a text and a width of at most {MAX_INDENT}"))?;
     let mut out = String::new();
     for line in call.text(call.required(0)?)?.split_inclusive('\n') {
+        // Empty lines are not indented either.
         if !out.is_empty() && !line.trim_matches(['\r', '\n']).is_empty() {
             out.extend((0..width).map(|_| ' '));
         }

@@ -123,9 +123,10 @@ pub(super) fn block_params(block: &HelperTemplate) -> Vec<String> {
 impl Walk<'_> {
     fn template(&mut self, template: &Template) {
         for (index, element) in template.elements.iter().enumerate() {
-            if let Some(at) = template.mapping.get(index) {
-                self.pos.line = (self.lines + at.0) as u32;
-                self.pos.col = at.1 as u32;
+            // The engine's mapping has the line and column of each element within its part.
+            if let Some(position) = template.mapping.get(index) {
+                self.pos.line = (self.lines + position.0) as u32;
+                self.pos.col = position.1 as u32;
             }
             match element {
                 TemplateElement::Expression(tag)
@@ -137,7 +138,7 @@ impl Walk<'_> {
                 | TemplateElement::PartialBlock(tag)
                 | TemplateElement::DecoratorExpression(tag)
                 | TemplateElement::DecoratorBlock(tag) => {
-                    // What the names of a partial mean depends on its caller.
+                    // What the names in a partial mean depends on its caller, so all data counts as read. The empty name is the top.
                     self.refer(&[Operand::Name(Vec::new())], Access::Whole);
                     self.within(Scope::default(), tag.template.as_ref());
                 }
@@ -164,6 +165,7 @@ impl Walk<'_> {
 
     /// Records what a tag or a subexpression reads, walks its blocks, and returns what its result may stand for.
     fn call(&mut self, call: &HelperTemplate) -> Vec<Operand> {
+        // A plain `{{name}}` calls no helper.
         if !call.block && call.params.is_empty() && call.hash.is_empty() {
             return self.parameter(&call.name);
         }
@@ -205,6 +207,7 @@ impl Walk<'_> {
         };
         self.refer(&result, Access::Single);
 
+        // Within these two blocks, `this` stands for the result.
         if matches!(helper, "each" | "with") {
             let scope = Scope {
                 this: result.clone(),
@@ -256,7 +259,8 @@ impl Walk<'_> {
             return vec![Operand::Name(steps)];
         }
 
-        // The path may begin with a name of `as |element key|`. The first is the element; the second is no value of the data.
+        // The path may begin with a name that a block has declared by `as |element key|`. The name at position 0 stands for the element.
+        // The other stands for its key, which is no value of the data.
         let begins_path = |name: &String| matches!(steps.first(), Some(Step::Key(key)) if key == name);
         for scope in self.scopes.iter().rev() {
             match scope.names.iter().position(begins_path) {

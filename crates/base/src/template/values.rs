@@ -94,6 +94,7 @@ pub fn parse_json(bytes: &[u8]) -> Result<Value, ValueError> {
         let line = json[..e.valid_up_to()].lines_with_terminator().count().max(1);
         return Err(ValueError::NotUtf8(line));
     }
+    // The text is first parsed as it is, so that errors have the right columns. A look-alike character at that place is named.
     if let Err(e) = serde_json::from_slice::<Value>(&json) {
         let line = json
             .split(|b| *b == b'\n')

@@ -141,6 +141,7 @@ pub fn blanks(text: &[u8]) -> Cow<'_, [u8]> {
             from = at + found.len;
         }
     }
+    // `from` is still 0 if nothing was replaced.
     match from {
         0 => Cow::Borrowed(text),
         _ => Cow::Owned([&plain, &text[from..]].concat()),
@@ -183,7 +184,8 @@ pub fn hint(text: &[u8]) -> Option<String> {
 
 /// At most the bytes `from..to` of a text, without half a character at either end.
 pub fn whole_chars(text: &[u8], from: usize, to: usize) -> &[u8] {
-    // A character has at most three continuation bytes, which have the form 10xxxxxx.
+    // An offset is inside a character if one that starts before it ends after it. That start is the nearest byte that is not a
+    // continuation byte (10xxxxxx), of which a character has at most three.
     let is_inside_char = |at: usize| {
         let start = (at.saturating_sub(3)..at)
             .rev()

@@ -147,6 +147,7 @@ pub fn read(bytes: &[u8]) -> Result<Cow<'_, [u8]>, TextError> {
     } else {
         text
     };
+    // Zero bytes are cut only if a Ctrl-Z precedes them.
     let end = text
         .trim_end_with(|c| c == '\0')
         .strip_suffix(b"\x1a")

@@ -57,6 +57,7 @@ pub fn distance(a: &[u8], b: &[u8]) -> usize {
         let mut diagonal = row[0];
         row[0] = i + 1;
         for (j, y) in b.iter().enumerate() {
+            // `diagonal` is the old `row[j]`. The three choices are to replace a byte, to insert one, and to delete one.
             let next = if x == y {
                 diagonal
             } else {

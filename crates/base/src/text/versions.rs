@@ -84,6 +84,8 @@ fn segments(mut a: &[u8], mut b: &[u8]) -> Ordering {
         };
         a = &a[count_separators(a)..];
         b = &b[count_separators(b)..];
+
+        // A tilde is older than anything, even than the end.
         match (a.first() == Some(&b'~'), b.first() == Some(&b'~')) {
             (true, true) => {
                 a = &a[1..];
@@ -95,6 +97,7 @@ fn segments(mut a: &[u8], mut b: &[u8]) -> Ordering {
             (false, false) => {}
         }
 
+        // A caret is newer than the end, and older than anything else.
         match (a.first(), b.first()) {
             (Some(b'^'), Some(b'^')) => {
                 a = &a[1..];
@@ -116,6 +119,7 @@ fn segments(mut a: &[u8], mut b: &[u8]) -> Ordering {
             return if is_number { Ordering::Greater } else { Ordering::Less };
         }
 
+        // Compare the next run of digits, or of letters.
         let segment_length = |text: &[u8]| {
             text.iter()
                 .take_while(|byte| {
@@ -130,6 +134,7 @@ fn segments(mut a: &[u8], mut b: &[u8]) -> Ordering {
         let (word_a, rest_a) = a.split_at(segment_length(a));
         let (word_b, rest_b) = b.split_at(segment_length(b));
         let order = if is_number {
+            // Numbers may have any length. Without leading zeros, the longer one is the larger.
             let trim = |word: &[u8]| {
                 word.iter()
                     .skip_while(|byte| **byte == b'0')

@@ -35,9 +35,10 @@ pub fn matches(pattern: &[u8], name: &[u8]) -> bool {
                 name_at += len;
             }
             None => match retry {
-                Some((after_star, at)) => {
+                Some((after_star, star_end)) => {
+                    let (_, taken) = first_character(&name[star_end..]);
                     pattern_at = after_star;
-                    name_at = at + first_character(&name[at..]).1;
+                    name_at = star_end + taken;
                     retry = Some((after_star, name_at));
                 }
                 None => return false,

@@ -242,6 +242,7 @@ fn dictionaries(path: &Path) -> Result<Vec<Dictionary>, FileError> {
             return Err(invalid("YAML must not be indented with tabs"));
         }
 
+        // A line is an item of a list (`- web1`), an entry (`web: web1`), or plain text.
         let item = if content == "-" {
             Some("")
         } else {
@@ -249,7 +250,7 @@ fn dictionaries(path: &Path) -> Result<Vec<Dictionary>, FileError> {
         };
         let entry = if item.is_none() { key(content) } else { None };
         match (&mut group, entry) {
-            // What follows a group with more indentation, or as a list, belongs to it.
+            // An item continues the current group. So does plain text that is indented more than the name of the group.
             (Some((name, group_indent)), entry) if item.is_some() || (indent > *group_indent && entry.is_none()) => {
                 let more = scalars(item.unwrap_or(content)).map_err(invalid)?;
                 if let Some(text) = found.last_mut().and_then(|source| source.groups.get_mut(name)) {
@@ -257,6 +258,7 @@ fn dictionaries(path: &Path) -> Result<Vec<Dictionary>, FileError> {
                     text.push_str(&more);
                 }
             }
+            // A name at the margin, without a value, begins a source.
             (_, Some((name, ""))) if indent == 0 => {
                 group = None;
                 found.push(Dictionary {
@@ -265,6 +267,7 @@ fn dictionaries(path: &Path) -> Result<Vec<Dictionary>, FileError> {
                     groups: BTreeMap::new(),
                 });
             }
+            // An indented entry begins a group.
             (_, Some((name, value))) if indent > 0 => {
                 let source = found.last_mut().ok_or_else(|| invalid("group outside of a source"))?;
                 source.groups.insert(name.clone(), scalars(value).map_err(invalid)?);
@@ -279,25 +282,27 @@ fn dictionaries(path: &Path) -> Result<Vec<Dictionary>, FileError> {
 /// A comment begins with `#` at the start or after a blank, outside quotes.
 fn without_comment(line: &str) -> &str {
     let mut quote = None;
-    let mut before = ' ';
+    let mut previous = ' ';
     for (at, c) in line.char_indices() {
         match quote {
             Some(open) if c == open => quote = None,
             Some(_) => {}
-            None if c == '#' && before.is_whitespace() => return &line[..at],
-            None if matches!(c, '\'' | '"') && !before.is_alphanumeric() => quote = Some(c),
+            None if c == '#' && previous.is_whitespace() => return &line[..at],
+            // A quote within a word, as in `don't`, opens no string.
+            None if matches!(c, '\'' | '"') && !previous.is_alphanumeric() => quote = Some(c),
             None => {}
         }
-        before = c;
+        previous = c;
     }
     line
 }
 
-/// `key: value` or `key:`; the key may be in quotes.
+/// Splits `key: value` or `key:` into key and value. The key may be in quotes. `None` for any other text.
 fn key(text: &str) -> Option<(String, &str)> {
     let (name, rest) = match text.strip_prefix(['\'', '"']) {
         Some(inside) => {
-            let (name, rest) = inside.split_once(&text[..1])?;
+            let quote = &text[..1];
+            let (name, rest) = inside.split_once(quote)?;
             (name, rest.trim_start().strip_prefix(':')?)
         }
         None => match text.split_once(": ") {
@@ -305,6 +310,7 @@ fn key(text: &str) -> Option<(String, &str)> {
             None => (text.strip_suffix(':')?, ""),
         },
     };
+    // After a quoted key too, the colon counts only before a blank or at the end.
     let is_quoted = text.starts_with(['\'', '"']);
     if is_quoted && !rest.is_empty() && !rest.starts_with(' ') {
         return None;
@@ -319,6 +325,8 @@ fn scalars(value: &str) -> Result<String, &'static str> {
         let inside = inside
             .strip_suffix(']')
             .ok_or("a bracketed list must end on the same line")?;
+
+        // Split at the commas outside quotes and brackets, such as those of `web[1,3]`.
         let mut texts = Vec::new();
         let mut depth = 0;
         let mut quote = None;

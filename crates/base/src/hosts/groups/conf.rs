@@ -95,7 +95,9 @@ pub(super) fn check_owner(path: &Path) -> Result<(), FileError> {
         return Ok(());
     }
     let me = nix::unistd::geteuid().as_raw();
-    if meta.mode() & 0o002 != 0 || (meta.uid() != 0 && meta.uid() != me) {
+    let is_world_writable = meta.mode() & 0o002 != 0;
+    let has_trusted_owner = meta.uid() == 0 || meta.uid() == me;
+    if is_world_writable || !has_trusted_owner {
         let why = "its commands will not be run: it is owned by another user or is world-writable";
         return Err(FileError::new(path, 0, why));
     }

@@ -43,8 +43,11 @@ impl Group {
             .map_or(Ok(()), |error| Err(ListError::new(error)))
     }
 
-    /// The host list, and its place for errors. Operators, brackets and expressions may span lines, so a list with them becomes
-    /// a single line. Any other list gets empty lines before it, so that errors give the line in the file.
+    /// The host list, and the place that errors in it should name.
+    ///
+    /// If the list has several lines and each can be read alone, they stay separate. Empty lines are put before them, so that line
+    /// numbers in errors are those of the file. Otherwise all lines are joined, because an operator, a bracket or a regular
+    /// expression may continue on the next line.
     pub fn list(&self) -> (Vec<u8>, String) {
         let closed = |line: &str| line.matches('[').count() == line.matches(']').count();
         let lines_stand_alone = !self.text.contains(['!', '&', '^', '/']) && self.text.lines().all(closed);
@@ -113,17 +116,18 @@ impl GroupFiles {
                 continue;
             }
 
-            let above = std::mem::take(&mut skipped);
+            let skipped_above = std::mem::take(&mut skipped);
             let begins_group = !line.starts_with(b" ") && !line.starts_with(b"\t");
             let decoded = std::str::from_utf8(&line).map_err(|_| {
                 let hint = text::hint(&line).map_or(String::new(), |hint| format!(": {hint}"));
                 invalid(format!("a group is not UTF-8 text{hint}"))
             });
+            // The result is the name of the group that this line begins, or `None` if the line continues a group.
             let new_group = decoded.and_then(|line| match (&last, begins_group) {
                 (_, true) => self.begin(file, number, line).map(Some),
                 (LastLine::Group(name), false) => {
                     if let Some(group) = self.groups.get_mut(name) {
-                        group.text.push_str(&"\n".repeat(above + 1));
+                        group.text.push_str(&"\n".repeat(skipped_above + 1));
                         group.text.push_str(line.trim());
                     }
                     Ok(None)

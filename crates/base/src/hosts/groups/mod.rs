@@ -172,6 +172,7 @@ impl Groups {
         self.conf()?;
         let (source, name) = match (group.source, name) {
             (Some(source), _) => (self.known_source(Some(source))?, name),
+            // ClusterShell has no reserved names.
             (None, _) if self.uses_clustershell => (self.known_source(group.within)?, name),
             (None, "cluster") => ("cluster".to_string(), "all"),
             (None, "up" | "down") => ("cluster".to_string(), name),
@@ -180,6 +181,7 @@ impl Groups {
         };
         let missing = || ListError::new(format!("there is no group '{name}' in the source '{source}'"));
         let found = self.source(&source)?;
+        // The keys of a dictionary may be any text, since they are never passed to a command.
         if !matches!(found, Source::Dictionary(_)) {
             check_name(name).map_err(ListError::new)?;
         }
@@ -234,8 +236,8 @@ impl Groups {
         }
     }
 
-    /// All hosts of a source, if it has a command for them or a group `all`. If there are no groups in files, those of the
-    /// default source are the cluster members.
+    /// All hosts of a source, if it has a command for them or a group `all`. If no source is named, and the default source is `files`
+    /// but has no groups, the members of the cluster are returned instead.
     pub fn all(&mut self, source: Option<&str>) -> Result<Option<GroupText>, ListError> {
         let named = source.is_some();
         let source = self.known_source(source)?;

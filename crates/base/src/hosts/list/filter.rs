@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use super::{Expander, Selection, without_look_alikes};
 use crate::hosts::error::ListError;
 use crate::hosts::host::Host;
-use crate::hosts::matcher::Matcher;
+use crate::hosts::matcher::{Matcher, Purpose};
 use crate::hosts::name::HostName;
 use crate::hosts::set::HostSet;
 use crate::hosts::sources::{ListNote, ListSources};
@@ -17,7 +17,7 @@ use crate::text::normalized_host_name;
 pub struct HostFilter {
     set: HostSet,
     matchers: Vec<Matcher>,
-    /// The words to report on, as the user wrote them.
+    /// The words as the user wrote them, each with what it selects. They are kept for notes such as "-x web9: no such host in the list".
     words: Vec<(String, Operand)>,
 }
 
@@ -97,7 +97,7 @@ impl HostFilter {
             removed.add(&respelled);
         }
 
-        let matches = |matcher: &Matcher, host: &Host| matcher.matches_host(&host.name, as_written, true);
+        let matches = |matcher: &Matcher, host: &Host| matcher.matches_host(&host.name, as_written, Purpose::Remove);
         if !self.matchers.is_empty() {
             let matching = set
                 .iter()
@@ -105,7 +105,8 @@ impl HostFilter {
             removed.add(&matching.cloned().collect());
         }
 
-        // Report on each word. Hosts are compared by their short names, which all spellings share.
+        // Write a note for each word that removes nothing, or that removes hosts in another spelling. Hosts are compared by their
+        // *label*, the short name in lower case, which all spellings share.
         let label = |host: &Host| normalized_host_name(HostName::new(&host.name).short_in_list()).into_owned();
         let labels = |set: &HostSet| set.iter().map(label).collect::<HashSet<String>>();
         // With only one word, all removed hosts are due to it, so a large range need not be expanded.
@@ -131,15 +132,16 @@ impl HostFilter {
             }
         }
 
-        // The second difference is needed only if `removed` can have hosts that `self.set` lacks.
+        // Remove the hosts that the filter names literally, which keeps large ranges unexpanded. `removed` has further hosts only if
+        // they were found without their user or port, in another spelling, or by a pattern.
         set.minus(&self.set);
         if set.has_logins() || !respelled.is_empty() || !self.matchers.is_empty() {
             set.minus(&removed);
         }
     }
 
-    /// For the `-x` of pdsh and clush, after [`HostFilter::remove_from`] on `before`: a word that named no host as written
-    /// removes those that have this name without their domain, which is how these tools show them.
+    /// A second step for the `-x` of pdsh and clush. These tools show `web1.example.com` as `web1`, so `-x web1` should remove it,
+    /// unless the list had a host that is written `web1`. `before` is the list as it was before [`HostFilter::remove_from`].
     pub fn remove_short_names(&self, before: &HostSet, set: &mut HostSet, sources: &mut dyn ListSources) {
         for (word, operand) in &self.words {
             let Operand::Hosts(hosts) = operand else { continue };
@@ -147,6 +149,7 @@ impl HostFilter {
                 continue;
             }
             let mut found = spelling::named_otherwise(set, hosts, sources);
+            // Only hosts with a domain are removed: `-x web1.example.com` leaves `web1`.
             found.keep(|host| HostName::new(&host.name).short_in_list() != host.name);
             if !found.is_empty() {
                 set.minus(&found);
@@ -155,13 +158,14 @@ impl HostFilter {
         }
     }
 
-    /// Removes all other hosts.
+    /// Keeps only the hosts of `set` that the filter selects.
     pub fn keep_in(&self, set: &mut HostSet, sources: &mut dyn ListSources) {
         let as_written = sources.names_as_written();
         let mut named = HostSet::new();
         if !as_written {
             named = spelling::named_otherwise(set, &self.set, sources);
         }
+        // If only literal names matter, an intersection is enough, and keeps large ranges unexpanded.
         if self.matchers.is_empty() && named.is_empty() && !set.has_logins() {
             return set.and(&self.set);
         }
@@ -170,7 +174,7 @@ impl HostFilter {
         let matches = |host: &Host| {
             self.matchers
                 .iter()
-                .any(|matcher| matcher.matches_host(&host.name, as_written, false))
+                .any(|matcher| matcher.matches_host(&host.name, as_written, Purpose::Select))
         };
         set.keep(|host| named.contains(host) || matches(host));
     }

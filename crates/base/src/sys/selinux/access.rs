@@ -34,6 +34,7 @@ pub fn may_read(domain: &str, label: &Label, is_dir: bool) -> Option<bool> {
         needed |= 1_u32.checked_shl(index.checked_sub(1)?)?;
     }
 
+    // The kernel answers a request `SOURCE TARGET CLASS` through the same file.
     let level = if read_number("mls") == Some(1) { ":s0" } else { "" };
     let class = read_number(&format!("class/{class}/index"))?;
     let request = format!("system_u:system_r:{domain}{level} {} {class}", label.0);

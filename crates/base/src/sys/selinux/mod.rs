@@ -154,7 +154,7 @@ pub fn label_file(file: &File, dir: &Dir, name: &BStr) -> io::Result<()> {
         return Ok(());
     };
     let result = label.check_result(file.set_xattr(ATTRIBUTE, &label.with_nul()));
-    // A confined process may not relabel, and need not if only user or level differ.
+    // A confined process may be forbidden to change labels. That does no harm if the file has the right type already.
     result.or_else(|error| match Label::of_file(file) {
         Some(now) if now.type_name() == label.type_name() => Ok(()),
         _ => Err(error),
@@ -173,7 +173,9 @@ pub fn create_labeled<T>(dir: &Dir, name: &BStr, kind: Kind, create: impl FnOnce
         file.write_all(value)
     };
     if let Err(error) = set(&label.with_nul()) {
-        return label.check_result(Err(error)).and_then(|()| create());
+        // After a harmless error, the object is made without the label.
+        label.check_result(Err(error))?;
+        return create();
     }
 
     let created = create();
