@@ -69,17 +69,21 @@ fn names_in(hosts: &str, address: IpAddr) -> Vec<String> {
 
 fn lookup(address: IpAddr, timeout: Duration) -> Names {
     let start = std::time::Instant::now();
+    // The C library is asked on another thread, while this one asks the name servers.
     let call = system::ask(address);
-    // Whether the name servers have said that there is no confirmed name; `None` if they could not be asked.
+    // Names from the servers are the result. If they give none, `is_denied` says whether that is their final answer, and is `None` if
+    // they could not be asked.
     let is_denied = match servers::confirmed(address, timeout) {
         Some(names) if !names.confirmed.is_empty() => return names,
         names => names.map(|names| names.is_complete),
     };
     let answer = call.and_then(|call| call.wait(timeout.saturating_sub(start.elapsed())));
-    // The C library does not say whether it has no name or no answer.
-    let is_complete = answer
-        .as_ref()
-        .is_some_and(|names| is_denied.unwrap_or(!names.is_empty()));
+    let is_complete = match (&answer, is_denied) {
+        (None, _) => false,
+        (Some(_), Some(is_denied)) => is_denied,
+        // An empty answer of the C library may mean that there is no name, or that no server has answered.
+        (Some(names), None) => !names.is_empty(),
+    };
     let confirmed = answer.unwrap_or_default();
     Names { confirmed, is_complete }
 }
@@ -137,6 +141,7 @@ mod servers {
         let resolver = builder.build().ok()?;
         let mut names = Names::default();
         let reverse = resolver.reverse_lookup(Name::from(address)).await;
+        // "No such record" is an answer too; any other error leaves the question open.
         names.is_complete = reverse.as_ref().err().is_none_or(|error| error.is_no_records_found());
 
         let Ok(reverse) = reverse else { return Some(names) };

@@ -123,6 +123,7 @@ fn fit_name_max(name: BString) -> BString {
         return name;
     }
 
+    // The end that is kept begins with a whole character.
     let start = name
         .char_indices()
         .map(|(start, ..)| start)
@@ -158,7 +159,8 @@ pub fn save_unsynced(dir: &Dir, name: &BStr, backup: &Backup) -> io::Result<Save
         return save_at(dir, name, backup, beside, None);
     }
 
-    // A full repository must neither stop the change nor lose the old content, which stays as private as it would be there.
+    // A full repository must neither stop the change nor lose the old content. The backup then becomes a hidden copy beside the file,
+    // as private as it would be in the repository. If this run has made that copy already, it stays the backup.
     let hidden = backup.hidden_path();
     let is_new = !backup.made.0.borrow().contains(&hidden);
     if is_new {
@@ -237,6 +239,7 @@ fn link_or_copy(from: &Dir, name: &BStr, to: &Dir, second: &BStr) -> io::Result<
         return Ok(());
     }
 
+    // The name may be taken: link to a temporary name, and rename that over it. Where no link can be made at all, copy.
     let temp = temp_files::temp_name();
     match from.hard_link(name, to, temp.as_ref()) {
         Ok(()) => {

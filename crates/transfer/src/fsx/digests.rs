@@ -1,5 +1,7 @@
 //! A cache of file digests by device, inode, size, mtime and ctime; in the memory of a server, and on disk from run to run.
 //!
+//! The *stamp* of a file is its size, mtime and ctime. It is *settled* once any further change must give another stamp.
+//!
 //! A cached digest must never be returned for changed content. Every change gives a file a new ctime, which nobody can set,
 //! so an equal stamp means equal content, with two exceptions. Two changes within one tick of the kernel's clock have the
 //! same stamp: a digest is cached only if the stamp was older than a tick before the file was read. When the clock is set
@@ -73,6 +75,7 @@ impl Stamp {
 
     /// Whether any change after `now`, nanoseconds since the epoch, must give another stamp.
     pub fn settled(&self, now: i128) -> bool {
+        // A ctime in whole milliseconds suggests a file system with a coarse clock.
         let tick = match self.ctime % 1_000_000 {
             0 => COARSE_TICK,
             _ => FINE_TICK,
@@ -105,6 +108,7 @@ struct Cache {
 
 impl Cache {
     fn find(&mut self, inode: (u64, u64), stamp: &Stamp) -> Option<[u8; 32]> {
+        // Only the newest entry for an inode counts: that in memory, or else that of the first file which has one.
         if let Some(known) = self.known.get(inode) {
             return (known.stamp() == *stamp).then_some(known.digest);
         }
@@ -114,8 +118,8 @@ impl Cache {
             .iter_mut()
             .chain(&mut self.kept)
             .find_map(|kept| kept.find(&key))?;
-        let (known, digest) = read_record(&record)?;
-        (known == *stamp).then_some(digest)
+        let (stored_stamp, digest) = read_record(&record)?;
+        (stored_stamp == *stamp).then_some(digest)
     }
 
     fn forget(&mut self) {
@@ -176,15 +180,20 @@ impl UnsavedDigests<'_> {
         let Cache {
             kept, known, spilled, ..
         } = &*self.cache;
+
+        // First the digests of this run, from memory and from the temporary files.
         let mut records: Box<dyn Iterator<Item = Record>> = Box::new(self.cache.records());
+        let only_used = false;
         for spilled in spilled {
-            records = Box::new(file::merge(records, spilled.all(false)));
+            records = Box::new(file::merge(records, spilled.all(only_used)));
         }
 
         let is_settled = |record: &Record| read_record(record).is_some_and(|(stamp, _)| stamp.ctime < self.tick);
         records = Box::new(records.filter(is_settled).take(MAX_DIGESTS));
+
+        // Then those of the files that the output replaces, as far as there is room.
         let mut room = MAX_DIGESTS.saturating_sub(known.all().len() + self.cache.count_spilled());
-        // The main file is the last one.
+        // The main file is the last one, and is replaced only by a whole output.
         let replaced = if self.is_whole { kept.len() } else { kept.len() - 1 };
         for kept in &kept[..replaced] {
             records = Box::new(file::merge(records, kept.all(self.only_used).take(room)));
@@ -240,7 +249,7 @@ impl Digests {
         self.lock().spill_dir = Some(dir.into());
     }
 
-    /// What is to be written for later runs; `None` where nothing is new.
+    /// What is to be written for later runs; `None` where nothing is new. It may wait for one tick of the clock.
     pub fn unsaved(&self) -> Option<UnsavedDigests<'_>> {
         let cache = self.lock();
         let now = Moment::now();
@@ -254,13 +263,13 @@ impl Digests {
         // A change after this process has ended must give another stamp, also where somebody sets mtime back. So digests of
         // files that changed within the current tick are not saved, unless they are worth waiting for the next one.
         let tick = clock::last_tick();
-        let mut size = 0;
+        let mut cost_to_reread = 0;
         let mut newest = 0;
         for stamp in known.iter().map(Known::stamp).filter(|stamp| stamp.ctime >= tick) {
-            size += PER_FILE + stamp.size;
+            cost_to_reread += PER_FILE + stamp.size;
             newest = newest.max(stamp.ctime);
         }
-        if size >= WORTH_A_TICK {
+        if cost_to_reread >= WORTH_A_TICK {
             clock::wait_for_tick_after(newest);
         }
 
@@ -270,16 +279,17 @@ impl Digests {
             return None;
         }
 
-        let (recent, all) = match &cache.kept[..] {
-            [recent, old] => (recent.count(), old.count()),
-            [old] => (0, old.count()),
+        // Usually only the small file of recent digests is written. Once that would grow too large, it is merged into the main file.
+        let (recent, main) = match &cache.kept[..] {
+            [recent, main] => (recent.count(), main.count()),
+            [main] => (0, main.count()),
             _ => (0, 0),
         };
         let recent_with_fresh = fresh + recent;
-        let is_whole = all == 0 || recent_with_fresh > MAX_RECENT.max(all / PART_RECENT);
+        let is_whole = main == 0 || recent_with_fresh > MAX_RECENT.max(main / PART_RECENT);
         Some(UnsavedDigests {
             is_whole,
-            only_used: is_whole && recent_with_fresh + all > MAX_DIGESTS,
+            only_used: is_whole && recent_with_fresh + main > MAX_DIGESTS,
             cache,
             tick,
             clock: now,
@@ -355,8 +365,10 @@ impl Digests {
     pub fn learn_installed(&self, meta: &Meta, digest: [u8; 32]) {
         let stamp = Stamp::of(meta);
         let only_ours = meta.mode() & 0o022 == 0 && (meta.uid() == 0 || meta.uid() == nix::unistd::geteuid().as_raw());
-        // FAT and others give a change no time of its own.
-        if meta.is_file() && only_ours && stamp.mtime < stamp.ctime && stamp.ctime % 1_000_000 != 0 {
+        let next_write_changes_mtime = stamp.mtime < stamp.ctime;
+        // With a coarse clock, as on FAT, a later change may get the same time.
+        let has_fine_clock = stamp.ctime % 1_000_000 != 0;
+        if meta.is_file() && only_ours && next_write_changes_mtime && has_fine_clock {
             self.spill_if_large();
             self.learn(meta.inode(), stamp, digest);
         }
@@ -368,7 +380,8 @@ impl Digests {
         if cache.known.all().len() >= MAX_UNSPILLED
             && let Some(dir) = cache.spill_dir.take()
         {
-            cache.spill_dir = cache.spill(&dir).ok().map(|()| dir);
+            let is_spilled = cache.spill(&dir).is_ok();
+            cache.spill_dir = is_spilled.then_some(dir);
         }
     }
 

@@ -87,8 +87,10 @@ impl<Text> Entry<Text> {
         self.inode.0 == SECRET_DEVICE
     }
 
-    /// Marks the entry as secret. If everybody may read it, it also becomes private to the effective user, or stays with [`PERSON`]: the
-    /// owner of such a file is only the user who checked it out. Any other mode already says who may read it, and is kept.
+    /// Marks the entry as secret, and makes sure that not everybody may read it.
+    ///
+    /// A mode that excludes others already says who may read the file, and is kept. A world-readable file is probably just as it was
+    /// checked out, so it becomes private to the effective user. If its owner is [`PERSON`], it becomes private and keeps that owner.
     pub fn mark_secret(&mut self) {
         self.inode.0 = SECRET_DEVICE;
         self.nlink = 1;

@@ -115,6 +115,7 @@ enum Top {
 impl Top {
     fn open(root: &Path) -> io::Result<Top> {
         let bytes = root.as_os_str().as_bytes();
+        // Such a path can only mean a directory, and a link at its end is followed.
         if bytes.ends_with(b"/") || bytes.ends_with(b"/.") || bytes.ends_with(b"..") || bytes == b"." {
             return Ok(Top::Dir(Dir::open(root)?));
         }

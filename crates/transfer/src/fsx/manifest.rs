@@ -9,7 +9,8 @@ use bstr::{BStr, ByteSlice};
 
 use super::{Entry, EntryRef, Kind};
 
-/// The size of an entry with empty path and target and without a digest.
+/// The size of an entry with empty path and target and without a digest. The terms are, in order: length of the path; kind; mode, owner
+/// and group; size; mtime; ctime; device and inode; number of links; length of the target; whether there is a digest.
 pub(crate) const MIN_ENTRY: usize = 2 + 1 + 12 + 8 + 12 + 12 + 16 + 8 + 2 + 1;
 const NANOS: i64 = 1_000_000_000;
 /// A buffer that outgrows this many bytes gets the capacity [`MAPPED`] at once.
@@ -20,6 +21,8 @@ const MAPPED: usize = 33 << 20;
 
 /// The order of the paths in a manifest: by components, each as bytes.
 pub fn manifest_order(one: &[u8], other: &[u8]) -> Ordering {
+    // The first byte that differs decides. A slash ranks below all other bytes, so that `a/b` comes before `a.b`, and the end of a
+    // path (`None`) ranks below a slash.
     let rank = |byte: &u8| if *byte == b'/' { 0 } else { u16::from(*byte) + 1 };
     let common = one.iter().zip(other).take_while(|(a, b)| a == b).count();
     one.get(common).map(rank).cmp(&other.get(common).map(rank))
@@ -116,6 +119,7 @@ impl Manifest {
 
     /// Removes entries, in place.
     pub fn retain(&mut self, mut is_kept: impl FnMut(EntryRef<'_>) -> bool) {
+        // The `count` entries that were kept so far fill the buffer up to `end`.
         let mut count = 0;
         let mut end = 0;
         for number in 0..self.len() {
@@ -123,6 +127,7 @@ impl Manifest {
                 continue;
             }
             let span = self.span(number);
+            // Once an entry has been dropped, all later ones move forward.
             if count < number {
                 self.bytes.copy_within(span.clone(), end);
                 self.starts[count] = end as u32;
@@ -136,28 +141,33 @@ impl Manifest {
 
     /// Inserts entries, in place. If both lists are in [`manifest_order`], so is the result; of equal paths the added one is last.
     pub fn merge(&mut self, added: &Manifest) -> io::Result<()> {
-        let mut old = self.len();
-        let mut old_end = self.bytes.len();
-        let mut end = offset(old_end + added.bytes.len())? as usize;
-        self.bytes.resize(end, 0);
-        self.starts.resize(old + added.len(), 0);
+        let mut unmoved = self.len();
+        let mut unmoved_end = self.bytes.len();
+        let mut final_start = offset(unmoved_end + added.bytes.len())? as usize;
+        self.bytes.resize(final_start, 0);
+        self.starts.resize(unmoved + added.len(), 0);
 
-        // Merge from the end, so that each entry moves once, and overwrites none that has yet to move. The first `old` entries, which
-        // end at `old_end`, have not moved; the bytes from `end` on are final.
+        // Merge from the end, so that each entry moves once, and overwrites none that has yet to move. The first `unmoved` entries,
+        // which end at `unmoved_end`, are still in their old places; the bytes from `final_start` on are in their final places.
         for number in (0..added.len()).rev() {
             let new = added.encoded(number);
             let path = added.at(number).path;
-            while old > 0 && manifest_order(self.at(old - 1).path, path).is_gt() {
-                let start = self.starts[old - 1] as usize;
-                end -= old_end - start;
-                self.bytes.copy_within(start..old_end, end);
-                self.starts[old + number] = end as u32;
-                old -= 1;
-                old_end = start;
+
+            // Move the old entries that sort after the new one. Each is preceded by `number + 1` added entries, so its index
+            // `unmoved - 1` becomes `unmoved + number`.
+            while unmoved > 0 && manifest_order(self.at(unmoved - 1).path, path).is_gt() {
+                let start = self.starts[unmoved - 1] as usize;
+                final_start -= unmoved_end - start;
+                self.bytes.copy_within(start..unmoved_end, final_start);
+                self.starts[unmoved + number] = final_start as u32;
+                unmoved -= 1;
+                unmoved_end = start;
             }
-            end -= new.len();
-            self.bytes[end..end + new.len()].copy_from_slice(new);
-            self.starts[old + number] = end as u32;
+
+            // Put the new entry before them.
+            final_start -= new.len();
+            self.bytes[final_start..final_start + new.len()].copy_from_slice(new);
+            self.starts[unmoved + number] = final_start as u32;
         }
         Ok(())
     }

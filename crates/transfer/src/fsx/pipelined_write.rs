@@ -14,8 +14,8 @@ const PIECE: usize = 128 * 1024;
 /// a quarter longer.
 const PIECES: usize = 8;
 
-/// Writes what `next` puts into its buffer, until it puts in nothing. Gives how many bytes were written, also after an error.
-/// `hasher` digests them.
+/// Writes to `file` all that `next` gives. `next` works like [`io::Read::read`], and returns 0 at the end. `hasher` digests the same
+/// bytes. Returns how many bytes were written, also after an error.
 pub(super) fn write_all_from(
     file: &File,
     hasher: Option<&mut Blake3>,
@@ -28,7 +28,8 @@ pub(super) fn write_all_from(
         let _ = empty.send((vec![0; PIECE], 0));
     }
 
-    // Each buffer goes round: this thread fills it, another digests it if there is a hasher, and the writer empties it.
+    // Each buffer goes round: this thread fills it, another digests it if there is a hasher, and the writer empties it. The channels
+    // on its way are `full` to `to_digest`, `ready` to `to_write`, and `empty` to `to_fill`.
     thread::scope(|scope| {
         let writer = scope.spawn(move || write(file, &to_write, &empty));
         let full = match hasher {
@@ -39,14 +40,15 @@ pub(super) fn write_all_from(
             }
             None => ready,
         };
-        let read = read(&full, &to_fill, next);
+        let read_result = read(&full, &to_fill, next);
+        // Closing the channel lets the other threads end.
         drop(full);
 
         let (written, write_result) = writer
             .join()
             .unwrap_or_else(|_| (0, Err(io::Error::other("the writer thread exited"))));
         // A write error is the cause of the read error that follows it.
-        (written, write_result.and(read))
+        (written, write_result.and(read_result))
     })
 }
 

@@ -37,6 +37,7 @@ impl ReadyFile {
 
     /// Installs a batch durably.
     pub fn install_all(files: &[ReadyFile]) -> io::Result<()> {
+        // Neighbours in the same directory form a group. The groups are renamed in parallel, and then each directory is synced.
         let groups = || files.chunk_by(|one, next| Arc::ptr_eq(&one.dir, &next.dir));
         map_parts(groups(), |group| {
             group.iter().try_for_each(|file| file.install(&file.dir))
@@ -66,7 +67,7 @@ pub fn batch_len<'p>(files: impl Iterator<Item = (&'p BStr, u64)>) -> usize {
     let mut dirs = 0;
     let mut last = None;
     for (path, size) in files.take(MAX_FILES) {
-        let parent = split_name(path).0;
+        let (parent, _) = split_name(path);
         if last != Some(parent) {
             dirs += 1;
             last = Some(parent);
@@ -80,18 +81,26 @@ pub fn batch_len<'p>(files: impl Iterator<Item = (&'p BStr, u64)>) -> usize {
     count
 }
 
-/// Writes and syncs one batch, and returns its files in order. `open` opens a directory of the paths. After an error nothing is left.
+fn parent_of<'p, T>((path, _): &(&'p BStr, T)) -> &'p BStr {
+    let (parent, _) = split_name(path);
+    parent
+}
+
+/// Writes and syncs one batch, and returns its files in order. After an error nothing is left.
+///
+/// Each of `files` is a path and whatever `write` needs to make its content. `open` opens the directory part of such a path.
 pub fn make_ready<T: Sync>(
     files: &[(&BStr, T)],
     open: impl Fn(&BStr) -> io::Result<Dir> + Sync,
     write: impl for<'d> Fn(&T, &'d Dir) -> io::Result<(StagedFile<'d>, FileAttributes)> + Sync,
 ) -> io::Result<Vec<ReadyFile>> {
     // Each thread gets the files of one directory: two threads in the same one would wait for its lock.
-    let groups = files.chunk_by(|one, next| split_name(one.0).0 == split_name(next.0).0);
+    let groups = files.chunk_by(|one, next| parent_of(one) == parent_of(next));
+    // A directory has several groups if a subdirectory lies between its files. Only the first of them sweeps it.
     let mut seen = HashSet::new();
-    let groups = groups.map(|group| (group, seen.insert(split_name(group[0].0).0)));
+    let groups = groups.map(|group| (group, seen.insert(parent_of(&group[0]))));
     let written = map_parts(groups, |(group, is_first_visit)| {
-        let dir = Arc::new(open(split_name(group[0].0).0)?);
+        let dir = Arc::new(open(parent_of(&group[0]))?);
         if *is_first_visit {
             // Temporary files of a killed process do no harm, so a failure to remove them is ignored.
             let _ = sweep(&dir);
@@ -100,7 +109,7 @@ pub fn make_ready<T: Sync>(
         let mut ready = Vec::new();
         for (path, file) in *group {
             let (staged, attributes) = write(file, &dir)?;
-            let name = split_name(path).1;
+            let (_, name) = split_name(path);
             ready.push(ReadyFile {
                 dir: Arc::clone(&dir),
                 digest: staged.digest(),

@@ -129,7 +129,8 @@ impl<'a> StagedFile<'a> {
 
     /// As [`StagedFile::fill`]. The content of a large file is verified here, while it is written.
     pub fn fill_verified(&mut self, content: &mut dyn ContentReader) -> io::Result<u64> {
-        // Pieces come in any order, so they cannot be used if this file digests its content.
+        // The fastest way is to let the source write pieces at their offsets. They come in any order, so that is possible only if
+        // this file need not digest its content, and is still empty.
         if self.hasher.is_none()
             && self.written == 0
             && let Some(result) = self.fill_in_pieces(content)
@@ -142,8 +143,8 @@ impl<'a> StagedFile<'a> {
             return Ok(total);
         }
 
-        // Take over the digest from the source, so that it is computed on another thread. If both have a hasher, either will do: they
-        // have digested the same bytes.
+        // The source digests what it gives, to verify it. For the large rest, take its hasher over, so that the digest is computed on
+        // another thread. If this file has a hasher too, that one serves for both: they have digested the same bytes.
         let source_hasher = content.take_hasher();
         let must_verify = source_hasher.is_some();
         let has_own_hasher = self.hasher.is_some();
@@ -155,6 +156,7 @@ impl<'a> StagedFile<'a> {
         if must_verify && let Some(digest) = self.digest() {
             content.verify(&digest)?;
         }
+        // The hasher was only borrowed.
         if !has_own_hasher {
             self.hasher = None;
         }
@@ -174,7 +176,10 @@ impl<'a> StagedFile<'a> {
         self.written = written.into_inner();
         // The file may end in a hole.
         let result = result.and_then(|size| self.file.set_len(size).map(|()| size));
-        Some(result.inspect_err(|error| self.source_failed = !RefetchWhole::is(error) && !disk_failed.into_inner()))
+        if let Err(error) = &result {
+            self.source_failed = !RefetchWhole::is(error) && !disk_failed.into_inner();
+        }
+        Some(result)
     }
 
     /// Writes about the first [`LARGE`](super::LARGE) bytes. Returns their number, and whether there may be more.
@@ -272,7 +277,8 @@ impl<'a> StagedFile<'a> {
 
         let has_old_label =
             attributes.carry && old.is_some_and(|old| old.is_file()) && self.carry_over(name, attributes);
-        // A label that the caller has set stays.
+        // Otherwise the file gets the SELinux label that is configured for its name, if it has a name. A label that differs from the
+        // inherited one was set by the caller, and stays.
         if !has_old_label && !name.is_empty() && Label::of_file(&self.file) == self.inherited_label {
             selinux::label_file(&self.file, self.dir, name)?;
         }
@@ -312,7 +318,9 @@ impl<'a> StagedFile<'a> {
         };
 
         let ours = nix::unistd::geteuid().as_raw();
-        if owner != 0 && owner != ours && attributes.uid != Some(owner) {
+        let is_trusted_owner = owner == 0 || owner == ours;
+        let keeps_owner = attributes.uid == Some(owner);
+        if !is_trusted_owner && !keeps_owner {
             return false;
         }
 
@@ -325,7 +333,8 @@ impl<'a> StagedFile<'a> {
                 continue;
             }
             if let Ok(Some(value)) = old.get_xattr(&attribute) {
-                has_label |= self.file.set_xattr(&attribute, &value).is_ok() && attribute == selinux::ATTRIBUTE;
+                let is_copied = self.file.set_xattr(&attribute, &value).is_ok();
+                has_label |= is_copied && attribute == selinux::ATTRIBUTE;
             }
         }
         has_label
@@ -391,6 +400,7 @@ impl Drop for StagedFile<'_> {
         if !self.is_temporary {
             return;
         }
+        // After a broken transfer, a large part is kept for the next run to continue with.
         if self.is_resumable && self.source_failed && self.written >= super::LARGE {
             temp_files::keep_best_part(self.dir, self.temp.as_bstr());
         } else {
@@ -439,7 +449,7 @@ pub fn sync_staged<'f>(files: impl IntoIterator<Item = (&'f Dir, &'f BStr)>) -> 
             continue;
         }
         last = Some(dir);
-        let device = dir.self_meta()?.inode().0;
+        let (device, _) = dir.self_meta()?.inode();
         if !devices.contains(&device) {
             dir.sync_file_system()?;
             devices.push(device);

@@ -48,6 +48,7 @@ pub(super) fn scan_with(
         limit: usize::MAX,
         tick: &mut || Ok(()),
     };
+    // Such a path can only mean a directory, and a link at its end is followed.
     if bytes == b"/" || bytes.ends_with(b"/") || bytes.ends_with(b"/.") || bytes == b"." || bytes.ends_with(b"/..") {
         scan_in(&Dir::open(root)?, None, select, bounds, digest, trouble)
     } else {
@@ -179,7 +180,8 @@ impl Walk<'_, '_, '_> {
             _ => {}
         }
 
-        let is_foreign = self.select.xdev && meta.inode().0 != self.device;
+        let (device, _) = meta.inode();
+        let is_foreign = self.select.xdev && device != self.device;
         let may_enter = found.kind == Kind::Dir && !is_foreign;
         self.entries.push(found)?;
         if may_enter && u32::try_from(depth).is_ok_and(|depth| depth < self.select.recurse) {
@@ -192,6 +194,7 @@ impl Walk<'_, '_, '_> {
         Ok(())
     }
 
+    /// Adds the objects in a directory. `path` and `depth` are those of the directory itself.
     fn enter(&mut self, dir: &Dir, path: &BStr, depth: usize) {
         if self.select.recurse == 0 {
             return;

@@ -186,9 +186,11 @@ impl Revision {
 
     /// Whether this revision was pushed before the one of that generation. False if that is not known.
     pub fn precedes(&self, generation: u64) -> bool {
-        Self::ORDERED.contains(&generation)
-            && self.generation != 0
-            && !(generation..Self::ORDERED.end).contains(&self.generation)
+        if !Self::ORDERED.contains(&generation) || self.generation == 0 {
+            return false;
+        }
+        // A generation above the range is from version 0.4, and so precedes all ordered ones.
+        self.generation < generation || self.generation >= Self::ORDERED.end
     }
 }
 

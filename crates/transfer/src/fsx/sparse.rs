@@ -7,12 +7,12 @@ use std::os::unix::fs::FileExt;
 /// The blocks of most file systems.
 const BLOCK: usize = 4096;
 
-/// The length of the leading blocks that consist of zeros, or with `zero` false, of those that do not.
-fn run_length(bytes: &[u8], zero: bool) -> usize {
+/// The length in bytes of the leading blocks of one kind: with `of_zeros` those that have only zeros, and otherwise those with data.
+fn run_length(bytes: &[u8], of_zeros: bool) -> usize {
     let is_zero = |block: &[u8]| block.len() == BLOCK && block.iter().all(|byte| *byte == 0);
     bytes
         .chunks(BLOCK)
-        .take_while(|block| is_zero(block) == zero)
+        .take_while(|block| is_zero(block) == of_zeros)
         .map(<[u8]>::len)
         .sum()
 }

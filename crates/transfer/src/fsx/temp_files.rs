@@ -44,7 +44,7 @@ fn part_name(name: &BStr) -> BString {
     part
 }
 
-/// What the names of all parts of a file have in common.
+/// The *mark* of a file: the eight digits of the digest of its name, which the names of all its parts have in common.
 fn mark(name: &BStr) -> String {
     let digest = blake3::hash(name).to_hex();
     digest[..8].to_string()
@@ -88,9 +88,9 @@ pub fn is_temporary(name: &BStr) -> bool {
     parse_name(name).is_some()
 }
 
-/// The process that writes a temporary file, and for a part the digest of its final name.
+/// The process that writes a temporary file, and for a part its [`mark`]. `None` if the name is not a temporary one.
 fn parse_name(name: &BStr) -> Option<(i32, Option<&[u8]>)> {
-    let (rest, part) = match name.strip_prefix(PART.as_bytes()) {
+    let (rest, is_part) = match name.strip_prefix(PART.as_bytes()) {
         Some(rest) => (rest, true),
         None => (name.strip_prefix(PREFIX.as_bytes())?, false),
     };
@@ -99,7 +99,7 @@ fn parse_name(name: &BStr) -> Option<(i32, Option<&[u8]>)> {
         return None;
     }
     let pid = std::str::from_utf8(pid).ok()?.parse().ok()?;
-    Some((pid, part.then(|| &random[..8])))
+    Some((pid, is_part.then(|| &random[..8])))
 }
 
 /// Removes what killed runs left in a directory; gives how many files. To be called before a run first writes there.
@@ -113,11 +113,13 @@ pub fn sweep(dir: &Dir) -> io::Result<usize> {
     // For each mark: the progress and the name of its best part.
     let mut best_parts: BTreeMap<Vec<u8>, (Progress, BString)> = BTreeMap::new();
     for name in dir.names()? {
-        let Some((pid, part)) = parse_name(name.as_ref()) else {
+        let Some((pid, mark)) = parse_name(name.as_ref()) else {
             continue;
         };
         let Some(meta) = dir.look(name.as_ref())? else { continue };
-        // The age is judged by ctime: a file that waits for its batch may already have the mtime of its source.
+
+        // Leave a file whose writer may still run. The age is judged by ctime: a file that waits for its batch may already have the
+        // mtime of its source.
         if at::process_exists(pid) && !is_older(meta.ctime(), OLD) {
             continue;
         }
@@ -125,13 +127,16 @@ pub fn sweep(dir: &Dir) -> io::Result<usize> {
             continue;
         }
 
-        let mark = match part {
+        // Of the abandoned files, only a large and recent part is worth keeping.
+        let mark = match mark {
             Some(mark) if meta.is_file() && meta.size() >= LARGE && !is_older(meta.mtime(), KEEP) => mark,
             _ => {
                 remove(&name);
                 continue;
             }
         };
+
+        // Of several parts of one file, only the best stays.
         match best_parts.get_mut(mark) {
             Some((best, _)) if *best >= progress(&meta) => remove(&name),
             Some((best, best_name)) => {

@@ -72,11 +72,13 @@ impl Location {
     fn after(old: Option<Location>, own: &[IpAddr], address: IpAddr, now: i64) -> Option<Location> {
         let previous = old.map(|old| old.address).or(own.first().copied());
         let is_own = |address: IpAddr| own.contains(&address);
+        // A change between two of its own addresses is no move.
         if previous.is_some_and(|previous| previous == address || (is_own(previous) && is_own(address))) {
             return None;
         }
 
-        // A host with IPv4 and IPv6 may use either at any time.
+        // The host is back if it returns to the address that it has left only recently. A change between IPv4 and IPv6 does not count,
+        // because a host that has both may use either at any time.
         let is_back = |old: &Location| {
             old.previous == address && old.address.is_ipv4() == address.is_ipv4() && now - old.since < WINDOW
         };

@@ -268,7 +268,7 @@ fn load_private(file: &Path) -> Result<PrivateKey, KeyError> {
     })
 }
 
-/// Checks that a file belongs to us or root, and has none of the `forbidden` mode bits.
+/// Checks that a file belongs to us or root, and has none of the `forbidden` mode bits. The error recommends the mode `wanted`.
 fn check_owner_and_mode(file: &Path, meta: &fs::Metadata, wanted: u32, forbidden: u32, faults: &mut Vec<KeyError>) {
     let mode = meta.mode() & 0o7777;
     if mode & forbidden != 0 {

@@ -44,10 +44,11 @@ impl Versions {
         let unsynced = bytes_of(dir.read([name, SUFFIX.as_bytes()].concat().as_bstr()))
             .ok()
             .flatten();
-        // The second try follows a link.
+        // `Dir::read` refuses a symbolic link, so the second try, by path, follows it.
         let synced = bytes_of(dir.read(name.into())).or_else(|_| bytes_of(File::open(path)))?;
+        // The unsynced version is valid only if its first line has the checksum of this synced version and of its own content.
         let unsynced = unsynced.and_then(|bytes| {
-            let content = bytes.get(bytes.find_byte(b'\n')? + 1..)?;
+            let (_, content) = bytes.split_once_str("\n")?;
             let is_valid = bytes.starts_with(header(synced.as_deref(), content).as_bytes());
             is_valid.then(|| content.to_vec())
         });
@@ -82,9 +83,11 @@ fn bytes_of(file: io::Result<File>) -> io::Result<Option<Vec<u8>>> {
 
 /// The latest version of a file; `None` if it is missing.
 pub(super) fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
+    // The `.` gives a bare file name a parent.
     match Dir::open(Path::new(".").join(path).parent().unwrap_or(path)) {
         Ok(dir) => Versions::read(&dir, path).map(|versions| versions.unsynced.or(versions.synced)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        // The directory cannot be opened, but the synced version may still be readable by its path.
         Err(_) => bytes_of(File::open(path)),
     }
 }
@@ -156,11 +159,14 @@ pub(super) fn due(dir: &Path, max_age: Duration) -> io::Result<Vec<String>> {
         }
     }
 
-    // A time in the future gives no age, so that file is due.
+    // A file that was never synced has no age, and neither has one with a time in the future. Both are due.
     let age = |at: i128| u128::try_from(clock::now() - at).ok();
     due.retain(|(at, _)| at.and_then(age).is_none_or(|age| age > max_age.as_nanos()));
+
+    // `None` sorts first, and then the oldest. Take all that were never synced, or else one.
     due.sort_unstable();
-    let count = due.iter().filter(|(at, _)| at.is_none()).count().max(1);
+    let never_synced = due.iter().filter(|(synced_at, _)| synced_at.is_none()).count();
+    let count = never_synced.max(1);
     Ok(due.into_iter().take(count).map(|(_, name)| name).collect())
 }
 

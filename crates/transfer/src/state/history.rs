@@ -55,6 +55,7 @@ impl History {
     /// Counts a run with these classes.
     pub fn add_classes(&mut self, classes: impl IntoIterator<Item = String>, now: i64) {
         self.runs = (self.runs + 1).min(WINDOW);
+        // A moving average: this run counts as 1 for its classes, and as 0 for all others.
         let weight = 1.0 / f64::from(self.runs);
         for seen in self.classes.values_mut() {
             seen.probability -= weight * seen.probability;

@@ -36,6 +36,7 @@ pub struct Pause {
 impl Pause {
     /// The record of these pauses; `None` if there are none.
     pub fn of_all(mut pauses: Vec<Pause>) -> Option<Pause> {
+        // From the shortest to the longest: pauses that are over, then those with an end by that end, and then those without one.
         pauses.sort_by_key(|pause| (!pause.is_over, pause.until.is_none(), pause.until));
         let longest = pauses.pop()?;
         Some(Pause {
@@ -81,7 +82,8 @@ impl Pause {
         Pause::read(state, now).filter(|pause| !pause.is_over)
     }
 
-    /// Changes the pauses under the lock of the record, and returns the new record. If none is in effect, `change` gets none.
+    /// Changes the pauses under the lock of the record, and returns the new record. If no pause is in effect, `change`
+    /// starts from an empty list.
     pub fn update(state: &Path, now: i64, change: impl FnOnce(&mut Vec<Pause>)) -> io::Result<Option<Pause>> {
         let store = Store::open(state)?;
         let (dir, _lock) = store.lock(FILE)?;

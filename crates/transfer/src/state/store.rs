@@ -206,12 +206,12 @@ impl Store {
 }
 
 pub(super) fn encode<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
-    // The body can take megabytes, so it is written behind the place of its checksum, and not copied.
+    // The body can take megabytes. To avoid a copy, it is written behind a first line with a dummy checksum, which is then replaced.
     let mut bytes = with_checksum(MAGIC, b"");
-    let body = bytes.len();
+    let body_start = bytes.len();
     serde_json::to_writer(&mut bytes, value).map_err(io::Error::other)?;
-    let checksum = blake3::hash(&bytes[body..]).to_hex();
-    bytes[MAGIC.len()..body - 1].copy_from_slice(checksum.as_bytes());
+    let checksum = blake3::hash(&bytes[body_start..]).to_hex();
+    bytes[MAGIC.len()..body_start - 1].copy_from_slice(checksum.as_bytes());
     Ok(bytes)
 }
 

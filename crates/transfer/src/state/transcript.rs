@@ -50,9 +50,9 @@ impl Transcript {
         }
         for entry in fs::read_dir(Store::open(&state.join(DIR))?.dir())?.flatten() {
             let modified = entry.metadata().and_then(|meta| meta.modified());
-            if modified.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > MAX_AGE))
-                && File::open(entry.path()).is_ok_and(|file| lock::try_exclusive(&file).unwrap_or(false))
-            {
+            let is_old = modified.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > MAX_AGE));
+            let is_unlocked = || File::open(entry.path()).is_ok_and(|file| lock::try_exclusive(&file).unwrap_or(false));
+            if is_old && is_unlocked() {
                 let _ = fs::remove_file(entry.path());
             }
         }

@@ -83,6 +83,7 @@ impl<'a, O: BasisFile, A: RangeSource> Assembly<'a, O, A> {
 
     /// Writes the chunks that were not written while the basis files were searched.
     fn write_rest(&mut self, write_at: &WriteAt<'_>) -> io::Result<()> {
+        // A chunk from the server may arrive in several parts. It is collected here, and checked before it is written.
         let mut whole = Vec::new();
         while let Some(Piece { chunk, written, .. }) = self.plan.pieces.get(self.piece) {
             let chunk = *chunk;
@@ -130,11 +131,12 @@ impl<'a, O: BasisFile, A: RangeSource> Assembly<'a, O, A> {
                 if self.taken == self.received.len() {
                     self.receive()?;
                 }
-                let rest = self.received.get(self.taken..).unwrap_or_default();
-                let rest = rest.get(..len - self.piece_done).unwrap_or(rest);
-                self.output.extend_from_slice(rest);
-                self.taken += rest.len();
-                self.piece_done += rest.len();
+                // The received bytes may end before this chunk does, or go on into the next.
+                let unused = self.received.get(self.taken..).unwrap_or_default();
+                let of_chunk = unused.get(..len - self.piece_done).unwrap_or(unused);
+                self.output.extend_from_slice(of_chunk);
+                self.taken += of_chunk.len();
+                self.piece_done += of_chunk.len();
                 if self.piece_done == len {
                     self.piece += 1;
                     self.piece_done = 0;
@@ -197,6 +199,7 @@ impl<'a, O: BasisFile, A: RangeSource> Assembly<'a, O, A> {
 
 impl<O: BasisFile, A: RangeSource> ContentReader for Assembly<'_, O, A> {
     fn write_pieces(&mut self, write_at: &WriteAt<'_>) -> Option<io::Result<u64>> {
+        // Pieces can be written only before the first read, which searches the basis files without writing.
         let is_new = !self.plan.searched && self.plan.size > 0;
         is_new.then(|| {
             self.search(Some(write_at))?;
@@ -222,14 +225,14 @@ impl<O: BasisFile, A: RangeSource> Read for Assembly<'_, O, A> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.search(None)?;
         while self.used == self.output.len() {
-            if self.left == 0 || buffer.is_empty() {
-                // At the end, `output` is empty only after a failure or for an empty file, whose digest must still be checked.
+            if buffer.is_empty() {
+                return Ok(0);
+            }
+            if self.left == 0 {
+                // After a good end, `output` still holds the last bytes. If it is empty, either an earlier read has failed and cleared it,
+                // or the file is empty, and its digest has not been checked yet.
                 let has_failed = self.output.is_empty() && (self.plan.size > 0 || self.has_wrong_digest());
-                return if has_failed && !buffer.is_empty() {
-                    Err(RefetchWhole::error())
-                } else {
-                    Ok(0)
-                };
+                return if has_failed { Err(RefetchWhole::error()) } else { Ok(0) };
             }
             self.advance()?;
         }
@@ -245,7 +248,10 @@ impl<O: BasisFile, A: RangeSource> Read for Assembly<'_, O, A> {
             hasher.update(to);
         }
         self.used += count;
-        if self.left == 0 && self.used == self.output.len() && self.has_wrong_digest() {
+
+        // The last bytes of the file count as read only if the digest of the whole is right.
+        let is_at_end = self.left == 0 && self.used == self.output.len();
+        if is_at_end && self.has_wrong_digest() {
             self.output.clear();
             self.used = 0;
             return Err(RefetchWhole::error());

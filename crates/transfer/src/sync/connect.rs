@@ -31,7 +31,8 @@ pub fn resolve(server: &str, port: u16) -> Result<Vec<SocketAddr>, SourceError> 
     if found.is_empty() { Err(unknown()) } else { Ok(found) }
 }
 
-/// As [`resolve`], followed by the recorded address of the master, unless its name now leads to a server with another key.
+/// As [`resolve`], followed by the address that this host has recorded for its master, so that it can do without DNS. That address is
+/// left out if the name resolves to one for which a different key is trusted: the name then belongs to another server.
 pub fn addresses_of_server(server: &str, port: u16, paths: &Paths) -> Result<Vec<SocketAddr>, SourceError> {
     let resolved = resolve(server, port);
     let Some(recorded) = MasterAddress::of(paths, server).map(|address| SocketAddr::new(address, port)) else {
@@ -41,12 +42,13 @@ pub fn addresses_of_server(server: &str, port: u16, paths: &Paths) -> Result<Vec
     let store = KeyStore::at(paths.ppkeys());
     let mut found = resolved.unwrap_or_default();
     let key_at = |address: &SocketAddr| store.trusted("root", address.ip()).ok().flatten();
-    if !found.contains(&recorded)
-        && found
+    let is_same_server = || {
+        found
             .iter()
             .filter_map(key_at)
             .all(|key| Some(key) == key_at(&recorded))
-    {
+    };
+    if !found.contains(&recorded) && is_same_server() {
         found.push(recorded);
     }
     Ok(found)
@@ -103,6 +105,7 @@ fn locate(named: &NamedKey, options: &Options) -> Result<Vec<SocketAddr>, Source
 /// Tries each address of the server once.
 fn connect_once(server: &str, options: &Options) -> Result<Remote, SourceError> {
     let store = KeyStore::at(options.paths.ppkeys());
+    // A key that is stored by the name of the server is valid at any address, so addresses that the caller knows can be tried first.
     let named = store.named(server);
     let known_ips = if named.is_some() {
         options.known_addresses.as_slice()
@@ -133,20 +136,21 @@ fn connect_once(server: &str, options: &Options) -> Result<Remote, SourceError> 
         }
 
         let credentials = options.credentials.load(&options.paths)?;
-        match tcp::open(address, options, false) {
+        let is_near = false;
+        match tcp::open(address, options, is_near) {
             Ok(tcp) => {
                 let params = ConnectParams {
                     server: server.to_string(),
                     address,
                     options: options.clone(),
                     disconnected: Cell::new(false),
-                    is_near: Cell::new(false),
+                    is_near: Cell::new(is_near),
                     credentials: credentials.clone(),
                     store: store.clone(),
                     named: named.clone(),
                 };
                 match Remote::open(params, tcp) {
-                    // Another host may have taken over the address.
+                    // Another host may have taken over this address, so try the next.
                     Err(error @ SourceError::Authentication(_)) if named.is_some() => {
                         authentication_error = authentication_error.or(Some(error))
                     }
@@ -156,6 +160,8 @@ fn connect_once(server: &str, options: &Options) -> Result<Remote, SourceError> 
             Err(error) => connect_error = Some(unreachable(server, address, &error)),
         }
     }
+
+    // Report the error of the attempt that got furthest. Without any error, all addresses were skipped.
     let no_ipv4 = || SourceError::Unreachable(format!("Unknown host {server}: the name has no IPv4 address"));
     Err(authentication_error
         .or(connect_error)

@@ -189,6 +189,7 @@ impl Read for Content<'_> {
             let count = self.read_data(buffer)?;
             // The last bytes are in the buffer, but are not given before the digest is checked.
             self.read_end_if_complete()?;
+            // If the server has sent an error instead of the digest, the next turn of the loop returns it.
             if self.refused().is_none() {
                 return Ok(count);
             }

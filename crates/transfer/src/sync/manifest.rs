@@ -40,7 +40,7 @@ pub enum ManifestError {
 #[derive(Default)]
 pub struct ManifestReceiver {
     /// The client sent a digest, so [`Reply::Unchanged`] is allowed.
-    known: bool,
+    has_sent_digest: bool,
     entries: Manifest,
     /// The payloads of the UNREAD frames, for the digest.
     unread_bytes: Vec<u8>,
@@ -50,10 +50,10 @@ pub struct ManifestReceiver {
 }
 
 impl ManifestReceiver {
-    /// `known`: the request had the digest of a cached manifest.
-    pub fn new(known: bool) -> Self {
+    /// `has_sent_digest`: the request had the digest of a cached manifest.
+    pub fn new(has_sent_digest: bool) -> Self {
         ManifestReceiver {
-            known,
+            has_sent_digest,
             ..ManifestReceiver::default()
         }
     }
@@ -84,10 +84,11 @@ impl ManifestReceiver {
     pub fn take(&mut self, reply: Reply) -> Result<Option<Listing>, ManifestError> {
         match reply {
             Reply::Alive => {}
-            Reply::Unchanged if self.known && self.is_empty() => {
+            Reply::Unchanged if self.has_sent_digest && self.is_empty() => {
                 return Ok(Some(Listing::Unchanged));
             }
             Reply::Entries(more) => {
+                // All entries must come before the first UNREAD frame.
                 if self.entries.len() + more.len() > MAX_ENTRIES || !self.unread.is_empty() {
                     return Err(ManifestError::TooLong);
                 }
@@ -108,6 +109,7 @@ impl ManifestReceiver {
                     return Err(ManifestError::TooLong);
                 }
 
+                // The digest of the manifest covers the payload of this frame, so the reply is encoded again.
                 let mut scratch = Vec::new();
                 let why = dsau_base::log::clean(&text.to_string());
                 let reply = Reply::Unread {

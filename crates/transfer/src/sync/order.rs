@@ -9,7 +9,8 @@ use crate::fsx::{EntryRef, Kind, manifest_order};
 #[derive(Default)]
 pub(super) struct EntryOrder {
     last: Option<Vec<u8>>,
-    /// The directories that hold the last entry, and the entry itself if it is one, as lengths of prefixes of its path.
+    /// The directories that hold the last entry, and the entry itself if it is one, as lengths of prefixes of its path. For the
+    /// file `etc/ssh/config` they are 0, 3 and 7: the root, `etc` and `etc/ssh`.
     dirs: Vec<usize>,
 }
 
@@ -20,6 +21,7 @@ impl EntryOrder {
         let fits = match &self.last {
             None => path.is_empty(),
             Some(last) => {
+                // Leave directories until the parent of this entry is the innermost. If it is none of them, the entry is misplaced.
                 let parent = &path[..path.rfind_byte(b'/').unwrap_or(0)];
                 while self.dirs.last().is_some_and(|end| last.get(..*end) != Some(parent)) {
                     self.dirs.pop();

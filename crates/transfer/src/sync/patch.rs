@@ -44,6 +44,7 @@ impl Remote {
             self.fetch_whole(root, wanted.slice(begin..end), deliver)?;
             begin = end;
 
+            // The file with a basis, if one was found, comes as a delta, or whole if that fails.
             if let Some(entry) = wanted.get(end) {
                 let is_delivered = self.patch(root, &entry.to_entry(), &files, deliver)?;
                 if !is_delivered {

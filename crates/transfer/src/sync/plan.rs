@@ -86,6 +86,7 @@ fn find_in(
     wanted: &[Chunk],
     write_at: Option<&WriteAt<'_>>,
 ) -> io::Result<(Chunks, Vec<bool>)> {
+    // However large the basis file is, no more than twice the size of the new file is searched.
     let end = basis.size().min(size.saturating_mul(2));
     let mut places = Vec::with_capacity(wanted.len());
     let mut at = 0u64;
@@ -121,7 +122,10 @@ fn find_in(
     let mut found = Chunks::new();
     let mut gaps: Vec<Range<u64>> = Vec::new();
     let mut last = 0;
-    for ((chunk, at), _) in places.iter().zip(&hits).filter(|(_, hit)| **hit) {
+    for ((chunk, at), hit) in places.iter().zip(&hits) {
+        if !hit {
+            continue;
+        }
         found.entry(*chunk).or_insert(*at);
         gaps.push(last..*at);
         last = at + u64::from(chunk.len);
@@ -178,15 +182,19 @@ impl Plan {
         self.searched = true;
         let size = self.size;
         let chunks: Vec<Chunk> = self.pieces.iter().map(|piece| piece.chunk).collect();
-        let (first, hits) = match basis_files.first() {
+
+        // The first basis file is searched thoroughly, see `find_in`.
+        let (chunks_of_first, hits) = match basis_files.first() {
             Some(basis) => find_in(basis, size, &chunks, write_at)?,
             None => Default::default(),
         };
-        let in_first = |chunk: &Chunk| first.get(chunk).map(|at| (0, *at));
+        let in_first = |chunk: &Chunk| chunks_of_first.get(chunk).map(|at| (0, *at));
+        // For each distinct chunk: the index of the basis file that has it, and its offset there.
         let mut wanted: HashMap<Chunk, Option<(usize, u64)>> =
             chunks.iter().map(|chunk| (*chunk, in_first(chunk))).collect();
         let mut missing = wanted.values().filter(|place| place.is_none()).count();
 
+        // The other basis files are only cut, and only until no chunk is missing.
         for (file_index, file) in basis_files.iter().enumerate().skip(1) {
             if missing == 0 {
                 break;
@@ -229,7 +237,9 @@ fn look_through(file: &impl BasisFile, size: u64, found: &mut dyn FnMut(Chunk, u
         };
         read += count as u64;
         chunker.feed(buffer.get(..count).unwrap_or_default(), &mut |chunk| {
-            more = more && found(chunk, at);
+            if more {
+                more = found(chunk, at);
+            }
             at += u64::from(chunk.len);
         });
     }

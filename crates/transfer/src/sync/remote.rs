@@ -140,6 +140,7 @@ impl Remote {
             if let Reply::Error { code, text } = reply {
                 return Err(self.params.server_error(code, &text));
             }
+            // A delta against the cached manifest may come instead of the entries, but not after some of them.
             if let Reply::Delta(removed) = &reply
                 && has_sent_digest
                 && manifest.is_empty()
@@ -189,6 +190,7 @@ impl Remote {
         };
 
         let patched = base.and_then(|base| ManifestReceiver::patched(base, &delta).ok());
+        // The end frame has the digest, against which the result is checked.
         Ok(patched.and_then(|mut receiver| receiver.take(end).ok()?))
     }
 
@@ -360,7 +362,8 @@ impl Remote {
             root: root.as_os_str().as_bytes().into(),
         })?;
         // The wanted files are requested in lists. A few lists are sent ahead of the content, so that the server never waits for one,
-        // but not so many that they fill the sockets.
+        // but not so many that they fill the sockets. For each list whose files have not all arrived, `list_ends` has the index after
+        // its last file.
         let mut requested = 0;
         let mut list_ends = VecDeque::new();
         for (index, entry) in wanted.iter().enumerate() {
@@ -512,7 +515,7 @@ impl Source for Remote {
             .as_ref()
             .and_then(|manifest_cache| manifest_cache.find(&name));
         let id = self.request_manifest(root, select, stored.as_ref().map(|(_, digest)| *digest))?;
-        let known = stored.is_some();
+        let has_sent_digest = stored.is_some();
 
         // Most trees are unchanged, so the caller works on the cached entries while the server compares the digest.
         let mut cached = stored.and_then(|(body, _)| wire::take_manifest(body).ok());
@@ -520,7 +523,7 @@ impl Source for Remote {
             meanwhile(entries);
         }
 
-        let received = match (self.receive_manifest(id, known, &mut cached)?, cached) {
+        let received = match (self.receive_manifest(id, has_sent_digest, &mut cached)?, cached) {
             (Some(Listing::Unchanged), Some(entries)) => return Ok(entries),
             // The cached manifest is damaged, or the delta does not fit it.
             (Some(Listing::Unchanged) | None, _) => self.whole_manifest(root, select)?,

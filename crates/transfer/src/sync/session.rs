@@ -90,6 +90,7 @@ impl ConnectParams {
         let revision = self.offered_revision(&mut stream, features)?;
         self.is_near
             .set(stream.out().round_trip().is_some_and(|time| time < QUICK));
+        // A new key is stored only after the server has accepted the greeting.
         if trusted_key.is_none() {
             self.trust(&key)?;
         }

@@ -21,7 +21,8 @@ const NEIGHBOUR_SEARCH: Duration = Duration::from_secs(1);
 /// does not succeed while it is being closed.
 const NEAR_ATTEMPT: Duration = Duration::from_millis(1800);
 
-/// Tries an address until the time limit, as long as no host has it. `is_near`: the server has answered quickly before.
+/// Connects to an address. While the address moves between the nodes of a cluster, no host has it, so attempts that fail for this reason
+/// are repeated until the time limit. Any other error is returned at once. `is_near`: the server has answered quickly before.
 pub fn open(address: SocketAddr, options: &Options, is_near: bool) -> io::Result<TcpStream> {
     let began = Instant::now();
     let mut previous = None;
@@ -39,8 +40,8 @@ pub fn open(address: SocketAddr, options: &Options, is_near: bool) -> io::Result
     }
 }
 
-/// Only attempts to reach a near server are cut short, and only in the second half of the time: the line may have become
-/// congested.
+/// The time for the next attempt. A distant server gets all that is left. For a near one, the first attempt gets half of the limit, since
+/// the line may have become congested; later attempts get [`NEAR_ATTEMPT`] each.
 fn attempt_timeout(limit: Duration, elapsed: Duration, is_near: bool) -> Duration {
     let left = limit.saturating_sub(elapsed).max(Duration::from_millis(1));
     if is_near {
@@ -50,8 +51,11 @@ fn attempt_timeout(limit: Duration, elapsed: Duration, is_near: bool) -> Duratio
     }
 }
 
-/// Whether an attempt failed because no host has the address. The kernel takes longer than [`NEIGHBOUR_SEARCH`] to report that, unless
-/// it was still searching for the `previous` attempt. A router or a firewall reports the same error at once.
+/// Whether an attempt, which failed `after` this time, did so because no host has the address. A timeout counts as that.
+///
+/// "Host unreachable" has two causes. A router or a firewall reports it at once, and that is final. The kernel reports it when its search
+/// for the host has failed, which takes longer than [`NEIGHBOUR_SEARCH`]. If the `previous` attempt timed out, that search may have begun
+/// earlier, so a quick error counts too.
 fn is_absent(error: ErrorKind, after: Duration, previous: Option<ErrorKind>) -> bool {
     match error {
         ErrorKind::HostUnreachable => after > NEIGHBOUR_SEARCH || previous == Some(ErrorKind::TimedOut),

@@ -76,6 +76,7 @@ impl HandshakeVerifier {
         let hash = message
             .strip_prefix(&SIGNED_PADDING[..])
             .and_then(|rest| rest.strip_prefix(SERVER_CONTEXT));
+        // The hash is SHA-256 or SHA-384.
         let Some(hash) = hash.filter(|hash| matches!(hash.len(), 32 | 48)) else {
             return Err(refused("not a server's CertificateVerify"));
         };
@@ -162,6 +163,7 @@ impl<'a> Messages<'a> {
     /// Takes the next message, which must be of this type, and returns its body.
     fn take(&mut self, expected: HandshakeType) -> Result<&'a [u8], &'static str> {
         let malformed = "not a handshake";
+        // A message has one byte for its type, and three for its length.
         let [kind, a, b, c, rest @ ..] = self.0 else {
             return Err(malformed);
         };

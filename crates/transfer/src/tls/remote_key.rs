@@ -89,7 +89,8 @@ fn record_client_signature(signature: &[u8]) {
     });
 }
 
-/// The first 32 bytes of a handshake come from the holder of the key; all others are random.
+/// The first request for 32 random bytes in a handshake is for the ServerHello, and gets the nonce from the holder of the key. All other
+/// requests get random bytes.
 #[derive(Debug)]
 struct FixedNonceRng;
 
@@ -182,7 +183,8 @@ struct TranscriptRecorder {
 }
 
 impl TranscriptRecorder {
-    /// The last hash before the client's signature is checked is the one that the client has signed.
+    /// Saves the input so far as the transcript of the proof. This happens whenever a hash is taken, until the client's signature is
+    /// recorded. What remains is the input of the last hash before that, which is the one that the client has signed.
     fn record(&self) {
         HANDSHAKE.with_borrow_mut(|handshake| {
             if let Some(handshake) = handshake

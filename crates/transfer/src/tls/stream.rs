@@ -118,6 +118,7 @@ impl Read for TimedTcp {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.check_deadline()?;
         if self.unread.is_empty() {
+            // Without read-ahead, the caller's buffer is filled directly.
             if self.read_buffer.is_empty() {
                 return self.receive(buffer);
             }

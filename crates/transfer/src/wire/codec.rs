@@ -100,9 +100,11 @@ impl<'a> PayloadReader<'a> {
         Ok(size)
     }
 
-    pub fn texts(&mut self, what: &'static str, count: usize, limit: usize) -> Result<Vec<BString>, WireError> {
-        let count = self.count(what, count, 2)?;
-        (0..count).map(|_| self.text(what, limit)).collect()
+    /// A list of at most `max_count` strings, each of at most `max_len` bytes.
+    pub fn texts(&mut self, what: &'static str, max_count: usize, max_len: usize) -> Result<Vec<BString>, WireError> {
+        // Each string has at least its length.
+        let count = self.count(what, max_count, size_of::<u16>())?;
+        (0..count).map(|_| self.text(what, max_len)).collect()
     }
 
     /// The bytes that are left.
@@ -199,10 +201,10 @@ impl PayloadWriter<'_> {
         &mut self,
         what: &'static str,
         texts: &[BString],
-        count: usize,
-        limit: usize,
+        max_count: usize,
+        max_len: usize,
     ) -> Result<(), WireError> {
-        self.count(what, texts.len(), count)?;
-        texts.iter().try_for_each(|text| self.text(what, text, limit))
+        self.count(what, texts.len(), max_count)?;
+        texts.iter().try_for_each(|text| self.text(what, text, max_len))
     }
 }

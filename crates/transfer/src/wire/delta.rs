@@ -21,12 +21,14 @@ impl Delta {
         let mut delta = Delta::default();
         let mut old = old.iter().peekable();
         for entry in new.iter() {
+            // Both lists are sorted, so old entries before this path are gone. Equality is tested first only because it is faster.
             while let Some(gone) =
                 old.next_if(|old| old.path != entry.path && manifest_order(old.path, entry.path).is_lt())
             {
                 delta.removed.push(gone.path.into());
             }
-            if old.next_if(|old| old.path == entry.path) != Some(entry) {
+            let old_version = old.next_if(|old| old.path == entry.path);
+            if old_version != Some(entry) {
                 delta.changed.push(entry).ok()?;
             }
             if delta.len() > limit {

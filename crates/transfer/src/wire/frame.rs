@@ -101,6 +101,7 @@ pub fn put_entries(out: &mut Vec<u8>, id: u32, entries: &Manifest, first: usize)
     let mut count = 0u32;
     put_frame(out, ENTRIES, id, super::MAX_REPLY, |out| {
         let start = out.len();
+        // The payload begins with the count, which is filled in below.
         out.extend_from_slice(&[0; 4]);
         for number in first..entries.len() {
             out.extend_from_slice(entries.encoded(number));

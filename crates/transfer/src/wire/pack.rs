@@ -18,8 +18,8 @@ const MAX_FAILED: u32 = 3;
 /// The most pieces that are not tried before the next attempt.
 const MAX_SKIPPED: u32 = 32;
 
-/// Packs the frames of a server. A piece that does not shrink by an eighth is sent as it is; while most pieces do not
-/// shrink, few are tried.
+/// Packs the frames of a server, one *piece* of several whole frames at a time. A piece that does not shrink by an eighth is sent as it
+/// is. After several such pieces in a row, ever more pieces are sent without trying, to save the work.
 pub struct Packer {
     table: CompressTable,
     /// The last PACKED frame. The buffer is never made smaller.
@@ -78,6 +78,7 @@ impl Packer {
         size
     }
 
+    /// Writes a frame to `packed`: its header, the size of the piece, and the LZ4 block. Returns the size of that frame.
     fn pack(&mut self, piece: &[u8]) -> Option<usize> {
         let room = HEADER + SIZE_LEN + get_maximum_output_size(piece.len());
         if self.packed.len() < room {

@@ -200,6 +200,7 @@ impl Reply {
                 put.u64(revision.number);
                 put.u64(revision.confirm_timeout.map_or(0, |timeout| timeout.as_secs()));
                 put.text("a revision", revision.id.as_bytes(), MAX_NAME)?;
+                // The generations are optional, and left out if there is none.
                 if revision.generation != 0 {
                     put.u64(revision.generation);
                     put.count("a list of generations", revision.withdrawn.len(), MAX_WITHDRAWN)?;

@@ -78,7 +78,7 @@ impl DigestFile {
 
     pub fn find(&mut self, key: &[u8; KEY]) -> Option<Record> {
         let key = u128::from_be_bytes(*key);
-        // The last block whose first key is not greater.
+        // A binary search for the last block whose first key is not greater. A block is read only if its first key is not known yet.
         let mut low = 0;
         let mut high = self.blocks.len();
         while high - low > 1 {
@@ -96,6 +96,8 @@ impl DigestFile {
         let records = &records_of(block.bytes.as_ref()?)[..count];
         let at = records.binary_search_by_key(&key, key_of).ok()?;
         let record = records[at];
+
+        // Mark the record as used. When all of a block have been used, it will hardly be needed again, so its bytes are freed.
         let is_new = block.used & (1 << at) == 0;
         block.used |= 1 << at;
         if is_new && block.used.count_ones() as usize == RECORDS_PER_BLOCK {
@@ -107,6 +109,7 @@ impl DigestFile {
     /// All records in order, or those that were looked up.
     pub fn all(&self, only_used: bool) -> impl Iterator<Item = Record> {
         self.blocks.iter().enumerate().flat_map(move |(number, block)| {
+            // `wanted` has a bit for each record, as `used` has. A damaged block has no bytes, and yields nothing.
             let wanted = if only_used { block.used } else { u64::MAX };
             let bytes = if wanted == 0 {
                 None
@@ -186,6 +189,7 @@ pub(super) fn write(records: impl Iterator<Item = Record>, clock: &Moment, out: 
     let mut at = BLOCK;
     let mut bytes = Vec::new();
     while records.peek().is_some() {
+        // Append one block. Several are collected for each write.
         let start = bytes.len();
         bytes.resize(start + BLOCK, 0);
         let (sum, body) = bytes[start..].split_at_mut(CHECKSUM);
@@ -200,6 +204,8 @@ pub(super) fn write(records: impl Iterator<Item = Record>, clock: &Moment, out: 
             bytes.clear();
         }
     }
+
+    // The header is written last, because it has the number of records.
     let head = [MAGIC, &clock.to_bytes()[..], &count.to_be_bytes()].concat();
     out.write_all_at(&[&head[..], blake3::hash(&head).as_bytes()].concat(), 0)
 }

@@ -7,6 +7,7 @@ use super::Stamp;
 /// A table that outgrows this many digests gets its full capacity at once, so that it is not copied again. Pages that are never
 /// written cost nothing.
 const SMALL: usize = 1024;
+/// An empty slot. It is beyond the end of [`Learned::all`], so looking it up there gives `None`.
 const FREE: u32 = u32::MAX;
 
 /// The digest of a file with this stamp.
@@ -86,6 +87,7 @@ impl Learned {
         self.slots[slot] = self.all.len() as u32;
         self.all.push(known);
 
+        // Keep half of the slots free: double their number, and enter all digests again.
         if 2 * self.all.len() > self.slots.len() {
             self.slots = vec![FREE; 2 * self.slots.len()];
             for number in 0..self.all.len() {
