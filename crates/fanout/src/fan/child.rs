@@ -140,6 +140,7 @@ impl Child {
             Some(target) if mode == ConnectionMode::Shared => target,
             _ => return Self::process(index, job, attempt, &launch, own_group),
         };
+        // Try an existing control master first. If there is none, start one. After any other error, run an ordinary ssh.
         let no_master = [io::ErrorKind::NotFound, io::ErrorKind::ConnectionRefused];
         match Self::session(index, job, attempt, target) {
             Ok(child) => Ok(child),
@@ -188,6 +189,7 @@ impl Child {
     fn session(index: usize, job: &Job, attempt: u32, target: &MuxTarget) -> io::Result<Self> {
         let (out, their_out) = pipe2(OFlag::O_CLOEXEC)?;
         let (err, their_err) = pipe2(OFlag::O_CLOEXEC)?;
+        // `input` is what the command reads. If that is a pipe, `held` is its write end.
         let (input, held): (OwnedFd, _) = match &job.input {
             Input::Spool(spool) => (spool.reader()?.into(), None),
             Input::Nothing => (File::open("/dev/null")?.into(), None),
@@ -198,6 +200,7 @@ impl Child {
         };
 
         let mut protocol = start_protocol(index, job);
+        // If there is something to send, the write end goes to a writer. Otherwise the session only holds it open.
         let (stdin, held) = match (&job.input, held) {
             (Input::SpoolHeld(_) | Input::Protocol(_), Some(ours)) => {
                 (Some(StdinWriter::new(ours, &job.input, protocol.as_mut())?), None)
@@ -209,7 +212,8 @@ impl Child {
         let stdout = OutputPipe::new(out)?;
         let stderr = OutputPipe::new(err)?;
         let session = Session::start(target, standard, held)?;
-        let mut child = Self::new(index, attempt, Step::Session(Box::new(session)), true);
+        let over_ssh = true;
+        let mut child = Self::new(index, attempt, Step::Session(Box::new(session)), over_ssh);
         child.stdout = Some(stdout);
         child.stderr = Some(stderr);
         child.stdin = stdin;
@@ -360,6 +364,7 @@ impl Child {
 
             match pipe.file.read(buffer) {
                 Ok(count @ 1..) => match &mut self.protocol {
+                    // Standard output belongs to the protocol, which decides what the user sees of it.
                     Some(protocol) if stream == Stream::Out => {
                         for text in StdinWriter::reply(&mut self.stdin, protocol.as_mut(), &buffer[..count]) {
                             line(stream, &text, true);
@@ -465,7 +470,9 @@ fn log_pipe() -> io::Result<(OutputPipe, OwnedFd, OsString)> {
 impl Drop for Child {
     /// Leaves no process behind when the event loop fails.
     fn drop(&mut self) {
-        if self.exit(true).is_none() {
+        // Ask the system whether the process has exited, also if no SIGCHLD has been seen.
+        let any_exited = true;
+        if self.exit(any_exited).is_none() {
             self.signal(Signal::SIGKILL);
             let _ = match &mut self.step {
                 Step::Process(process) => child::kill(process),

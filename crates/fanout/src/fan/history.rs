@@ -96,6 +96,7 @@ pub struct Rolling {
 }
 
 impl Rolling {
+    /// A single number is stored in `batch`, and anything else, such as `1,25%`, in `batch_sizes`.
     pub fn with_sizes(sizes: Option<&BatchSizes>) -> Rolling {
         let text = sizes.map(BatchSizes::to_string);
         let batch = text.as_ref().and_then(|text| text.parse().ok());

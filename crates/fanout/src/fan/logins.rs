@@ -110,27 +110,32 @@ impl<'a> Search<'a> {
         self.is_proven = matches!(state, State::Exited(0));
         let cause = match state {
             State::Exited(0) => return Progress::Found,
+            // The login has worked but the probe has not run, as with the refusal of a cloud image or of sudo.
             State::Exited(1..=254) => Cause::Auth,
             State::Unreachable(failure) => failure.cause,
             _ => return Progress::Failed,
         };
         let has_domain = HostName::new(&self.host.name).short() != self.host.name;
         match cause {
+            // Another login would not help with these.
             Cause::Busy | Cause::Lost | Cause::Resolve | Cause::Setup => Progress::Failed,
             // The host may listen on the other port.
             _ if self.login.port != self.fallback.port => {
                 self.login = Login::of(&self.fallback);
                 Progress::ProbeAgain
             }
+            // The key of `web1.example.com` may be pinned as that of `web1`.
             Cause::HostKeyUnknown if has_domain && !self.login.has_key_alias => {
                 self.login.has_key_alias = true;
                 Progress::ProbeAgain
             }
+            // The fallback user is the only one left, so it is taken without a probe.
             Cause::Auth => {
                 self.login.user.clone_from(&self.fallback.user);
                 Progress::Found
             }
             _ => {
+                // Give up, and let the command report the error for the real name of the host.
                 self.login.has_key_alias = false;
                 Progress::Failed
             }

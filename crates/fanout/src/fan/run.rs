@@ -168,6 +168,7 @@ impl EventLoop<'_> {
         }
     }
 
+    /// Cancels the hosts that have not been tried yet. Those that wait for another attempt stay in the queue.
     fn cancel_unstarted(&mut self) {
         for waiting in std::mem::take(&mut self.waiting) {
             if waiting.attempt == 1 {
@@ -208,9 +209,9 @@ impl EventLoop<'_> {
                 self.cancel_unstarted();
             }
 
-            let ready = |w: &QueuedJob| w.not_before.is_none_or(|time| time <= now);
-            let position = self.waiting.iter().position(ready);
-            let Some(next) = position.and_then(|at| self.waiting.remove(at)) else {
+            let is_due = |queued: &QueuedJob| queued.not_before.is_none_or(|time| time <= now);
+            let first_due = self.waiting.iter().position(is_due);
+            let Some(next) = first_due.and_then(|at| self.waiting.remove(at)) else {
                 return;
             };
 
@@ -256,9 +257,11 @@ impl EventLoop<'_> {
 
     /// Waits for an event or the next deadline. Gives the ready descriptors, each with the index of its child.
     fn wait(&mut self) -> io::Result<Vec<(usize, ChildFd)>> {
+        // `fds` has three parts: the signals, the descriptors of the sink, and those of the children. `sources` says for each descriptor of
+        // the third part whose it is.
         let mut sources = Vec::with_capacity(self.running.len() * 3);
         let mut fds = vec![PollFd::new(self.child_exits.fd(), PollFlags::POLLIN)];
-        // Nobody reads the bytes behind this descriptor: after the first signal poll would always return at once.
+        // The stop descriptor is polled only until the first signal. Nobody reads it, so after that poll would always return at once.
         if let Some(stop) = self.stop
             && stop.signal().is_none()
         {
@@ -279,6 +282,7 @@ impl EventLoop<'_> {
             }
         }
 
+        // Poll without waiting first, so that the sink flushes only when there is nothing else to do.
         let mut count = retry_interrupted(|| poll(&mut fds, PollTimeout::ZERO))?;
         if count == 0 {
             self.sink.idle();
@@ -340,6 +344,7 @@ impl EventLoop<'_> {
                 &mut self.buffer[..share],
                 &mut |stream, line, whole| forward(self.sink, job, host, stream, line, whole),
             );
+            // A host whose output takes long to handle gets a smaller buffer next time, and a quick one a larger buffer.
             self.shares[job] = match begin.elapsed() {
                 took if took > READ_SLICE && self.running.len() > 1 => (share / 2).max(1024),
                 took if took < READ_SLICE / 4 => (share * 2).min(BUFFER),

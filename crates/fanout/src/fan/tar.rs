@@ -110,6 +110,7 @@ fn number(field: &mut [u8], value: u64) {
         return;
     }
 
+    // Base 256: the big-endian bytes at the right end of the field, with the first bit of the field set.
     let bytes = value.to_be_bytes();
     let start = field.len().saturating_sub(bytes.len());
     if start == 0 {

@@ -25,6 +25,7 @@ pub fn default_window() -> usize {
 /// The widest window that the limits on open files and processes allow (getrlimit(2)).
 pub fn widest_window() -> usize {
     let soft = |resource| getrlimit(resource).map_or(1024, |(soft, _)| soft);
+    // The limit of processes and their present number, if that limit matters.
     let processes = match soft(Resource::RLIMIT_NPROC) {
         // The kernel does not apply this limit to root.
         _ if nix::unistd::geteuid().is_root() => None,

@@ -2,6 +2,9 @@
 //!
 //! Everything is sent over standard input and kept there in files without a name. So nothing is visible in a process
 //! list, and there is no limit of length.
+//!
+//! The *payload* is what is sent: the password of sudo if there is one, the *beginning* (shell text that is made here), and the script if
+//! there is one. The shell code that reads it on the host is `wrapper/receive.sh`.
 
 mod audit;
 mod dialogue;
@@ -92,7 +95,8 @@ impl CommandWrapper {
         let command = self.command(words);
         match &self.user {
             None => text.extend([setting, command].concat()),
-            // sudo gives the user an environment of its own, so that all of the rest is done below it.
+            // sudo gives the user a fresh environment, so the directory and the variables must be set below it. They are handed over in a
+            // file (see `HAND_OVER`), and `as_user.sh` applies them before it runs the command.
             Some(user) => {
                 let below = [
                     ssh::without_comments(include_str!("wrapper/as_user.sh")).into_bytes(),

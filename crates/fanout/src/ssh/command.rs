@@ -117,9 +117,8 @@ const PREFERS_SINCE: (u32, u32) = (8, 1);
 
 /// [`FAST_CIPHER`], if this ssh understands it.
 pub(super) fn fast_cipher(program: &std::path::Path) -> Option<&'static str> {
-    version(program)
-        .filter(|&version| version >= PREFERS_SINCE)
-        .map(|_| FAST_CIPHER)
+    let is_understood = version(program)? >= PREFERS_SINCE;
+    is_understood.then_some(FAST_CIPHER)
 }
 
 /// ssh refuses this option together with `-N`, which starts a control master.
@@ -175,7 +174,8 @@ impl Ssh {
         keys.iter().any(|key| self.has_option(key))
     }
 
-    /// Options that undo what ssh_config(5) says for interactive logins, unless the caller has set them.
+    /// The options that undo what ssh_config(5) sets for interactive logins, such as `RemoteCommand`. `wanted` selects them by key. An
+    /// option that the caller has set itself is left out.
     fn undone(&self, wanted: fn(&str) -> bool) -> impl Iterator<Item = &String> {
         self.interactive
             .undone(&self.program)
@@ -247,6 +247,7 @@ impl Ssh {
             multiplex.target(&login, command)
         });
 
+        // This option is added only here, because `argv` up to this point also starts the control master; see `SESSION_TYPE`.
         for undo in self.undone(|key| key == SESSION_TYPE) {
             argv.extend([OsString::from("-o"), undo.into()]);
         }

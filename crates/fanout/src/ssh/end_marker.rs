@@ -82,7 +82,7 @@ impl EndMarkerFilter {
             }
         }
 
-        // The end may be the beginning of a marker.
+        // There is no whole marker. If the last bytes are the beginning of one, hold them back: the next read may complete it.
         let tail = bytes.len().saturating_sub(mark.len() - 1).max(from);
         let end = (tail..bytes.len())
             .find(|&at| mark.starts_with(&bytes[at..]))

@@ -50,6 +50,7 @@ fn one_line(text: &str) -> String {
         .map(str::trim)
         .filter(|line| !line.is_empty())
     {
+        // No `;` may follow a pattern of `case`, or a word that needs a continuation.
         let is_pattern = line.ends_with(')') && !line.contains('(');
         let continues = is_pattern
             || ["{", "(", "&", "|", ";;", " do", " then", " in"]
@@ -115,6 +116,7 @@ fn with_hidden_text(command: &[OsString], marker: Option<&EndMarker>, program: &
     let bytes = text.as_bytes();
     // Decoding takes a process. Most commands need none: no login shell changes them within single quotes.
     let plain = bytes.iter().all(|b| (b' '..=b'~').contains(b) && !b"'!\\".contains(b));
+    // The separator must not occur in the text. Encoded text gets `~`.
     let separator = b"~#|^;,:@+%".iter().copied().find(|b| !bytes.contains(b));
     let (mut argument, decode, separator) = match separator {
         Some(separator) if plain => (bytes.to_vec(), "", separator),

@@ -41,7 +41,7 @@ impl UserConfig {
             .any(|(line_keyword, patterns)| line_keyword == keyword && selects(patterns, host))
     }
 
-    /// Whether a section applies to one name of a host, and not to another one.
+    /// Whether a `Host` or `Match host` section applies to `name` but not to `other`, such as `web1` and `web1.example.com`.
     pub fn has_own_section(&self, name: &str, other: &str) -> bool {
         self.sections
             .iter()
@@ -61,8 +61,13 @@ impl UserConfig {
 /// Whether the host matches one of the patterns, and none that is negated with `!`.
 fn selects(patterns: &[String], host: &str) -> bool {
     let matches = |pattern: &str| matches_pattern(&pattern.to_lowercase(), &host.to_lowercase());
-    let mut negated = patterns.iter().filter_map(|pattern| pattern.strip_prefix('!'));
-    patterns.iter().any(|pattern| matches(pattern)) && !negated.any(matches)
+    let is_excluded = || {
+        patterns
+            .iter()
+            .filter_map(|pattern| pattern.strip_prefix('!'))
+            .any(matches)
+    };
+    patterns.iter().any(|pattern| matches(pattern)) && !is_excluded()
 }
 
 /// Keywords that change where and how ssh connects, that need the address of the connection, or that run something whose
@@ -130,8 +135,9 @@ fn read_file(path: &Path, base: &Path, scope: Scope, depth: u32, found: &mut Use
     }
 }
 
-/// Records a line because of which connections are left to ssh. A file that cannot be read here may set anything.
+/// Records a line because of which connections are left to ssh. `what` is its keyword, or [`UNREADABLE`].
 fn note_custom_multiplexing(found: &mut UserConfig, path: &Path, line: usize, what: &str) {
+    // A file that cannot be read, or an `Include` that cannot be followed, may set anything.
     let unknown = matches!(what, "include" | UNREADABLE);
     found.ciphers |= unknown;
     found.interactive |= unknown;
@@ -173,6 +179,7 @@ fn scan(text: &[u8], path: &Path, base: &Path, mut scope: Scope, depth: u32, fou
             "controlmaster" | "controlpath" | "controlpersist" | "setenv" => {
                 note_custom_multiplexing(found, path, number, &keyword)
             }
+            // Variables can be sent from here only if all hosts get them, and none is taken back with `-`.
             "sendenv" if scope.is_general && !rest.iter().any(|word| word.starts_with('-')) => {
                 found.send.extend(rest.iter().cloned());
             }

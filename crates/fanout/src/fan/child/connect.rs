@@ -74,6 +74,7 @@ impl Child {
 
         let next = match &mut self.step {
             Step::Connecting(pending) => match pending.result(now) {
+                // Still connecting.
                 None => return Ok(()),
                 Some(Some(connection)) => self.log_in(target, setup, connection)?,
                 // The connection has failed. ssh knows further ways to connect, and says what is wrong.
@@ -95,6 +96,7 @@ impl Child {
             Step::Process(_) | Step::Session(_) => return Ok(()),
         };
 
+        // The time-out counts from the first step.
         let started = self.started;
         *self = next;
         self.started = started;

@@ -37,7 +37,8 @@ impl Child {
             Step::Process(process) if any_exited => process.try_wait().unwrap_or(None).map(Exit::Process),
             Step::LoggingIn(master) if any_exited => master.exit_status().map(Exit::Process),
             Step::Process(_) | Step::LoggingIn(_) => None,
-            Step::Connecting(_) => self.stopping.map(|_| Exit::Session(SessionEnd::Abandoned)),
+            Step::Connecting(_) if self.stopping.is_some() => Some(Exit::Session(SessionEnd::Abandoned)),
+            Step::Connecting(_) => None,
             Step::Session(session) => session.end().map(Exit::Session),
         }
     }
@@ -48,7 +49,7 @@ impl Child {
         Some(match (self.stopped(limit), exit) {
             (Some(state), _) => state,
             (None, Exit::Process(status)) if matches!(self.step, Step::LoggingIn(_)) => match status.code() {
-                // If ssh has left no message, the host may still be reached over a dedicated connection.
+                // The login has failed. If ssh has left no message, `?` returns `None`: a dedicated connection may still work.
                 Some(SSH_ERROR) => State::Unreachable(explain(&self.log)?),
                 Some(_) => return None,
                 None => self.process_state(status, writes_marker),
@@ -71,8 +72,10 @@ impl Child {
     }
 
     fn process_state(&self, status: ExitStatus, writes_marker: &dyn Fn() -> bool) -> State {
-        // At LogLevel=ERROR ssh prints nothing about a server that stopped answering. Our own scripts on the other side of a
-        // protocol never exit with 255.
+        // Status 255 without a message is either that of the command, or a lost connection: at LogLevel=ERROR ssh prints nothing about a
+        // server that stopped answering. An end marker proves that the command has finished. Without one, three things point to a lost
+        // connection: ssh has said that the host closed it; the command is one of our protocol scripts, which never exit with 255; or the
+        // command would have written a marker.
         let unfinished =
             || self.marker_seen == [false; 2] && (self.closed_by_host || self.protocol.is_some() || writes_marker());
         // ssh prints nothing when its control master is killed. The socket of the master stays behind then.
@@ -137,7 +140,9 @@ impl Child {
             Step::Session(session) if session.end().is_some() => Some(self.started),
             Step::Connecting(_) if self.stopping() => Some(self.started),
             Step::Connecting(connection) => Some(connection.deadline()),
-            _ => self.connection.as_ref().map(|_| Instant::now() + ACKNOWLEDGE_INTERVAL),
+            // A session is being opened; see `check_session`.
+            _ if self.connection.is_some() => Some(Instant::now() + ACKNOWLEDGE_INTERVAL),
+            _ => None,
         };
         step_due.into_iter().chain(self.deadline(limit)).min()
     }

@@ -60,6 +60,7 @@ impl PlainReader {
         if end.is_some() {
             self.fields += 1;
         }
+        // An empty first field ends the archive.
         self.ended = self.header == [0];
 
         if self.fields == 3 {

@@ -74,7 +74,8 @@ impl StagingDir {
         }
     }
 
-    /// The path in the staging directory. The source is called `f` there, whatever the host calls it.
+    /// Validates the path of an archive member, and returns its path in the staging directory. All members must lie below the same first
+    /// component, which is replaced by `f`: `./nginx/conf.d/a` becomes `f/conf.d/a`.
     fn path(&mut self, member: &BStr) -> io::Result<BString> {
         let refuse = || io::Error::other(format!("the host sent '{member}', which was not requested"));
         let mut parts = member
@@ -150,12 +151,12 @@ impl StagingDir {
 /// messages.
 fn merge(from: &Dir, file_name: &BStr, to: &Dir, name: &BStr, shown: &BStr, troubles: &mut Vec<String>) {
     let mut trouble = |why: &str| troubles.push(format!("{shown}: {why}"));
-    let (ours, theirs) = match (from.meta(file_name), to.look(name)) {
-        (Ok(ours), Ok(theirs)) => (ours, theirs),
+    let (staged, existing) = match (from.meta(file_name), to.look(name)) {
+        (Ok(staged), Ok(existing)) => (staged, existing),
         (Err(error), _) | (_, Err(error)) => return trouble(&error.to_string()),
     };
 
-    match (ours.is_dir(), theirs.as_ref()) {
+    match (staged.is_dir(), existing.as_ref()) {
         (true, Some(there)) if there.is_dir() => {
             let opened = from
                 .dir(file_name)

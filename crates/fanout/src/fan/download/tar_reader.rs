@@ -138,6 +138,7 @@ impl TarReader {
             return Err(bad("trailing data"));
         }
 
+        // The checksum is the sum of all bytes, with blanks in the place of its own field.
         let sum: u64 = block
             .iter()
             .enumerate()
@@ -166,6 +167,7 @@ impl TarReader {
             return Ok(());
         }
 
+        // The type flags of tar(5).
         let what = match kind {
             b'0' | 0 | b'7' => MemberKind::File,
             b'2' => MemberKind::Link,
@@ -175,6 +177,7 @@ impl TarReader {
             _ => return Err(bad("it contains an entry that was not requested")),
         };
 
+        // A long name from the preceding member replaces the field of the header. Both end at the first NUL.
         let text = |long: Option<Vec<u8>>, field: &[u8]| {
             let bytes = long.unwrap_or_else(|| field.to_vec());
             BString::from(bytes.split(|&b| b == 0).next().unwrap_or_default())
@@ -215,6 +218,7 @@ fn number(field: &[u8]) -> io::Result<u64> {
         if high != 0 {
             return Err(bad("a number is too large"));
         }
+        // The bytes are big-endian. The mask removes the bit that marks base 256.
         return Ok(tail.iter().fold(0, |all, &b| (all << 8) | u64::from(b)) & (u64::MAX >> 1));
     }
 

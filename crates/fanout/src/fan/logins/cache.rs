@@ -71,6 +71,7 @@ impl Cache {
             .map(|entry| entry.login.clone())
     }
 
+    /// Stores a login, unless it is the one that would be tried first anyway: the cached one, or else that of `host` itself.
     pub fn insert(&mut self, host: &Host, fallback: &Host, login: &Login) {
         if *login != self.get(host, fallback).unwrap_or_else(|| Login::of(host)) {
             let entry = Entry {

@@ -28,8 +28,8 @@ pub struct SendWindow {
     measure_from: u64,
     /// Where and when the present measurement began.
     since: Option<(u64, Instant)>,
-    /// The speed with half the window, in bytes a second, during a trial.
-    before: Option<u64>,
+    /// In bytes a second. It is set only during a *trial*: while a window that has just been doubled is measured.
+    speed_with_half_window: Option<u64>,
 }
 
 impl Default for SendWindow {
@@ -39,7 +39,7 @@ impl Default for SendWindow {
             size: MIN_WINDOW,
             measure_from: FIRST_TRIAL,
             since: None,
-            before: None,
+            speed_with_half_window: None,
         }
     }
 }
@@ -50,6 +50,7 @@ impl SendWindow {
         self.read = self.read.saturating_add(bytes);
         match self.since {
             None if self.read >= self.measure_from => self.since = Some((self.read, now)),
+            // A measurement ends when two windows have been read since it began.
             Some((at, since)) if self.read - at >= 2 * self.size => {
                 let took = now.saturating_duration_since(since).as_micros().max(1);
                 let speed = u128::from(self.read - at) * 1_000_000 / took;
@@ -62,18 +63,19 @@ impl SendWindow {
     /// Doubles the window as long as that makes the copy nearly twice as fast. A smaller gain may be chance on a busy host.
     fn adjust(&mut self, speed: u64) {
         // The speed must be at least 7/4 of that with half the window.
-        let faster = self.before.is_none_or(|before| speed / 7 >= before / 4);
+        let faster = self.speed_with_half_window.is_none_or(|before| speed / 7 >= before / 4);
         let bytes_to_skip = if faster && self.size < MAX_WINDOW {
             let old_size = self.size;
-            self.before = Some(speed);
+            self.speed_with_half_window = Some(speed);
             self.size *= 2;
             // The bytes in flight were sent with the old window, so they are not measured.
             old_size
         } else {
+            // The trial ends. A doubling that has not paid is taken back.
             if !faster {
                 self.size /= 2;
             }
-            self.before = None;
+            self.speed_with_half_window = None;
             NEXT_TRIAL
         };
         self.measure_from = self.read.saturating_add(bytes_to_skip);

@@ -72,7 +72,8 @@ impl Cluster {
         self.values.get(key).map_or("unknown", String::as_str)
     }
 
-    /// The names of the objects whose lines begin with this prefix.
+    /// The names of all nodes or packages: with the prefix `node:`, the key `node:n1|name` gives `n1`. Keys of nested objects, such as
+    /// `package:web|node:n1|name`, are left out.
     fn names(&self, prefix: &'static str) -> impl Iterator<Item = &str> {
         self.values
             .keys()
@@ -176,6 +177,7 @@ impl Cluster {
             return Err(Obstacle::Transient(refusal.into()));
         }
 
+        // Each package that the halt stops must start on another node, unless it is a multi-node package that runs on one already.
         let has_other_instance =
             |name: &str| self.package(name, "type") != "failover" && self.others().any(|node| self.runs_on(name, node));
         let stranded = self

@@ -31,10 +31,11 @@ impl Entry {
 
     /// Whether the two must not be out together. A quorum server may serve any cluster.
     pub fn conflicts_with(&self, other: &Entry) -> bool {
-        let one = &self.progress;
-        let other = &other.progress;
-        (one.cluster.is_some() && (one.cluster == other.cluster || other.is_quorum_server))
-            || (other.cluster.is_some() && one.is_quorum_server)
+        let first = &self.progress;
+        let second = &other.progress;
+        let is_same_cluster = first.cluster.is_some() && first.cluster == second.cluster;
+        let may_serve = |server: &Progress, node: &Progress| server.is_quorum_server && node.cluster.is_some();
+        is_same_cluster || may_serve(first, second) || may_serve(second, first)
     }
 
     /// Keeps one entry for each machine, so that none is rebooted twice. The machine's own host name is preferred, because another name
@@ -44,6 +45,7 @@ impl Entry {
             .iter()
             .filter_map(|entry| Some((&entry.host, entry.condition()?)))
             .collect();
+        // Entries that are named by the host name of their machine come first, because `false` sorts before `true`.
         surveyed.sort_by_key(|(host, condition)| {
             HostName::new(&host.name).short() != HostName::new(&condition.hostname).short()
         });
@@ -80,7 +82,8 @@ impl Plan {
         here: &Controller<'_>,
         settings: &Settings,
     ) -> Plan {
-        let (open, new): (Vec<usize>, Vec<usize>) = (0..entries.len()).partition(|at| entries[*at].survey.is_none());
+        // A host has no survey if an earlier run has begun its turn.
+        let (begun, new): (Vec<usize>, Vec<usize>) = (0..entries.len()).partition(|at| entries[*at].survey.is_none());
         let mut plan = Plan::default();
         let mut taken_over = Vec::new();
         let mut waiting = Vec::new();
@@ -98,7 +101,7 @@ impl Plan {
         let size = |index| sizes.size(index, all.len()).min(all.len());
 
         // Turns that have begun are finished first. Then come the hosts that an unfinished turn of an earlier run has changed.
-        plan.batches = divide(entries, open, all, |_| all.len());
+        plan.batches = divide(entries, begun, all, |_| all.len());
         plan.batches.extend(divide(entries, taken_over, all, size));
         plan.batches.extend(divide(entries, waiting, all, size));
         plan
@@ -144,8 +147,8 @@ fn exclusion(entry: &Entry, entries: &[Entry], here: &Controller<'_>, settings: 
     }
 }
 
-/// Sorts the nodes of each cluster by their number of packages, within the places that they have in `hosts`. A package then moves only
-/// once, and to a node that is done.
+/// Reorders the nodes of each cluster so that those with the most packages take their turns last. A package then moves only once, and to a
+/// node that is done. The nodes only swap places with each other; other hosts keep their positions in `hosts`.
 fn put_owners_last(entries: &[Entry], hosts: &mut [usize]) {
     let cluster = |at: usize| entries[at].progress.cluster.as_ref();
     for key in hosts.iter().filter_map(|at| cluster(*at)).collect::<HashSet<_>>() {
@@ -163,6 +166,7 @@ fn kind(host: &Host) -> String {
     host.name.replace(|c: char| c.is_ascii_digit(), "")
 }
 
+/// Whether a service with `drain=` gets no work from this host: it is drained there, or the host is unhealthy.
 fn is_out_of_service(condition: &Condition) -> bool {
     condition
         .drains
@@ -175,20 +179,31 @@ fn stays_out(condition: &Condition) -> bool {
     condition.is_held || (condition.pause.is_some() && is_out_of_service(condition))
 }
 
-/// Whether all other hosts of one of its services stay out. An unfinished turn may bring any host back.
+/// Whether draining this host would leave one of its services without any host, because all others [stay out](stays_out).
 fn is_last_in_service(condition: &Condition, entries: &[Entry]) -> bool {
     let is_last = |service: &String| {
-        let (out, others): (Vec<_>, Vec<_>) = entries
+        let (staying_out, available): (Vec<_>, Vec<_>) = entries
             .iter()
             .filter_map(Entry::condition)
             .filter(|other| other.drains.contains_key(service))
             .partition(|other| stays_out(other));
-        !out.is_empty() && others.len() == 1
+        // The one available host is this one. A service that has only ever had one host does not count.
+        !staying_out.is_empty() && available.len() == 1
     };
-    !condition.is_held && condition.drains.keys().any(is_last) && !entries.iter().any(|entry| entry.progress.is_drained)
+
+    // A host that somebody keeps drained serves nothing anyway.
+    if condition.is_held {
+        return false;
+    }
+    // An unfinished turn has drained a host, and will bring it back.
+    if entries.iter().any(|entry| entry.progress.is_drained) {
+        return false;
+    }
+    condition.drains.keys().any(is_last)
 }
 
-/// Whether half of the hosts of each service with `drain=` stay in service if this host joins a batch. The first of a service always may.
+/// Whether `host` may join `batch`: at least half of the hosts of each of its services with `drain=` must stay in service. A batch may
+/// always have one host of a service, or that host would never get its turn.
 fn can_drain(entries: &[Entry], host: usize, batch: &[usize]) -> bool {
     let Some(condition) = entries[host].condition() else {
         return true;
@@ -208,8 +223,8 @@ fn can_drain(entries: &[Entry], host: usize, batch: &[usize]) -> bool {
     })
 }
 
-/// Divides `hosts` into batches; `size` gives the size of the batch with that index. The share of one [`kind`] that a batch takes is no
-/// larger than its share of all hosts, rounded up.
+/// Divides `hosts` into batches; `size` gives the size of the batch with that index. A batch takes each [`kind`] of host only in
+/// proportion, rounded up: of 8 `web` and 2 `db` hosts, a batch of 5 takes at most 4 `web` and 1 `db`.
 fn divide(entries: &[Entry], hosts: Vec<usize>, all: &[Host], size: impl Fn(usize) -> usize) -> Vec<Vec<usize>> {
     let mut counts: HashMap<String, usize> = HashMap::new();
     for host in all {
@@ -220,6 +235,7 @@ fn divide(entries: &[Entry], hosts: Vec<usize>, all: &[Host], size: impl Fn(usiz
     while !rest.is_empty() {
         let mut batch = Vec::<usize>::new();
         let mut deferred = Vec::new();
+        // How many more hosts of each kind this batch may take.
         let mut room = HashMap::new();
         let size = size(batches.len());
         let share = |kind: &String| (counts.get(kind).unwrap_or(&1) * size).div_ceil(all.len());
@@ -237,6 +253,7 @@ fn divide(entries: &[Entry], hosts: Vec<usize>, all: &[Host], size: impl Fn(usiz
                 batch.push(at);
             }
         }
+        // Hosts that did not fit are the first candidates for the next batch.
         for at in deferred.into_iter().rev() {
             rest.push_front(at);
         }

@@ -123,6 +123,7 @@ impl Access<'_> {
 
     /// The payload that calls a function of host.sh. `call` is its name and its arguments.
     fn function(&self, call: &[&[u8]]) -> io::Result<Payload> {
+        // What the audit log of the host records about this step. Queries and the clean-up are not recorded.
         let task = match call {
             [] | [b"look" | b"clean_up", ..] => None,
             [b"run_command", ..] => self.wrapper.audit.command(self.words),
@@ -264,7 +265,7 @@ impl Remote<'_> {
 
         match state {
             State::Exited(0) => return Ok(()),
-            // Only the process that waits for the command has failed.
+            // The command still runs on the host, and only the process that waits for it has failed. The turn will wait for it again.
             State::Exited(_) if self.look(Depth::Boot)?.tasks.contains(&name) => return Err(lost(state)),
             State::TimedOut(_) => {
                 let output = self.call(&[b"kill_task", name.as_bytes()], Some(self.short_step()))?;
@@ -296,7 +297,8 @@ impl Machine for Remote<'_> {
             LONG_STEP
         };
         let output = self.call(&[b"look", depth_name(depth)], Some(limit))?;
-        // More tries with a wrong password would lock the account.
+        // sudo has refused the very first step, so the password is probably wrong. That is not retried, because more tries would lock the
+        // account.
         let is_refused = !self.has_answered && output.err.contains_str("dsau: sudo failed");
         match condition(&output) {
             Ok(condition) if !condition.is_root => Err(State::Failed(NOT_ROOT.into())),

@@ -73,7 +73,8 @@ pub enum Ending {
     Failed(State),
 }
 
-/// The outer error is that of the machine; the inner one is the result of a check.
+/// The result of one check. `Ok(Ok(_))`: it has passed. `Ok(Err(_))`: the host has answered, but something is in the way. `Err(_)`: the
+/// host could not be asked, or the turn must end.
 type Checked<T> = Result<Result<T, Obstacle>, State>;
 
 pub(super) struct Turn<'a, M> {
@@ -89,6 +90,7 @@ impl<M: Machine> Turn<'_, M> {
     }
 
     fn phases(&mut self) -> Result<Ending, State> {
+        // A new turn begins only on a host that is neither paused nor busy.
         if self.progress.phase == Phase::Waiting {
             let condition = self.machine.look(Depth::Preview)?;
             if let Some(pause) = condition.pause {
@@ -107,6 +109,7 @@ impl<M: Machine> Turn<'_, M> {
             }
         }
 
+        // Take the host out of service, and run the command. A turn that is continued skips the phases that it has completed.
         if self.progress.phase <= Phase::Command {
             let condition = self.take_out()?;
             self.progress.baseline.get_or_insert_with(|| condition.baseline());
@@ -123,6 +126,7 @@ impl<M: Machine> Turn<'_, M> {
         if self.progress.phase == Phase::Rebooting && self.settings.when != When::Never {
             self.reboot()?;
         }
+        // Bring the host back: into its cluster first, and into service once it is healthy.
         if self.progress.is_halted {
             self.enter(Phase::Joining)?;
             self.join()?;
@@ -156,7 +160,7 @@ impl<M: Machine> Turn<'_, M> {
     ) -> Result<T, State> {
         let began = self.machine.elapsed();
         let mut reported = String::new();
-        let mut key_changed = None;
+        let mut other_key_since = None;
         loop {
             let waited = self.machine.elapsed() - began;
             let is_late = waited.as_secs() >= seconds;
@@ -166,12 +170,15 @@ impl<M: Machine> Turn<'_, M> {
                 Ok(Err(Obstacle::Transient(cause))) if is_late => {
                     return Err(State::Failed(format!("{failure} after {seconds} s: {cause}")));
                 }
+                // Tell the user about a longer wait, once for each cause.
                 Ok(Err(Obstacle::Transient(cause))) if waited >= 3 * INTERVAL && cause != reported => {
                     self.machine.say(&format!("waiting up to {seconds} s: {cause}"));
                     reported = cause;
                 }
+                // Another host key is tolerated for a while, counted from when it was first seen.
                 Err(State::Unreachable(last)) if last.cause == Cause::HostKeyChanged => {
-                    if is_late || waited - *key_changed.get_or_insert(waited) >= OTHER_KEY_GRACE {
+                    let since = *other_key_since.get_or_insert(waited);
+                    if is_late || waited - since >= OTHER_KEY_GRACE {
                         return Err(State::Unreachable(last));
                     }
                 }
@@ -196,6 +203,7 @@ impl<M: Machine> Turn<'_, M> {
         } else {
             "cannot go on"
         };
+        // The phase is `Halting` here only if an earlier run was interrupted during the halt.
         let is_halting = self.progress.phase == Phase::Halting;
         let condition = self.wait(self.settings.health_timeout, failure, |turn| {
             let condition = turn.machine.look(Depth::Recheck)?;
@@ -319,7 +327,7 @@ impl<M: Machine> Turn<'_, M> {
         result
     }
 
-    /// Waits until a reboot would cut nothing off. False if the host needs none.
+    /// Waits until a reboot would cut nothing off. Returns false if the host needs no reboot.
     fn prepare_reboot(&mut self) -> Result<bool, State> {
         let limit = self.settings.reboot_timeout;
         // A turn that is continued may find its host down.
@@ -329,6 +337,7 @@ impl<M: Machine> Turn<'_, M> {
 
         let prepared = self.wait(limit, IS_BUSY, |turn| {
             let condition = turn.machine.look(Depth::Upkeep)?;
+            // The reboot has already happened or begun, so `reboot` only has to wait for its end.
             if condition.boot_id != turn.progress.boot_id || condition.is_stopping {
                 return Ok(Ok(true));
             }
@@ -353,6 +362,7 @@ impl<M: Machine> Turn<'_, M> {
         }
     }
 
+    /// Requests the reboot, if one is due, and waits until the host has finished its next boot.
     fn reboot(&mut self) -> Result<(), State> {
         if !self.prepare_reboot()? {
             return Ok(());
@@ -361,6 +371,7 @@ impl<M: Machine> Turn<'_, M> {
         let mut is_requested = false;
         self.wait(self.settings.reboot_timeout, "it has not returned", |turn| {
             let condition = turn.machine.look(Depth::Boot)?;
+            // The host is back with a new boot. Wait for the end of that boot, unless the previous one never finished either.
             if condition.boot_id != turn.progress.boot_id {
                 turn.progress.rebooted = true;
                 let was_booting = turn.progress.baseline.as_ref().is_some_and(|before| before.was_booting);
@@ -376,6 +387,7 @@ impl<M: Machine> Turn<'_, M> {
                 return Ok(Err(Obstacle::Transient(cause)));
             }
 
+            // The host still runs its old boot, and must be asked to reboot.
             if !is_requested && !condition.is_stopping {
                 // Since the command began, another node may have failed, or somebody may have started this one.
                 let condition = turn.take_out()?;
@@ -394,6 +406,7 @@ impl<M: Machine> Turn<'_, M> {
         })
     }
 
+    /// Removes the [temporary mounts](Condition::temporary_mounts) from the baseline, so that the check of health does not miss them.
     fn forget_temporary_mounts(&mut self, condition: &Condition) -> Result<(), State> {
         let Some(before) = &mut self.progress.baseline else {
             return Ok(());

@@ -59,11 +59,13 @@ pub fn run_batch(
                 match thread::Builder::new().spawn_scoped(scope, move || take_turn(next)) {
                     Ok(_) => running += 1,
                     Err(error) if running == 0 => return Err(error),
+                    // No further thread can be started now. Try again while the running turns go on.
                     Err(_) => break,
                 }
                 waiting.pop_front();
             }
 
+            // Wait for one event, and take those that are queued behind it.
             let first = receiver.recv_timeout(TICK);
             let events: Vec<_> = first.into_iter().chain(receiver.try_iter().take(QUEUE)).collect();
             running -= events

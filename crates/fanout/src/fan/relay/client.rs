@@ -115,7 +115,7 @@ struct RelaySink<'a> {
 
 impl RelaySink<'_> {
     fn frame(&mut self, gateway: usize, frame: Frame) {
-        let (Frame::Started(job) | Frame::Line(job, ..) | Frame::Done(job, _)) = &frame;
+        let (Frame::Started(job) | Frame::Line { job, .. } | Frame::Done(job, _)) = &frame;
         let job = *job;
         // A gateway can report its own hosts only, and none that is done.
         if !self.shares[gateway].jobs.contains(&job) || self.reports[job].is_some() {
@@ -124,11 +124,16 @@ impl RelaySink<'_> {
         self.begun[job] = true;
         match frame {
             Frame::Started(_) => self.sink.started(job),
-            Frame::Line(_, stream, text, whole) => {
+            Frame::Line {
+                stream,
+                text,
+                ends_line,
+                ..
+            } => {
                 let key = (job, stream == Stream::Err);
                 let mut line = self.partial.remove(&key).unwrap_or_default();
                 line.extend_from_slice(&text);
-                if whole || line.len() > LINE_LIMIT {
+                if ends_line || line.len() > LINE_LIMIT {
                     self.sink.line(job, &self.jobs[job].host, stream, &line)
                 } else {
                     self.partial.insert(key, line);
@@ -183,6 +188,7 @@ impl RelaySink<'_> {
             (State::Exited(_), said) if !said.is_empty() => said.to_str_lossy().into_owned(),
             (state, _) => state.to_string(),
         };
+        // A host may be contacted directly only if its command has certainly not been started, so that no command runs twice.
         let complete = all_frames_arrived(&end.state, share.greeted);
         let (lost, unbegun): (Vec<usize>, Vec<usize>) = left.into_iter().partition(|&job| !complete || self.begun[job]);
         for job in lost {
@@ -229,7 +235,7 @@ impl RelaySink<'_> {
         }
     }
 
-    /// The index of the host, for a job that is served from here; none for a gateway.
+    /// The event loop numbers the gateways first, and then the hosts. Turns such a number into the index of the host; `None` for a gateway.
     fn direct(&self, job: usize) -> Option<usize> {
         job.checked_sub(self.shares.len())
     }
@@ -238,6 +244,7 @@ impl RelaySink<'_> {
 /// Whether all frames of a gateway have arrived. If so, no command was started on a host that it has not named.
 fn all_frames_arrived(end: &State, greeted: bool) -> bool {
     match end {
+        // A gateway that was never reached has started nothing. With a lost connection, frames may have been lost too.
         State::Unreachable(trouble) => !greeted && trouble.cause != Cause::Lost,
         State::NotStarted(_) => true,
         // From 128 on it was a signal, or ssh failed.

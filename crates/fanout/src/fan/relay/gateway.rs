@@ -1,4 +1,7 @@
 //! The gateway's side: reads the request, runs its share of the jobs, and writes frames.
+//!
+//! A *gateway* is a host that runs the command on a part of the hosts, its *share*, for the *client*: the cexec that the user has started.
+//! A *frame* is a line of output that tells the client about the start, the output or the end of one host.
 
 use std::io::{self, BufReader, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
@@ -28,7 +31,7 @@ pub fn serve(number: usize, gateways: usize, stop: &StopSignals) -> io::Result<(
     // Not `io::stdin()`, whose buffer would take bytes after the request: the descriptor is polled for its end.
     let mut input = BufReader::new(std::fs::File::from(io::stdin().as_fd().try_clone_to_owned()?));
     let request = RelayRequest::read(&mut input)?;
-    let reads = match request.reads {
+    let job_input = match request.reads {
         Reads::Nothing => Input::Nothing,
         Reads::Held => Input::Held,
         // This input may contain a password.
@@ -48,7 +51,7 @@ pub fn serve(number: usize, gateways: usize, stop: &StopSignals) -> io::Result<(
     let range = share(number, gateways, request.hosts.len());
     let jobs = request.hosts[range.clone()]
         .iter()
-        .map(|(name, command)| Ok(Job::over(&ssh, host(name)?, &commands[*command], reads.clone())))
+        .map(|(name, command)| Ok(Job::over(&ssh, host(name)?, &commands[*command], job_input.clone())))
         .collect::<io::Result<Vec<Job>>>()?;
 
     let options = Options {
@@ -80,10 +83,12 @@ fn receive(input: &mut impl Read, size: u64, mut spool: Spool) -> io::Result<Arc
     Ok(Arc::new(spool))
 }
 
+/// Sends the output and the results of the jobs to the client.
 struct FrameWriter<W: Write> {
     out: W,
     /// The index that the first host of this share has in the request.
     first: usize,
+    /// Standard input, which is watched because its end means that the client is gone.
     input: Option<OwnedFd>,
     is_client_gone: bool,
 }
@@ -98,13 +103,25 @@ impl<W: Write> FrameWriter<W> {
 
 impl<W: Write> Sink for FrameWriter<W> {
     fn line(&mut self, job: usize, _: &Host, stream: Stream, line: &[u8]) {
+        let job = self.first + job;
+
         let mut rest = line;
         while rest.len() > TEXT_LIMIT {
             let (head, tail) = rest.split_at(TEXT_LIMIT);
-            self.write_frame(&Frame::Line(self.first + job, stream, head.into(), false));
+            self.write_frame(&Frame::Line {
+                job,
+                stream,
+                text: head.into(),
+                ends_line: false,
+            });
             rest = tail;
         }
-        self.write_frame(&Frame::Line(self.first + job, stream, rest.into(), true));
+        self.write_frame(&Frame::Line {
+            job,
+            stream,
+            text: rest.into(),
+            ends_line: true,
+        });
     }
 
     fn started(&mut self, job: usize) {
@@ -131,11 +148,13 @@ impl<W: Write> Sink for FrameWriter<W> {
             .collect()
     }
 
-    /// Nothing follows the request, so readable means that standard input has ended.
+    /// Standard input is readable. The client sends nothing after the request, so this normally is the end of file: the client is gone. If
+    /// a stray byte arrives instead, it is discarded. Returns whether to go on watching.
     fn woken(&mut self) -> bool {
         let mut byte = [0];
         let read = self.input.as_ref().map(|fd| nix::unistd::read(fd, &mut byte));
-        self.is_client_gone |= !matches!(read, Some(Ok(1..)));
+        let is_still_open = matches!(read, Some(Ok(1..)));
+        self.is_client_gone |= !is_still_open;
         !self.is_client_gone
     }
 }

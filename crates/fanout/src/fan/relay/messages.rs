@@ -65,6 +65,7 @@ impl RelayRequest {
             let command = job
                 .remote_command()
                 .ok_or_else(|| io::Error::other("a gateway cannot run a local command"))?;
+            // Consecutive hosts with the same command share one entry of `commands`.
             if last.as_ref() != Some(&command) {
                 commands.push(command.as_bytes().escape_bytes().to_string());
                 last = Some(command);
@@ -113,7 +114,7 @@ impl RelayRequest {
     }
 }
 
-/// The hosts of gateway `number`, counted from 1, out of `all`.
+/// The indices of the hosts that gateway `number` serves, when `all` gateways divide `hosts` hosts evenly. `number` counts from 1.
 pub(super) fn share(number: usize, all: usize, hosts: usize) -> Range<usize> {
     let begin = |number: usize| hosts * number / all.max(1);
     begin(number.saturating_sub(1))..begin(number)
@@ -123,8 +124,14 @@ pub(super) fn share(number: usize, all: usize, hosts: usize) -> Range<usize> {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Frame {
     Started(usize),
-    /// A line of output. The flag is false if the line is longer than a frame, and continues in the next one.
-    Line(usize, Stream, BString, bool),
+    /// A line of output, or a piece of a line that is too long for one frame.
+    Line {
+        job: usize,
+        stream: Stream,
+        text: BString,
+        /// False if the line continues in the next frame.
+        ends_line: bool,
+    },
     Done(usize, JobResult),
 }
 
@@ -147,11 +154,17 @@ impl From<&Report> for JobResult {
 }
 
 impl Frame {
+    /// Writes the frame as the line `KIND JOB TEXT`. A capital letter as KIND says that the line of output continues in the next frame.
     pub fn write(&self, out: &mut dyn io::Write) -> io::Result<()> {
         match self {
             Frame::Started(job) => write!(out, "s {job} ")?,
-            Frame::Line(job, stream, text, whole) => {
-                let kind = match (stream, whole) {
+            Frame::Line {
+                job,
+                stream,
+                text,
+                ends_line,
+            } => {
+                let kind = match (stream, ends_line) {
                     (Stream::Out, true) => 'o',
                     (Stream::Out, false) => 'O',
                     (Stream::Err, true) => 'e',
@@ -175,7 +188,12 @@ impl Frame {
         let job = parts.next()?;
         let rest = parts.next()?;
         let job = job.to_str().ok()?.parse().ok()?;
-        let text = |stream, whole| Frame::Line(job, stream, rest.into(), whole);
+        let text = |stream, ends_line| Frame::Line {
+            job,
+            stream,
+            text: rest.into(),
+            ends_line,
+        };
         Some(match kind {
             b"s" => Frame::Started(job),
             b"o" => text(Stream::Out, true),

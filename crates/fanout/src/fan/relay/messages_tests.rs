@@ -31,12 +31,12 @@ fn frames() -> impl Strategy<Value = Frame> {
     });
     prop_oneof![
         any::<usize>().prop_map(Frame::Started),
-        (any::<usize>(), stream, text, any::<bool>()).prop_map(|(job, stream, text, whole)| Frame::Line(
+        (any::<usize>(), stream, text, any::<bool>()).prop_map(|(job, stream, text, ends_line)| Frame::Line {
             job,
             stream,
-            text.into(),
-            whole
-        )),
+            text: text.into(),
+            ends_line
+        }),
         (any::<usize>(), ended).prop_map(|(job, ended)| Frame::Done(job, ended)),
     ]
 }

@@ -98,10 +98,11 @@ impl Diagnosis {
             };
 
             let after = |start: &str| message.strip_prefix(start).map(str::to_string);
+            // `Connecting to web1 [10.0.0.1] port 22.` gives `10.0.0.1 port 22`.
             if let Some(to) = after("Connecting to ") {
                 diagnosis.address = to
                     .split_once('[')
-                    .and_then(|(_, errors)| errors.split_once(']'))
+                    .and_then(|(_, rest)| rest.split_once(']'))
                     .map(|(address, port)| format!("{address}{}", port.trim_end_matches('.')));
             } else if message == "Connection established." {
                 diagnosis.answered = true;
@@ -119,8 +120,8 @@ impl Diagnosis {
                 diagnosis.kex = Some(name);
             } else if let Some(key) = after("Server host key: ") {
                 diagnosis.host_key = Some(key);
-            } else if let Some(address) = after("Found key in ") {
-                diagnosis.pinned = Some(address);
+            } else if let Some(place) = after("Found key in ") {
+                diagnosis.pinned = Some(place);
             } else if let Some(key) = after("Offering public key: ") {
                 diagnosis
                     .keys
@@ -128,6 +129,7 @@ impl Diagnosis {
             }
         }
 
+        // The mark on standard output proves the login. Anything before it was printed by the login scripts.
         let text = String::from_utf8_lossy(out);
         match text.find(MARK) {
             Some(0) => diagnosis.login = true,
@@ -355,8 +357,8 @@ impl Trust<'_> {
         Ok(best)
     }
 
-    /// Measures a connection with the host's keys in a known_hosts file of their own. None: they already are in one, or the
-    /// files are small.
+    /// Measures what a connection would cost if the keys of the host were in a known_hosts file of their own. Returns the size of the
+    /// present files in bytes, and that cost. `None`: the host does not use the default files, they are small, or the connection fails.
     pub fn cost_of_files(&self, host: &Host, effective: &HostConfig) -> io::Result<Option<(u64, Cost)>> {
         let size: u64 = effective
             .known_files

@@ -61,6 +61,7 @@ pub struct Member {
 }
 
 impl Trust<'_> {
+    /// The settings for ssh, with strict checking of host keys. With `batch`, ssh never asks for a password.
     fn ssh(&self, batch: bool) -> Ssh {
         let mut ssh = self.ssh.clone();
         ssh.batch = batch;
@@ -156,6 +157,7 @@ impl Trust<'_> {
         };
 
         if self.key_type.is_none() && kind == TYPES[0] {
+            // A default name such as `id_ed25519` changes with the type. A name from the ssh configuration stays.
             let is_usual = wanted == dir.join(format!("id_{kind}"));
             for kind in &TYPES[1..] {
                 let file = if is_usual {
@@ -171,18 +173,21 @@ impl Trust<'_> {
         Err(error)
     }
 
-    /// The files of the keys to try, best first, where a host has refused the key `refused` although it is installed: a host in FIPS mode
-    /// accepts no Ed25519 key. The files need not exist. There are none if the user has named a type, or if a passphrase may be the
-    /// cause.
+    /// A host in FIPS mode refuses an Ed25519 key even if it is installed. Returns the private key files of other types to try in the place
+    /// of the public key `refused`, best first. The files need not exist yet.
     fn substitutes(&self, refused: &str, identities: &[PathBuf]) -> Vec<PathBuf> {
-        let is_refused = |file: &&PathBuf| read_public_key(file).is_none_or(|line| line == refused) && file.exists();
-        if self.key_type.is_some()
-            || !is_ed25519(refused)
-            || identities.iter().filter(is_refused).any(|file| self.locked(file))
-        {
+        // The user insists on a type, or the type cannot be the cause.
+        if self.key_type.is_some() || !is_ed25519(refused) {
+            return Vec::new();
+        }
+        // If the refused key has a passphrase, that is the likelier cause. A key without a `.pub` file may be the refused one.
+        let may_be_refused =
+            |file: &&PathBuf| read_public_key(file).is_none_or(|line| line == refused) && file.exists();
+        if identities.iter().filter(may_be_refused).any(|file| self.locked(file)) {
             return Vec::new();
         }
 
+        // Existing keys come first, and then the default files that ssh would try if they were made.
         let usable = |file: &&PathBuf| {
             file.exists() && read_public_key(file).is_some_and(|line| !is_ed25519(&line)) && !self.locked(file)
         };

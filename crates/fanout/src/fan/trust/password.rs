@@ -62,6 +62,7 @@ pub fn helper(arguments: &[OsString]) -> Option<Result<Vec<u8>, ()>> {
     let who = std::env::var(LOGIN_VARIABLE).ok()?;
     let [_, question] = arguments else { return None };
 
+    // Only a path of the form `/proc/PID/fd/FD` is ever opened.
     let (pid, fd) = pipe.strip_prefix("/proc/")?.split_once("/fd/")?;
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     if !is_number(pid) || !is_number(fd) {

@@ -28,12 +28,14 @@ impl Trust<'_> {
     /// itself is used.
     pub fn scan(&self, hosts: &[Host], effective: &[HostConfig]) -> io::Result<Vec<Vec<PublicKey>>> {
         let mut keys = vec![Vec::new(); hosts.len()];
+        // ssh-keyscan for the hosts that need no proxy.
         let direct: Vec<usize> = (0..hosts.len()).filter(|&n| !effective[n].proxied).collect();
         let found = self.scan_addresses(&direct.iter().map(|&n| (&hosts[n], &effective[n])).collect::<Vec<_>>())?;
         for (n, found) in direct.into_iter().zip(found) {
             keys[n] = found;
         }
 
+        // ssh for all hosts that have no key yet.
         let missing: Vec<usize> = (0..hosts.len()).filter(|&n| keys[n].is_empty()).collect();
         let found = self.scan_with_ssh(&missing.iter().map(|&n| &hosts[n]).collect::<Vec<_>>())?;
         for (n, found) in missing.into_iter().zip(found) {

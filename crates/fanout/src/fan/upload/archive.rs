@@ -1,5 +1,8 @@
 //! The archives for the hosts of an upload. Each file is packed once, when the first host needs it, and shared by all
 //! hosts.
+//!
+//! The *spool* is a temporary file that holds each packed entry (its header and its content). An archive is a list of ranges of the spool,
+//! so it costs no copy. Entries are given by their indices in the [`FileList`].
 
 use std::collections::{HashMap, VecDeque};
 use std::io::{self, Read, Write};
@@ -33,6 +36,7 @@ pub(super) enum Format {
 #[derive(Debug, Default)]
 pub(super) struct ArchiveCache {
     spool: Option<Arc<Spool>>,
+    /// How many bytes of the spool are in use.
     size: u64,
     /// Where the packed entries are in the spool.
     packed: HashMap<(usize, Format), ArchivedEntry>,
@@ -68,6 +72,7 @@ impl ArchiveCache {
         keys: &[(usize, String)],
         format: Format,
     ) -> io::Result<Arc<Archive>> {
+        // Another host may have needed exactly these entries.
         let mut indices = Sha256::new();
         for number in wanted {
             indices.update(&number.to_be_bytes());
@@ -77,6 +82,7 @@ impl ArchiveCache {
             return Ok(Arc::clone(archive));
         }
 
+        // Pack each entry that is not in the spool yet, and collect the ranges (offset, size).
         let mut archive = Archive::default();
         let mut ranges: Vec<(u64, u64)> = Vec::new();
         let mut manifest = Vec::new();

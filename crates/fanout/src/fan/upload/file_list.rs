@@ -235,7 +235,8 @@ impl FileList {
             _ => vec![(0, size)],
         };
         let digest = digest(&mut file, size)?;
-        let kind = if (size >= LARGE_SIZE || pieces != [(0, size)]) && self.large_files < MAX_LARGE_FILES {
+        let has_holes = pieces != [(0, size)];
+        let kind = if (size >= LARGE_SIZE || has_holes) && self.large_files < MAX_LARGE_FILES {
             self.large_files += 1;
             FileKind::Large(Arc::new(Spool { file }), pieces)
         } else {
@@ -314,6 +315,7 @@ fn pieces(file: &File, size: u64) -> io::Result<Vec<(u64, u64)>> {
             if end <= begin {
                 break;
             }
+            // A small hole joins this range to the previous one, or to the start of the file.
             match found.last_mut() {
                 Some((from, length)) if begin - (*from + *length) < smallest_hole => *length = end - *from,
                 None if begin < smallest_hole => found.push((0, end)),
@@ -325,6 +327,7 @@ fn pieces(file: &File, size: u64) -> io::Result<Vec<(u64, u64)>> {
         if found.len() <= MAX_PIECES {
             return Ok(found);
         }
+        // Too many ranges: try again, and ignore larger holes.
         smallest_hole *= 4;
     }
 }

@@ -91,10 +91,11 @@ pub(super) struct HostUpload {
     format: Format,
     has_xargs: bool,
     /// The user ID and group ID of the script on the host.
-    ids: (u32, u32),
+    login_uid: u32,
+    login_gid: u32,
     /// What the host has, by the index of the entry.
     remote: Vec<Remote>,
-    /// The index of the next entry that a record may be about.
+    /// The position in the present question at which the search for the next answer begins.
     next: usize,
     /// Files that differ only in their time.
     wrong_time: Vec<usize>,
@@ -129,7 +130,8 @@ impl HostUpload {
             renamed: false,
             format: Format::Tar,
             has_xargs: true,
-            ids: (0, 0),
+            login_uid: 0,
+            login_gid: 0,
             remote: vec![Remote::Missing; upload.files.entries.len()],
             next: 0,
             wrong_time: Vec::new(),
@@ -196,6 +198,7 @@ impl HostUpload {
                 if self.listed_bytes > MAX_LISTED {
                     return self.fail("the host sent too much data", reply);
                 }
+                // The script sends a newline in a name as NUL.
                 let name = BString::from(line.replace(b"\0", b"\n"));
                 match self.phase {
                     Phase::List => self.besides.push(name),
@@ -213,12 +216,14 @@ impl HostUpload {
         let words: Vec<&str> = text.split(' ').collect();
         match (self.phase, words.as_slice()) {
             (Phase::Hello, ["started"]) => self.record(UploadStats::default()),
+            // `ready UID:GID HOW LACKS…`: HOW is `as` if the source gets the name of the target, and LACKS names missing programs.
             (Phase::Hello, ["ready", ids, how, lacks @ ..]) => {
                 let ids = ids.split_once(':').map(|(u, g)| (u.parse(), g.parse()));
                 let Some((Ok(uid), Ok(gid))) = ids else {
                     return self.fail("unexpected reply from the host", reply);
                 };
-                self.ids = (uid, gid);
+                self.login_uid = uid;
+                self.login_gid = gid;
                 self.renamed = *how == "as";
                 if lacks.contains(&"no-tar") {
                     let keep = self.upload.options.keep;
@@ -242,6 +247,7 @@ impl HostUpload {
             }
             (Phase::Look | Phase::List, ["end"]) => self.ask_links(reply),
             (Phase::Links, ["end"]) => {
+                // Targets come without the names of their links. If one is missing, none can be assigned, and all links are sent.
                 let is_complete = self.answers.len() == self.asked.len();
                 for (&number, answer) in self.asked.iter().zip(&self.answers) {
                     let to = &self.upload.files.entries[number].kind;
@@ -296,31 +302,33 @@ impl HostUpload {
         names
     }
 
-    /// The entry with this name, among those with the given indices or else among all. Answers come in the order of the question, but
-    /// some may be missing.
+    /// Finds the entry that an answer about `name` belongs to. `among` has the entries of the question; `None` means all. Answers come in
+    /// the order of the question, but some may be missing, so the search goes on after the previous answer.
     fn find(&mut self, name: &[u8], among: Option<&[usize]>) -> Option<usize> {
-        let most = among.map_or(self.remote.len(), <[usize]>::len);
-        let at = |next: usize| among.map_or(next, |numbers| numbers[next]);
-        let found = (self.next..most).find(|&next| self.upload.remote_path(at(next), self.renamed) == name);
+        let asked_count = among.map_or(self.remote.len(), <[usize]>::len);
+        let entry_at = |position: usize| among.map_or(position, |numbers| numbers[position]);
+        let found = (self.next..asked_count)
+            .find(|&position| self.upload.remote_path(entry_at(position), self.renamed) == name);
         // Once an answer does not match the question, the rest is ignored.
-        self.next = found.map_or(most, |found| found + 1);
-        found.map(at)
+        self.next = found.map_or(asked_count, |position| position + 1);
+        found.map(entry_at)
     }
 
     /// Compares an entry with the record of what the host has in its place: `MODE SIZE UID GID USER:GROUP:TIME NAME`.
     fn look(&mut self, line: &[u8]) {
-        // The names of users and groups may contain blanks, and end with a colon.
+        // The names of users, groups and files may contain blanks, so the line is split in three steps.
         let mut fields: Vec<&[u8]> = line.splitn(5, |&b| b == b' ').collect();
-        for (count, separator) in [(3, b':'), (2, b' ')] {
-            let rest = fields.pop().unwrap_or_default();
-            fields.extend(rest.splitn(count, |&b| b == separator));
-        }
+        let from_user = fields.pop().unwrap_or_default();
+        fields.extend(from_user.splitn(3, |&b| b == b':'));
+        let from_time = fields.pop().unwrap_or_default();
+        fields.extend(from_time.splitn(2, |&b| b == b' '));
 
         let [mode, size, uid, gid, user, group, time, name] = fields.as_slice() else {
             return;
         };
 
         let number = |bytes: &[u8], radix| u64::from_str_radix(bytes.to_str().unwrap_or_default(), radix).ok();
+        // The script sends a newline in a name as NUL.
         let Some(at) = self.find(&name.replace(b"\0", b"\n"), None) else {
             return;
         };
@@ -337,8 +345,9 @@ impl HostUpload {
         let keep = upload.options.keep;
         let same_mode = mode & 0o7777 == u64::from(entry.mode);
         let same_time = seconds == Some(entry.mtime.div_euclid(1_000_000_000));
-        // Only root can change an owner. Names are compared where both sides have one, else the IDs.
-        let same_owner = self.ids.0 != 0 || {
+        // Only root can change an owner, so for another login the owner counts as right. Names are compared where both sides have one, else
+        // the IDs.
+        let same_owner = self.login_uid != 0 || {
             let (our_user, our_group) = upload.archives().owner(entry.uid, entry.gid);
             let same = |name: &str, number: u32, theirs: &[u8], id: u64| {
                 if name.is_empty() || theirs == b"UNKNOWN" {
@@ -360,7 +369,8 @@ impl HostUpload {
             }
             (FileKind::File | FileKind::Large(..), S_IFREG) => {
                 let may_be_same = size == entry.size && same_mode && (!keep || same_owner);
-                if !keep && (uid, gid) != (u64::from(self.ids.0), u64::from(self.ids.1)) {
+                // Unless the owner of the source is kept, a replaced file keeps the owner that it has on the host.
+                if !keep && (uid, gid) != (u64::from(self.login_uid), u64::from(self.login_gid)) {
                     let id = |id: u64| u32::try_from(id).unwrap_or(u32::MAX);
                     self.owners.insert(at, (id(uid), id(gid)));
                 }
@@ -421,11 +431,11 @@ impl HostUpload {
     }
 }
 
-/// Asks a host with xargs about names, each of which ends with NUL. The names go into the line of the question, follow it a line each, or
-/// follow it as they are; see `upload.sh`. Names that contain a newline need the third form.
+/// Asks a host with xargs about names, each of which ends with NUL. `upload.sh` reads three forms, and the cheapest that fits is used.
 fn list(verb: &str, names: &Arc<[u8]>, reply: &mut Reply) {
     let each = || names.split(|&b| b == 0).filter(|name| !name.is_empty());
     let fit = |(most, bytes): (usize, usize)| names.len() <= bytes && each().count() <= most;
+    // A few names go into the line of the question.
     if fit(FEW) && !names.contains(&b'\n') {
         let mut line = format!("{verb} -").into_bytes();
         for name in each() {
@@ -436,11 +446,13 @@ fn list(verb: &str, names: &Arc<[u8]>, reply: &mut Reply) {
         return reply.send_bytes(line);
     }
 
+    // More names, if they are printable ASCII, follow the question a line each.
     if fit(MANY) && names.iter().all(|b| matches!(b, 0 | b' '..=b'~')) {
         reply.send_bytes(format!("{verb} ={}\n", names.len()));
         reply.send_bytes(names.replace(b"\0", b"\n"));
         return reply.send_bytes("end\n");
     }
+    // Any other names follow as they are, with their NULs.
     reply.send_bytes(format!("{verb} {}\n", names.len()));
     reply.send(Piece::Bytes(Arc::clone(names)));
     reply.send_bytes("end\n");

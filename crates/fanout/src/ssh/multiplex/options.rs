@@ -180,6 +180,7 @@ impl MultiplexOptions {
         Some(MasterSetup {
             name: host.name.clone(),
             port: host.port.unwrap_or(22),
+            // A quarter of the connect time-out, and at most half a second.
             timeout: Duration::from_millis((u64::from(login.connect_seconds.max(1)) * 250).min(500)),
             argv,
         })

@@ -58,6 +58,7 @@ pub fn hello() -> Vec<u8> {
 /// standard descriptors must follow, one by one.
 pub fn new_session(id: u32, command: &[u8], environment: &[BString]) -> Vec<u8> {
     const NO_ESCAPE: u32 = u32::MAX;
+    // The fields: the id, a reserved string, four flags that are all off, the escape character, the terminal type, the command.
     let mut packet = Packet::new(NEW_SESSION).number(id).string(b"");
     for _flag in ["terminal", "X11", "agent", "subsystem"] {
         packet = packet.number(0);

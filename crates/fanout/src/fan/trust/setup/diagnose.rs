@@ -67,6 +67,7 @@ impl Setup<'_> {
                 password_of_user.insert(user.clone(), answer);
             }
 
+            // Without a password, `diagnose_on_host` tries to log in as root.
             let password = password_of_user
                 .get(&user)
                 .filter(|password| !password.is_empty() && takes_password(diagnosis));
@@ -124,6 +125,7 @@ impl Setup<'_> {
                 continue;
             };
 
+            // Only a difference of more than 20% is worth a note.
             if cost.cpu > small.cpu * 1.2 {
                 diagnosis.notes.push(format!(
                     "known_hosts ({} KiB) is read on each connection, which takes {:.1} ms of CPU; with a separate \
@@ -164,6 +166,7 @@ impl Setup<'_> {
                     continue;
                 }
 
+                // An algorithm is suggested if it saves more than 10% of the processor time.
                 let option = format!("KexAlgorithms={other}");
                 if let (Some(present), Some(other_cost)) = (cost, self.trust.cost(host, &[option])?)
                     && other_cost.cpu < present.cpu * 0.9

@@ -16,6 +16,7 @@ impl Setup<'_> {
     /// Shows the keys of unknown hosts and pins the confirmed ones. Returns the hosts with pinned keys.
     pub(super) fn pin(&mut self, which: &[usize]) -> io::Result<Vec<usize>> {
         let mut scanned = self.scan(which)?;
+        // Hosts that have shown no key are scanned again. `missing` has positions in `which`, not indices of hosts.
         let missing: Vec<usize> = (0..which.len()).filter(|&n| scanned[n].is_empty()).collect();
         if !missing.is_empty() {
             let hosts: Vec<usize> = missing.iter().map(|&n| which[n]).collect();
@@ -27,6 +28,7 @@ impl Setup<'_> {
         }
 
         let pinned = self.pinned_keys();
+        // The options decide about the keys of a host, or else the user does, with one question for all hosts.
         let mut trusted = Vec::new();
         let mut to_confirm = Vec::new();
         for (&index, keys) in which.iter().zip(scanned) {
@@ -93,7 +95,7 @@ impl Setup<'_> {
                 .extend(trusted.iter().map(|(index, _)| self.hosts[*index].name.clone()));
         }
 
-        // A host that is already in a group file stays there.
+        // Build the input of files.sh for each group. A host that is already in a group file stays in that group.
         let mut texts: BTreeMap<String, String> = BTreeMap::new();
         let mut groups = Vec::new();
         for (index, keys) in &trusted {
@@ -180,6 +182,7 @@ impl Setup<'_> {
     pub(super) fn move_keys(&mut self) -> io::Result<()> {
         let mut in_known_hosts = self.good_hosts();
         in_known_hosts.retain(|&index| self.key_location_of(index) == KeyLocation::Default);
+        // The input of files.sh: the `host …` line of each host, with `move` as its first word.
         let mut text = String::new();
         for &index in &in_known_hosts {
             text.push_str("move");

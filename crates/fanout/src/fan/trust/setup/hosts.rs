@@ -23,12 +23,14 @@ impl Setup<'_> {
                 .filter(|&index| cause(&states[index]) == Some(wanted))
                 .collect()
         };
+        // An unknown host may be pinned under its other name, with or without the domain.
         let unknown = with_cause(&states, Cause::HostKeyUnknown);
         if !unknown.is_empty() {
             let pinned = self.take_from_other_names(&unknown)?;
             self.check_pinned(&pinned, &mut states)?;
         }
 
+        // The keys of the remaining hosts must be fetched and confirmed.
         let mut to_pin = with_cause(&states, Cause::HostKeyUnknown);
         if self.options.replace_keys {
             to_pin.extend(with_cause(&states, Cause::HostKeyChanged));
@@ -39,6 +41,7 @@ impl Setup<'_> {
             self.check_pinned(&pinned, &mut states)?;
         }
 
+        // Hosts that refuse our key get it installed. Any other failure is final.
         let mut refused = Vec::new();
         for (&index, state) in all.iter().zip(&states) {
             if self.results[index].is_some() {

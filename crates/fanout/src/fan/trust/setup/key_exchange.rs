@@ -19,10 +19,15 @@ impl Setup<'_> {
     /// The value for `KexAlgorithms`: the wanted key exchange, then the others that ssh_config allows for all hosts. None:
     /// nothing is to be changed.
     pub fn exchange_order(&self) -> Result<Option<String>, ExchangeNotAllowed> {
-        let Some(wanted) = self.options.key_exchange.clone().filter(|kex| kex != "default") else {
-            return Ok(self.options.key_exchange.clone());
+        let Some(wanted) = self.options.key_exchange.clone() else {
+            return Ok(None);
         };
+        // `default` removes an earlier preference, so there is no order to build.
+        if wanted == "default" {
+            return Ok(Some(wanted));
+        }
 
+        // The key exchanges that all hosts so far allow, in the order of the first host.
         let mut allowed: Option<Vec<String>> = None;
         for (host, effective) in self.hosts.iter().zip(&self.effective) {
             if !effective.exchanges.contains(&wanted) {

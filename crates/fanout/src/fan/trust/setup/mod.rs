@@ -174,6 +174,7 @@ impl<'a> Setup<'a> {
     /// Whether each host accepts this user's key.
     fn check(&mut self, which: &[usize]) -> io::Result<Vec<State>> {
         let mut states = self.trust.check(&self.hosts_at(which))?;
+        // Hosts that have closed the connection before the login are tried again. `closed` has their positions in `which`.
         let is_closed = |n: &usize| cause(&states[*n]) == Some(Cause::Busy);
         let closed: Vec<usize> = (0..which.len()).filter(is_closed).collect();
         if let Some(patient) = self.announce_retry(closed.iter().map(|&n| which[n]))? {

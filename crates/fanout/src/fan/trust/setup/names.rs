@@ -41,7 +41,7 @@ impl PinnedKeys {
         pinned
     }
 
-    /// The names under which the key of a host is pinned too, with or without the domain.
+    /// The other names under which a key of the host `known` is pinned, for the same port: `web1.example.com` for `web1`, or the reverse.
     fn other_names(&self, known: &str) -> Vec<&String> {
         let (host, port) = host_and_port(known);
         let keys = self.by_name.get(known).map(Vec::as_slice).unwrap_or_default();
@@ -75,14 +75,17 @@ impl Setup<'_> {
     /// Pins the keys of hosts under their other names too, unless a key is pinned under that name already.
     pub(super) fn pin_other_names(&mut self, which: &[usize]) -> io::Result<()> {
         let pinned = self.pinned_keys();
+        // Only hosts that are pinned, and not yet under a second name, need one.
         let under_one_name = |index: &usize| {
             let known = &self.effective[*index].known_as;
             pinned.by_name.contains_key(known) && pinned.other_names(known).is_empty()
         };
         let (others, indices) = self.with_other_names(which.iter().copied().filter(under_one_name).collect());
+        // The input of files.sh for each group of hosts.
         let mut texts: HashMap<String, String> = HashMap::new();
         for ((other, effective), index) in others.iter().zip(self.trust.effective(&others)?).zip(indices) {
             let original = &self.effective[index];
+            // ssh_config(5) may send the other name to another host or port.
             let is_same_host = effective.hostname.eq_ignore_ascii_case(&other.name) && effective.port == original.port;
             if !is_same_host || pinned.by_name.contains_key(&effective.known_as) {
                 continue;
@@ -183,7 +186,7 @@ impl Setup<'_> {
                 .eq_ignore_ascii_case(&self.hosts[index].name)
         });
         let hosts = self.hosts_at(&plain);
-        other_names(&hosts)
+        resolve_other_names(&hosts)
             .into_iter()
             .zip(hosts)
             .zip(plain)
@@ -207,7 +210,7 @@ impl Setup<'_> {
 }
 
 /// [`other_name`] of each host, resolved in several threads.
-fn other_names(hosts: &[Host]) -> Vec<Option<String>> {
+fn resolve_other_names(hosts: &[Host]) -> Vec<Option<String>> {
     let mut found = vec![None; hosts.len()];
     let share = hosts.len().div_ceil(RESOLVERS).max(1);
     thread::scope(|scope| {

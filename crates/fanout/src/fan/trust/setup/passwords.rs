@@ -97,8 +97,11 @@ impl Setup<'_> {
 
         match choose_asker(ssh::version(&self.trust.ssh.program)) {
             Asker::Terminal(program) => self.ask_and_install(&pending, key, &program),
-            Asker::Askpass => self.offer(&pending, &BTreeMap::new(), key, None, false).map(drop),
-            Asker::Ssh => self.offer(&pending, &BTreeMap::new(), key, None, true).map(drop),
+            // ssh gets the passwords by itself, so none are passed, and there is no second round.
+            asker @ (Asker::Askpass | Asker::Ssh) => {
+                let serial = matches!(asker, Asker::Ssh);
+                self.offer(&pending, &BTreeMap::new(), key, None, serial).map(drop)
+            }
             Asker::Nobody => {
                 for (index, _) in pending {
                     self.give_up(
@@ -114,13 +117,16 @@ impl Setup<'_> {
 
     /// Asks for passwords on the terminal and installs the key with them, in at most [`TRIES`] rounds.
     fn ask_and_install(&mut self, pending: &[(usize, PasswordMethod)], key: &str, program: &Path) -> io::Result<()> {
+        let serial = false;
+
+        // First, one password for all hosts of a user. The hosts for which the user gives none are asked for one by one, at the end.
         let Some(passwords) = self.ask_together(pending)? else {
             return self.cancel(pending);
         };
 
-        let (answered, mut alone): (Vec<_>, Vec<_>) =
+        let (answered, mut to_ask_singly): (Vec<_>, Vec<_>) =
             pending.iter().partition(|(index, _)| passwords.contains_key(index));
-        let mut remaining = self.offer(&answered, &passwords, key, Some(program), false)?;
+        let mut remaining = self.offer(&answered, &passwords, key, Some(program), serial)?;
         // The user should read this hint before typing the same password again.
         if let Some(hint) = remaining.iter().find_map(|(index, _)| self.root_hint(*index)) {
             self.dialog
@@ -135,12 +141,13 @@ impl Setup<'_> {
             };
             let (answered, unanswered): (Vec<_>, Vec<_>) =
                 remaining.iter().partition(|(index, _)| passwords.contains_key(index));
-            remaining = self.offer(&answered, &passwords, key, Some(program), false)?;
-            alone.extend(unanswered);
+            remaining = self.offer(&answered, &passwords, key, Some(program), serial)?;
+            to_ask_singly.extend(unanswered);
             tries += 1;
         }
 
-        remaining.extend(alone);
+        // The remaining rounds ask for the password of each host.
+        remaining.extend(to_ask_singly);
         for _ in tries..TRIES {
             remaining.sort_by_key(|(index, _)| *index);
             if remaining.is_empty() {
@@ -150,7 +157,7 @@ impl Setup<'_> {
                 return self.cancel(&remaining);
             };
             remaining.retain(|(index, _)| passwords.contains_key(index));
-            remaining = self.offer(&remaining, &passwords, key, Some(program), false)?;
+            remaining = self.offer(&remaining, &passwords, key, Some(program), serial)?;
         }
         Ok(())
     }
@@ -174,6 +181,7 @@ impl Setup<'_> {
 
         let mut passwords = BTreeMap::new();
         for (user, which) in users {
+            // A host has a result at this point only if an earlier password has failed.
             let refused = if which.iter().any(|index| self.results[*index].is_some()) {
                 "refused; "
             } else {
@@ -247,6 +255,8 @@ impl Setup<'_> {
         serial: bool,
     ) -> io::Result<Vec<(usize, PasswordMethod)>> {
         let first = self.offer_key(pending, passwords, key, program, serial)?;
+        // Hosts that refuse the installed key are grouped by the key files that ssh tries for them, because the substitutes depend on
+        // those.
         let mut by_identities: BTreeMap<Vec<PathBuf>, Vec<(usize, PasswordMethod)>> = BTreeMap::new();
         for (index, way) in first.key_refused {
             let identities = self.effective[index].identities.clone();
@@ -299,6 +309,7 @@ impl Setup<'_> {
 
         let program = program.unwrap_or(Path::new(""));
         let mut installed = self.trust.install(&offers, key, program, serial)?;
+        // Hosts that have closed the connection before the login are tried again. `closed` has their positions in `pending`.
         let is_closed = |n: &usize| matches!(installed[*n], InstallResult::Closed(_));
         let closed: Vec<usize> = (0..pending.len()).filter(is_closed).collect();
         if let Some(patient) = self.announce_retry(closed.iter().map(|&n| pending[n].0))? {
@@ -308,6 +319,7 @@ impl Setup<'_> {
             }
         }
 
+        // Record the failures, and keep the hosts that have got the key.
         let mut with_key = Vec::new();
         let mut refusals = Refusals::default();
         for (&(index, way), installed) in pending.iter().zip(installed) {
@@ -332,6 +344,7 @@ impl Setup<'_> {
             }
         }
 
+        // Test a login with the key. `notes` are the problems that files.sh has found on the host.
         let which: Vec<usize> = with_key.iter().map(|(index, ..)| *index).collect();
         for ((index, way, notes), state) in with_key.into_iter().zip(self.check(&which)?) {
             if notes.is_empty() && cause(&state) == Some(Cause::Auth) {

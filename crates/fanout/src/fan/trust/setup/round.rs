@@ -76,7 +76,8 @@ impl Setup<'_> {
                 }
             };
 
-            // With `HostKey` in sshd_config(5) the usual files may be missing or left over.
+            // The host has reported the keys in its usual files. With `HostKey` in sshd_config(5), those may be missing or stale. If none
+            // of them is the key that is pinned here, distribute the pinned one.
             if let Some(proven) = pinned.by_name.get(&self.effective[index].known_as)
                 && !member.host_keys.iter().any(|key| proven.contains(key))
             {
@@ -138,6 +139,7 @@ impl Setup<'_> {
     fn distribute(&self, members: &[usize], keys: &str) -> io::Result<Vec<Result<HomeReport, String>>> {
         let hosts = self.hosts_at(members);
         let reports = self.trust.there(&hosts, Verb::Add, "", keys)?;
+        // `outdated` are the members that have another host key pinned for some names, and `changed` are those names.
         let mut outdated = Vec::new();
         let mut changed = BTreeSet::new();
         for (host, report) in hosts.iter().zip(&reports) {
@@ -154,6 +156,7 @@ impl Setup<'_> {
             return Ok(reports);
         }
 
+        // Two inputs for files.sh: one unpins the old host keys, and one removes the former user keys of the reinstalled members.
         let pins: String = changed.iter().map(|name| format!("host {name}\n")).collect();
         let former = keys
             .lines()
@@ -182,7 +185,10 @@ impl Setup<'_> {
         }
 
         for kind in &trust::TYPES[1..] {
-            let is_refused = |row: &Unreached| row.iter().flatten().any(|(_, why)| why.contains("Permission denied"));
+            let is_refused = |row: &Unreached| match row {
+                Ok(unreached) => unreached.iter().any(|(_, why)| why.contains("Permission denied")),
+                Err(_) => false,
+            };
             let refused: Vec<_> = members
                 .iter()
                 .zip(&rows)

@@ -21,7 +21,8 @@ use dsau_base::text::error_text;
 const FEW: usize = 8;
 
 impl HostUpload {
-    /// What is on the host and not in the source, without what is below it.
+    /// What `--delete` removes: the paths that the host has listed and the source lacks. Of such a directory only the directory itself is
+    /// returned, not what is in it.
     fn extra(&self) -> Vec<BString> {
         if self.besides.is_empty() {
             return Vec::new();
@@ -38,6 +39,7 @@ impl HostUpload {
                 name.strip_prefix(other.as_bytes())
                     .is_some_and(|rest| rest.starts_with(b"/"))
             };
+            // The name comes from the host. It must stay below the target, and must not be a temporary file of a copy.
             let is_safe = name.starts_with(b"./")
                 && name
                     .split(|&b| b == b'/')
@@ -47,13 +49,15 @@ impl HostUpload {
             // What could not be read or copied here is not missing: neither it nor what is below it may be removed.
             let is_left_out = left_out.iter().any(|path| {
                 let remote_path = match (self.renamed, path.find_byte(b'/')) {
-                    (true, Some(at)) => [&upload.remote_path(0, true), &path[at..]].concat(),
+                    // The first component, which is entry 0, has the name of the target on the host.
+                    (true, Some(slash)) => [&upload.remote_path(0, self.renamed), &path[slash..]].concat(),
                     _ => [b"./", path.as_bytes()].concat(),
                 };
                 name.strip_prefix(remote_path.as_slice())
                     .is_some_and(|rest| rest.is_empty() || rest.starts_with(b"/"))
             });
 
+            // Its directory is part of the source, and it is not inside the path that was last chosen for removal.
             let is_topmost =
                 known.contains(&BString::from(parent(name.as_bstr()))) && !extra.last().is_some_and(is_below);
             if is_safe && !is_left_out && is_topmost && !known.contains(name) {
@@ -71,7 +75,8 @@ impl HostUpload {
         let extra = self.extra();
         let sent = wanted.len();
 
-        // The archive needs the directories above each entry. Those that get or lose an entry need their time set again.
+        // The archive needs all directories above each wanted entry. With `keep`, the direct parent also needs its time set again, because
+        // putting the entry in place changes that time.
         let dirs: HashMap<&BStr, usize> = entries
             .iter()
             .enumerate()
@@ -80,12 +85,13 @@ impl HostUpload {
             .collect();
         for number in wanted.clone() {
             let mut path = entries[number].parent();
-            let mut is_parent = true;
+            let mut is_direct_parent = true;
             while let Some(&dir) = dirs.get(path) {
-                if upload.options.keep && is_parent && self.remote[dir] == Remote::Same {
+                if upload.options.keep && is_direct_parent && self.remote[dir] == Remote::Same {
                     self.dirs.insert(dir);
                 }
-                is_parent = false;
+                is_direct_parent = false;
+                // A directory that is wanted already gets its own ancestors added anyway.
                 if !wanted.insert(dir) {
                     break;
                 }
@@ -93,6 +99,7 @@ impl HostUpload {
             }
         }
 
+        // A removal changes the time of its directory too.
         if upload.options.keep && !extra.is_empty() {
             let places: HashSet<&BStr> = extra.iter().map(|name| parent(name.as_bstr())).collect();
             let touched = dirs
@@ -100,6 +107,7 @@ impl HostUpload {
                 .filter(|&&n| places.contains(upload.remote_path(n, self.renamed).as_bstr()));
             self.dirs.extend(touched);
         }
+        // A file that is sent gets its time with its content.
         self.wrong_time.retain(|&number| self.remote[number] == Remote::Same);
 
         let same = (0..entries.len()).filter(|&n| self.remote[n] == Remote::Same && entries[n].is_file());
@@ -125,6 +133,7 @@ impl HostUpload {
         self.wanted = wanted.into_iter().collect();
         self.besides = extra;
 
+        // Before large files are sent, ask how much of each an interrupted copy has left.
         let large: Vec<&String> = self.wanted.iter().filter_map(|n| upload.keys.get(n)).collect();
         if large.is_empty() {
             return self.send(reply);
@@ -215,6 +224,7 @@ impl HostUpload {
 
     /// Whether only a few plain files are sent, into directories that exist, with names that need no escaping.
     fn has_few_simple_files(&self) -> bool {
+        // The wanted entries that are the same are only the directories above the others.
         let mut files = self
             .wanted
             .iter()
