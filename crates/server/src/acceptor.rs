@@ -105,6 +105,7 @@ impl Acceptor {
                 ::log::error!("cannot wait for connections: {error}");
             }
 
+            // Ask for a slot for each ready connection. `None` leaves it in the queue, until it has waited too long.
             let answered = connections.take_ready(&mut |pending| {
                 let admission = self
                     .limiter
@@ -180,16 +181,16 @@ impl Acceptor {
             return;
         }
 
-        let full = slot.is_none();
+        let is_full = slot.is_none();
         let Some(slot) = slot.or_else(|| self.limiter.request_rejecting_slot()) else {
             return;
         };
 
         let serve = Arc::clone(serve);
         threads::spawn(address, move || {
-            if full {
+            if is_full {
                 log_server_full(address, max_connections);
-                refuse(tcp, true, REJECT);
+                refuse(tcp, is_full, REJECT);
                 drop(slot);
             } else {
                 serve(slot, tcp, address);

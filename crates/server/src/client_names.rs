@@ -17,8 +17,8 @@ const MAX_ADDRESSES: usize = 10_000;
 pub(super) struct ClientNames(Mutex<HashMap<IpAddr, (Instant, Vec<String>)>>);
 
 impl ClientNames {
-    /// The names of an address that lead back to it, see [`dsau_transfer::dns::names_of`]. The master also has the name under
-    /// which the agent of this host has reached it there.
+    /// The names of an address that lead back to it, see [`dsau_transfer::dns::names_of`]. If it is the address at which the agent of this
+    /// host has reached its master, the name that the agent has used for the master is added.
     pub fn of(&self, address: IpAddr, timeout: Duration) -> Vec<String> {
         let cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((looked_up, names)) = cache.get(&address)

@@ -309,7 +309,8 @@ impl ConfigReader<'_> {
     fn patterns(&mut self, word: &BStr, pos: &Pos, what: &str, list: ListKind) -> Vec<HostPattern> {
         let domain = match self.context.get("domain").map(|domain| domain.to_string()) {
             Some(domain) if !domain.is_empty() && domain != "undefined.domain" => Some(domain),
-            // Confirmed names are complete: without a domain, a short name that forbids something would match nobody.
+            // Clients are matched by their full names. Without a domain, `web1` in a list that forbids would match nobody, so it stands for
+            // `web1` in any domain.
             _ if list == ListKind::Forbids => Some("*".to_string()),
             _ => None,
         };

@@ -47,10 +47,12 @@ pub(super) enum IncomingConnection {
 }
 
 impl IncomingConnection {
+    /// Rejects the client because of its address.
     fn reject(self) {
+        let is_full = false;
         match self {
-            IncomingConnection::Direct(tcp) => refuse(tcp, false, REJECT),
-            IncomingConnection::Proxied(stream) => privsep::reject(&stream, false),
+            IncomingConnection::Direct(tcp) => refuse(tcp, is_full, REJECT),
+            IncomingConnection::Proxied(stream) => privsep::reject(&stream, is_full),
         }
     }
 
@@ -108,10 +110,11 @@ pub(super) fn serve(context: &ServerContext, mut slot: ConnectionSlot, incoming:
     }
 
     if let Some(named) = &named {
+        // The name of the key comes first.
         peer.names.retain(|name| *name != named.name);
         peer.names.insert(0, named.name.clone());
     } else if context.identity.public() == Some(key) && !config.own_name.is_empty() && is_own_address(address) {
-        // DNS may know this host by another name than it knows itself.
+        // The client is this machine: it has our key and one of our addresses. DNS may know it by another name than its own.
         peer.names.push(config.own_name.clone());
     }
 
@@ -392,7 +395,7 @@ impl Connection<'_> {
         };
         self.reply(id, &welcome)?;
         self.assign_revision();
-
+        // Tell the client its revision. A client that does not know generations gets 0 as the generation.
         if self.session.revisions() {
             let mut revision = self.served.revision().cloned();
             if let Some(revision) = revision.as_mut()

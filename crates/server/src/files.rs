@@ -3,6 +3,10 @@
 //! Links in a requested path are resolved first, and the rules decide about the resulting path: a link cannot lead out
 //! of a granted tree, nor past a deny rule. Below that path everything is opened relative to directory descriptors,
 //! without following links.
+//!
+//! A *view* answers for one client. With *staging*, a client is served a *revision*, a frozen copy of the master's tree, and the tree
+//! itself is *withheld*; other paths are *live*. `map_root` says that root on the client may read files that belong to others, as `root=`
+//! in an admit rule allows.
 
 mod scan;
 mod send;
@@ -180,12 +184,14 @@ impl<'a> AccessView<'a> {
             Some(b"") | None => asked,
             Some(path) => path.as_bstr(),
         };
-        // A link outside of the admitted trees may lead into one: then the resolved path alone counts.
+        // First check the path as it was asked for. If no admit rule covers it, that is no refusal yet: a link may lead from there into an
+        // admitted tree, and then the resolved path alone counts.
         let base = match self.access.decide(&self.resolved, path, self.peer) {
             Decision::NotAdmitted => None,
             _ => Some(self.granted(path, asked)?.base),
         };
 
+        // Resolve the links: those of the whole path if the last one is to be followed, else those of its directory.
         let parent = if follow { path } else { parent(path) };
         let real = match std::fs::canonicalize(parent.to_path_lossy()) {
             Ok(real) => BString::from(real.into_os_string().into_encoded_bytes()),
@@ -200,6 +206,7 @@ impl<'a> AccessView<'a> {
                 });
             }
         };
+        // Then check the resolved path, and open it.
         if follow || path == "/" {
             self.granted(real.as_ref(), asked)?;
             let dir = open_dir(real.as_ref()).map_err(|e| failed(asked, &e))?;
@@ -279,7 +286,9 @@ impl<'a> AccessView<'a> {
             return false;
         };
 
-        let may_read_private_files = |uid: &u32| self.readable(map_root || self.has_owners_by_name(top), 0, *uid);
+        let private_mode = 0;
+        let may_read_private_files =
+            |uid: &u32| self.readable(map_root || self.has_owners_by_name(top), private_mode, *uid);
         !has_withheld_part && tree.private_owners.iter().all(may_read_private_files)
     }
 
@@ -410,6 +419,7 @@ impl TreeReader {
         }
 
         let (parent, name) = split(path);
+        // Open the directory of the file, unless it is that of the last one.
         if self.last.as_ref().is_none_or(|(last, _)| *last != parent) {
             if self.top_dir.is_none() {
                 self.top_dir = Some(match &top.name {

@@ -100,6 +100,7 @@ pub fn identify(
         });
     }
 
+    // The key is not stored for this address. It may be stored for another one, which DynamicAddresses allows.
     let all = store.all_trusted()?;
     let keys_here = all.iter().filter(|trusted| trusted.address == address).count();
     let elsewhere = all

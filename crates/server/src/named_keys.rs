@@ -26,6 +26,7 @@ impl NamedKeys {
         let changed = store.dir().metadata().and_then(|meta| meta.modified()).ok()?;
         let mut index = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if index.changed != Some(changed) {
+            // A time in the future counts by its distance too. The index of a directory that has just changed is used only once.
             let age = changed.elapsed().unwrap_or_else(|ahead| ahead.duration());
             index.changed = if age > SETTLE { Some(changed) } else { None };
             index.names.clear();
@@ -36,6 +37,7 @@ impl NamedKeys {
 
         let names = index.names.get(key)?.clone();
         drop(index);
+        // The index may be out of date, so the key files of these names are read again.
         let mut valid = names
             .iter()
             .filter_map(|name| store.named(name))

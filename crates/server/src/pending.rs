@@ -2,6 +2,8 @@
 //!
 //! When there are too many, the oldest incomplete one is closed. A client that works sends its ClientHello right after
 //! it has connected, so it is read before its turn comes.
+//!
+//! A connection is *ready* once that record is complete. It then stays here until it gets a slot (see `admission`).
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -79,8 +81,9 @@ impl PendingConnections {
         !self.ready.is_empty()
     }
 
-    /// Adds a connection. Closes the oldest one of its network when that has a quarter of the queue, and the oldest of
-    /// all when the queue is full. A ready connection is closed only when no other one was there before `now`.
+    /// Adds a connection, and makes room first if necessary. If the network of the client holds a quarter of the queue, one of its
+    /// connections is closed; otherwise, if the queue is full, one of any network. The oldest connection that was accepted before `now` and
+    /// is not ready is chosen, or else the oldest.
     pub fn add(&mut self, tcp: TcpStream, address: IpAddr, now: Instant) -> io::Result<()> {
         let network = client_network(address);
         let crowded = self.per_network.get(&network).copied().unwrap_or(0) >= self.max / 4;

@@ -118,6 +118,7 @@ fn parse_pattern(part: &[u8], domain: Option<&str>, patterns: &mut Vec<HostPatte
         return Ok(());
     }
 
+    // Something like `10.1.?` is a mistyped address, and must not become a name pattern either.
     let is_numeric = text.contains(|c: char| c.is_ascii_digit())
         && !text.contains(|c: char| c.is_ascii_alphabetic() || matches!(c, '-' | '_'));
     let has_valid_characters = text
@@ -150,12 +151,14 @@ fn parse_pattern(part: &[u8], domain: Option<&str>, patterns: &mut Vec<HostPatte
 
 /// Whether a list that grants something names the peer.
 pub fn grants(patterns: &[HostPattern], peer: &Peer) -> bool {
-    peer.is_in(patterns, false)
+    let if_unnamed = false;
+    peer.is_in(patterns, if_unnamed)
 }
 
 /// Whether a list that forbids something names the peer. A peer without a name matches every name.
 pub fn denies(patterns: &[HostPattern], peer: &Peer) -> bool {
-    peer.is_in(patterns, true)
+    let if_unnamed = true;
+    peer.is_in(patterns, if_unnamed)
 }
 
 pub fn names_needed(patterns: &[HostPattern]) -> bool {
@@ -252,21 +255,23 @@ impl AccessRules {
         }
     }
 
-    /// Decides whether a peer may read a path. The first path in the file that covers it counts, with all rules for that path.
+    /// Decides whether a peer may read a path. The first admit rule that covers the path counts, together with later rules for the same
+    /// path as that rule. A deny rule overrides them.
     pub fn decide<'a>(&'a self, resolved: &'a ResolvedPaths, path: &BStr, peer: &Peer) -> Decision<'a> {
-        let mut first = None;
+        let mut covering = None;
         for (i, rule) in self.admit.iter().enumerate() {
             if let Some(base) = rule.base_of(resolved.admit.get(i), path) {
-                first = Some((i, rule, base));
+                covering = Some((i, rule, base));
                 break;
             }
         }
 
-        let Some((first, rule, base)) = first else {
+        let Some((first, rule, base)) = covering else {
             return Decision::NotAdmitted;
         };
 
-        // The host may be listed in any rule that has the same path as the first one.
+        // `list` selects the hosts of a rule, or its `root=`. The peer may be in that list of any rule that has the same path as the first
+        // one, as written or with links resolved.
         let real = |i: usize| self.admit[i].real(resolved.admit.get(i));
         let is_listed_in = |list: fn(&AccessRule) -> &[HostPattern]| {
             self.admit
@@ -330,6 +335,7 @@ impl AccessRules {
 /// Resolves the links in a path. Of a path that does not exist yet, the existing part is resolved, so a rule below a
 /// link covers what is created later.
 pub fn resolve_links(path: &BStr) -> BString {
+    // Shorten the head by one component at a time until it exists, and then append the rest unchanged.
     let mut head_len = path.len();
     loop {
         let (head, rest) = path.split_at(head_len);

@@ -180,7 +180,8 @@ impl Server {
     pub(super) fn accept_proxied(&self, limiter: &Arc<ConnectionLimiter>, address: IpAddr, stream: UnixStream) {
         let max_connections = self.context.config().max_connections;
         let Admission::Granted(slot) = limiter.request_slot(max_connections, address, None, Instant::now()) else {
-            return privsep::reject(&stream, true);
+            let is_full = true;
+            return privsep::reject(&stream, is_full);
         };
         let context = Arc::clone(&self.context);
         threads::spawn(address, move || {

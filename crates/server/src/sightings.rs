@@ -33,6 +33,7 @@ impl Sightings {
 
     /// Records that a client was refused. Only for clients whose key is known: others could fill the table.
     pub fn add_refusal(&self, address: IpAddr, reason: String, at: i64) {
+        // A refusal does not count as a visit, so a new entry gets the time 0.
         self.change(address, None, 0, |sighting| sighting.refused = Some((at, reason)));
     }
 

@@ -116,14 +116,18 @@ impl<K: Clone + Eq + Hash, V> SingleFlightCache<K, V> {
     /// Removes the least recently used entries until the rest fits.
     fn evict(&self) {
         let mut entries = lock(&self.entries);
-        let usage = |entry: &Arc<CacheEntry<V>>| {
+        let last_use_and_size = |entry: &Arc<CacheEntry<V>>| {
             let state = lock(&entry.state);
             let size = state.value.as_ref().map_or(0, |value| (self.capacity.size_of)(value));
             (state.last_used, size)
         };
-        let mut by_use: Vec<_> = entries.iter().map(|(key, entry)| (usage(entry), key)).collect();
+        let mut by_use: Vec<_> = entries
+            .iter()
+            .map(|(key, entry)| (last_use_and_size(entry), key))
+            .collect();
         by_use.sort_unstable_by_key(|((last_used, _), _)| std::cmp::Reverse(*last_used));
 
+        // Keep the entries that fit, the most recently used first.
         let mut total = 0;
         let mut evicted = Vec::new();
         for (number, ((_, size), key)) in by_use.into_iter().enumerate() {

@@ -60,6 +60,7 @@ impl TreeSnapshot {
     ) -> Self {
         entries.shrink_to_fit();
         let began = clock.real();
+        // `stable` covers the files. Directories and links must not have changed within the last clock tick either.
         let settled = |entry: EntryRef<'_>| {
             !matches!(entry.kind, Kind::Dir | Kind::Link) || Stamp::of_entry(&entry).settled(began)
         };
@@ -97,6 +98,7 @@ impl TreeSnapshot {
         if !is_same(root, &meta) {
             return Ok(false);
         }
+        // The root is all there is to compare, unless it is a directory whose content was asked for.
         if rest.peek().is_none() && (root.kind != Kind::Dir || self.select.recurse == 0) {
             return Ok(true);
         }
@@ -231,6 +233,7 @@ impl TreeCache {
         tick: &mut dyn FnMut() -> std::io::Result<()>,
     ) -> Result<Arc<TreeSnapshot>, RequestRefusal> {
         let asked = Instant::now();
+        // A cached snapshot is taken unchecked only if its comparison began after this request had arrived.
         let found = self.0.get(
             (root.to_owned(), select.clone()),
             MAX_WAIT,

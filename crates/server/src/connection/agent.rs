@@ -73,6 +73,7 @@ impl Connection<'_> {
 
         // Send the agent's lines until it ends. Lines that begin with the mark make up its report, which is sent at the end.
         let mut report = Vec::new();
+        // When the oldest line that is still in the buffer was written.
         let mut unsent_since: Option<Instant> = None;
         loop {
             if unsent_since.is_some_and(|since| since.elapsed() >= MAX_DELAY) {
@@ -112,6 +113,7 @@ impl Connection<'_> {
                 }
                 Ok(AgentEvent::Killed) => return self.refuse_resume(id, "the agent ended without a result"),
                 Ok(AgentEvent::Failed(error)) => return self.refuse_start(id, program.as_ref(), &error),
+                // The buffered lines are due, and the next pass flushes them.
                 Err(RecvTimeoutError::Timeout) if unsent_since.is_some() => {}
                 Err(RecvTimeoutError::Timeout) => {
                     self.reply(id, &Reply::Alive)?;

@@ -136,6 +136,7 @@ impl Connection<'_> {
                     .catalog
                     .view(assignment, !self.session.revisions())
                     .map_err(|error| unavailable(&error))?;
+                // A site may serve only the hosts in cfrun.hosts, and the members of the master's cluster.
                 if view.site_rules().serves_only_listed && assignment.host().is_none() && !has_own_key {
                     return Err(RequestRefusal::request(Code::Refused, UNLISTED, UNLISTED));
                 }
@@ -149,6 +150,7 @@ impl Connection<'_> {
                     return Err(RequestRefusal::request(Code::Refused, why, why));
                 }
 
+                // An older agent gets a view without the features that it has not announced.
                 if !self.session.strict() {
                     view = view.without_strict();
                 }
@@ -175,7 +177,8 @@ impl Connection<'_> {
 
         let context = self.context;
         assignment.earlier().take(MAX_BASES).find_map(|earlier| {
-            let revision = context.catalog.view(&earlier, false).ok()?;
+            let by_time = false;
+            let revision = context.catalog.view(&earlier, by_time).ok()?;
             let view = AccessView::new(config, &self.peer, self.session.user(), Some(&revision));
             let opened = view.open(root).ok()?;
             let manifest = view.manifest(
@@ -195,6 +198,7 @@ impl Connection<'_> {
             return Ok(false);
         };
         ::log::debug!("{}: sent {} manifest changes", self.client, delta.len());
+        // The first DELTA is sent even if nothing was removed: it says that the entries that follow are changes.
         self.reply(id, &Reply::Delta(Vec::new()))?;
         for removed in delta.removed.chunks(wire::MAX_REMOVED) {
             self.reply(id, &Reply::Delta(removed.to_vec()))?;

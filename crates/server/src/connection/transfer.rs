@@ -59,6 +59,7 @@ impl Connection<'_> {
             return self.reply(id, &Reply::Unchanged);
         }
 
+        // If the client has the manifest of one of its earlier revisions, it gets only the differences.
         let allows_delta = self.session.revisions() && manifest.is_staged() && manifest.unread().is_empty();
         let base = match known {
             Some(known) if allows_delta => self.earlier_manifest(config, root, select, known),
@@ -104,6 +105,7 @@ impl Connection<'_> {
         let user = self.session.user().to_string();
         let revision = self.revision_view();
         let view = AccessView::new(config, &peer, &user, revision.as_ref().ok().and_then(Option::as_deref));
+        // Open the root for the first request of a FETCH. A root that is open already is given up if the client may no longer be served.
         if self.fetched_tree.is_none() || revision.is_err() {
             self.fetched_tree = None;
             match revision.clone().and_then(|_| view.open(root)) {
@@ -118,6 +120,7 @@ impl Connection<'_> {
             }
         }
 
+        // The tree is taken out while the files are sent, because sending borrows all of `self`.
         if let Some(mut tree) = self.fetched_tree.take() {
             self.context.digests.invalidate_if_clock_stepped_back();
             let mut buffer = vec![0; wire::MAX_DATA];

@@ -1,4 +1,7 @@
 //! Reads a tree for its manifest. Digests that are not cached are computed on several threads.
+//!
+//! A digest is *settled* if its file had not changed within the last clock tick when it was read. Only then does an unchanged stamp (the
+//! times and the size) prove later that the digest is still right, so only then may it be cached.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -75,7 +78,11 @@ impl OpenedPath {
             &mut record_unread,
         );
         let with_digests = scanned.and_then(|mut entries| {
-            let stable = !select.digest || self.add_digests(&mut entries, digests, tick, &mut record_unread)?;
+            let stable = if select.digest {
+                self.add_digests(&mut entries, digests, tick, &mut record_unread)?
+            } else {
+                true
+            };
             Ok((entries, stable))
         });
         match with_digests {
@@ -158,6 +165,7 @@ impl OpenedPath {
                 continue;
             };
 
+            // An empty path is the root itself, which is a file then.
             let name = match &self.name {
                 Some(name) if listed.path.is_empty() => name.as_bstr(),
                 _ => split(listed.path.as_bstr()).1,
@@ -169,6 +177,7 @@ impl OpenedPath {
             });
 
             match read {
+                // The file is still the one that was listed.
                 Ok((meta, found)) if (meta.inode(), Stamp::of(&meta)) == (listed.inode, Stamp::of_entry(&listed)) => {
                     entries().replace_digest(number, &found.digest);
                     settled &= found.settled;

@@ -25,6 +25,7 @@ fn refusal(path: &BStr, error: LookupError) -> RequestRefusal {
 
 impl AccessView<'_> {
     pub(super) fn open_staged(&self, revision: &RevisionView, asked: &BStr) -> Result<Root, RequestRefusal> {
+        // A path that no admit rule covers is not refused yet, because a link may lead from it into an admitted tree.
         let decision = self.access.decide(&self.resolved, asked, self.peer);
         if decision != Decision::NotAdmitted {
             self.granted(asked, asked)?;
@@ -89,7 +90,8 @@ impl AccessView<'_> {
             return Err(changed(whole));
         }
 
-        // With the digest, a stored content that is damaged is never accepted.
+        // The stored file may have another time than the entry that the client has seen, so the check while it is sent must expect that
+        // time. With the digest, that check also finds a stored content that is damaged.
         let stored = FileRequest {
             mtime: dsau_base::sys::at::file_meta(&file)
                 .map_err(|e| failed(whole, &e))?
@@ -117,7 +119,8 @@ pub(super) fn listing<'a>(
 ) {
     let list = move || {
         let (entries, unread) = revision.list(root, select).map_err(|error| failed(asked, &error))?;
-        Ok(TreeSnapshot::new(entries, unread, select, Moment::now(), true))
+        let stable = true;
+        Ok(TreeSnapshot::new(entries, unread, select, Moment::now(), stable))
     };
     (revision.listing_key(root, select), list)
 }

@@ -9,7 +9,7 @@ use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use super::message::{HEADER, MessageKind, SIGNATURE_LEN, decode_error, read_message};
+use super::message::{DONT_WAIT, HEADER, MessageKind, SIGNATURE_LEN, WAIT, decode_error, read_message};
 use crate::timeouts::Timeouts;
 use dsau_base::sys::fd_passing;
 use dsau_transfer::keys::PublicKey;
@@ -163,6 +163,7 @@ impl ProxiedClient {
                     let signature = verifier.sign(&self.body)?;
                     self.send(&MessageKind::Sign.message(&signature))?;
                 }
+                // `ClientProof`, the only other kind that was expected.
                 Some(_) => {
                     let (signature, transcript) = self.body.split_at_checked(SIGNATURE_LEN).unwrap_or_default();
                     let proof = ClientProof {
@@ -209,6 +210,7 @@ impl ProxiedClient {
             return if next.is_empty() { Ok(()) } else { self.send(next) };
         }
 
+        // The buffer begins with room for a header, so that header, data and `next` go out in one write.
         let mut out = std::mem::take(&mut self.out);
         if let Some(header) = out.get_mut(..HEADER) {
             header.copy_from_slice(&MessageKind::SendBytes.header(len));
@@ -253,7 +255,7 @@ impl ProxiedClient {
         self.flush(&[])?;
         let body = [&id.to_be_bytes()[..], &size.to_be_bytes(), &[u8::from(with_digest)]].concat();
         let message = MessageKind::SendFile.message(&body);
-        let sent = fd_passing::send(self.from.get_ref().as_fd(), &message, &[file.as_fd()], true)?;
+        let sent = fd_passing::send(self.from.get_ref().as_fd(), &message, &[file.as_fd()], WAIT)?;
         self.send(message.get(sent..).unwrap_or_default())?;
 
         // The network process enforces the client's timeout for each piece. Here only silence ends the transfer, so a
@@ -304,5 +306,5 @@ impl ProxiedClient {
 /// Never blocks.
 pub fn reject(stream: &UnixStream, full: bool) {
     let kind = if full { MessageKind::Full } else { MessageKind::Denied };
-    let _ = fd_passing::send(stream.as_fd(), &kind.message(&[]), &[], false);
+    let _ = fd_passing::send(stream.as_fd(), &kind.message(&[]), &[], DONT_WAIT);
 }

@@ -23,6 +23,10 @@ pub const NETWORK_PROCESS_ARG: &str = "--network-process";
 /// The largest packet on the control socket.
 pub const MAX_CONTROL: usize = 1024;
 
+/// The last argument of `fd_passing::send` and `fd_passing::receive`: block, or fail with `WouldBlock`.
+pub const WAIT: bool = true;
+pub const DONT_WAIT: bool = false;
+
 /// What a packet on the control socket is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
@@ -289,7 +293,7 @@ impl FdStream {
 
 impl Read for FdStream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let (count, fds) = fd_passing::receive(self.stream.as_fd(), buffer, true)?;
+        let (count, fds) = fd_passing::receive(self.stream.as_fd(), buffer, WAIT)?;
         self.received.borrow_mut().extend(fds);
         Ok(count)
     }

@@ -14,7 +14,9 @@ use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 use nix::sys::socket::{setsockopt, sockopt};
 use nix::sys::time::{TimeVal, TimeValLike};
 
-use super::message::{ControlMessage, MAX_CONTROL, NETWORK_PROCESS_ARG, StartParameters, decode_level, encode_count};
+use super::message::{
+    ControlMessage, DONT_WAIT, MAX_CONTROL, NETWORK_PROCESS_ARG, StartParameters, WAIT, decode_level, encode_count,
+};
 use dsau_base::sys::{child, fd_passing};
 use dsau_transfer::keys::PublicKey;
 
@@ -123,7 +125,7 @@ impl NetworkProcess {
         state.max_connections = max_connections;
         if let Some(running) = &state.running {
             let packet = ControlMessage::SetMaxConnections.packet(&encode_count(max_connections));
-            if let Err(error) = fd_passing::send(running.control.as_fd(), &packet, &[], false) {
+            if let Err(error) = fd_passing::send(running.control.as_fd(), &packet, &[], DONT_WAIT) {
                 ::log::warn!("cannot pass the new MaxConnections to the network process: {error}");
             }
         }
@@ -152,8 +154,8 @@ impl NetworkProcess {
         };
         let start = ControlMessage::Start.packet(&parameters.encode());
         let mut buffer = [0; MAX_CONTROL];
-        let answer = fd_passing::send(control.as_fd(), &start, &[self.listener.as_fd()], true)
-            .and_then(|_| fd_passing::receive(control.as_fd(), &mut buffer, true));
+        let answer = fd_passing::send(control.as_fd(), &start, &[self.listener.as_fd()], WAIT)
+            .and_then(|_| fd_passing::receive(control.as_fd(), &mut buffer, WAIT));
         let answer = match answer {
             Ok((count, _)) => buffer.get(..count).unwrap_or_default(),
             Err(error) => {
@@ -190,6 +192,7 @@ impl NetworkProcess {
     /// must be called again even if the descriptor is not readable.
     pub fn handle_messages(&self, on_connection: OnConnection<'_>) -> Option<Duration> {
         let mut state = self.state();
+        // Forget an earlier process once it has been reaped, or cannot be.
         if let Some(ending) = &mut state.ending
             && !matches!(ending.try_wait(), Ok(None))
         {
@@ -217,7 +220,8 @@ impl NetworkProcess {
             };
 
             let mut buffer = [0; MAX_CONTROL];
-            let error = match fd_passing::receive(running.control.as_fd(), &mut buffer, false) {
+            // The arms that give a value mean that the process is gone: the end of its socket, or an error on it.
+            let error = match fd_passing::receive(running.control.as_fd(), &mut buffer, DONT_WAIT) {
                 Ok((0, _)) => None,
                 Ok((count, fds)) => {
                     state.handle(buffer.get(..count).unwrap_or_default(), fds, on_connection);
@@ -311,6 +315,6 @@ impl Supervision {
 #[cfg(test)]
 pub(super) fn handle_one(control: BorrowedFd<'_>) {
     let mut buffer = [0; MAX_CONTROL];
-    let (count, fds) = fd_passing::receive(control, &mut buffer, true).unwrap();
+    let (count, fds) = fd_passing::receive(control, &mut buffer, WAIT).unwrap();
     Supervision::new(1).handle(&buffer[..count], fds, &|_, _| panic!("unexpected connection"));
 }

@@ -1,5 +1,7 @@
 //! The network process: accepts connections, speaks TLS, passes on requests that are well-formed, and sends what the
 //! monitor says.
+//!
+//! It runs unprivileged and has no private key. The *monitor* is the privileged process, which has the keys and opens the files.
 
 use std::cell::RefCell;
 use std::ffi::CStr;
@@ -18,8 +20,8 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
 
 use super::message::{
-    ControlMessage, FdStream, MAX_CONTROL, MessageKind, ReceivedFds, SIGNATURE_LEN, StartParameters, encode_error,
-    read_message,
+    ControlMessage, DONT_WAIT, FdStream, MAX_CONTROL, MessageKind, ReceivedFds, SIGNATURE_LEN, StartParameters, WAIT,
+    encode_error, read_message,
 };
 use crate::acceptor::{Acceptor, ServeConnection};
 use crate::admission::ConnectionSlot;
@@ -42,7 +44,7 @@ pub fn main() -> io::Result<()> {
     let _ = nix::sys::prctl::set_name(PROCESS_NAME);
     let control = io::stdin().as_fd().try_clone_to_owned()?;
     let mut buffer = [0; MAX_CONTROL];
-    let (count, fds) = fd_passing::receive(control.as_fd(), &mut buffer, true)?;
+    let (count, fds) = fd_passing::receive(control.as_fd(), &mut buffer, WAIT)?;
     let (parameters, listener) = parse_start(buffer.get(..count).unwrap_or_default(), fds)
         .ok_or_else(|| io::Error::new(ErrorKind::InvalidInput, "the first message is not a start message"))?;
     match start(&control, &parameters, listener) {
@@ -65,7 +67,7 @@ fn parse_start(packet: &[u8], fds: Vec<OwnedFd>) -> Option<(StartParameters, Tcp
 /// Sends a message to the monitor; a text that does not fit is cut.
 fn send_control(control: &impl AsFd, kind: ControlMessage, text: &[u8]) -> io::Result<()> {
     let text = text.get(..MAX_CONTROL - 16).unwrap_or(text);
-    fd_passing::send(control.as_fd(), &kind.packet(text), &[], true).map(|_| ())
+    fd_passing::send(control.as_fd(), &kind.packet(text), &[], WAIT).map(|_| ())
 }
 
 /// Prepares to serve and enters the sandbox. The text in the result names what the sandbox lacks on this kernel.
@@ -147,7 +149,7 @@ impl NetworkContext {
             let _ = poll(&mut polled, timeout);
 
             let mut buffer = [0; MAX_CONTROL];
-            match fd_passing::receive(self.control.as_fd(), &mut buffer, false) {
+            match fd_passing::receive(self.control.as_fd(), &mut buffer, DONT_WAIT) {
                 Ok((0, _)) => return Ok(()),
                 Ok((count, _)) => self.handle_control(buffer.get(..count).unwrap_or_default()),
                 Err(error) if error.kind() != ErrorKind::WouldBlock => return Err(error),
@@ -190,7 +192,7 @@ impl MonitorChannel {
     fn open(context: &NetworkContext, tcp: &TcpStream) -> io::Result<Self> {
         let (ours, theirs) = UnixStream::pair()?;
         let packet = ControlMessage::NewConnection.packet(&[]);
-        fd_passing::send(context.control.as_fd(), &packet, &[tcp.as_fd(), theirs.as_fd()], true)?;
+        fd_passing::send(context.control.as_fd(), &packet, &[tcp.as_fd(), theirs.as_fd()], WAIT)?;
         Ok(MonitorChannel::new(ours))
     }
 
@@ -217,13 +219,19 @@ impl ClientProxy<'_> {
             Ok(monitor) => monitor,
             Err(error) => return log::error!("{address}: refused: cannot pass the connection to the monitor: {error}"),
         };
+        // The monitor decides whether the address may connect.
         let nonce = match monitor.read(&[MessageKind::Proceed, MessageKind::Denied, MessageKind::Full]) {
             Ok(Some(MessageKind::Proceed)) => <[u8; 32]>::try_from(monitor.body.as_slice()),
             // The monitor has logged why.
-            Ok(Some(MessageKind::Denied)) => return refuse(tcp, false, REJECT),
+            Ok(Some(MessageKind::Denied)) => {
+                let is_full = false;
+                return refuse(tcp, is_full, REJECT);
+            }
+            // `Full`, the only other kind that was expected.
             Ok(Some(_)) => {
                 log_server_full(address, context.max_connections.load(Ordering::Relaxed));
-                return refuse(tcp, true, REJECT);
+                let is_full = true;
+                return refuse(tcp, is_full, REJECT);
             }
             Ok(None) => return,
             Err(error) => return log::error!("{address}: refused: {error}"),
@@ -232,6 +240,7 @@ impl ClientProxy<'_> {
             return;
         };
 
+        // Make the TLS handshake. The monitor signs for it.
         let monitor = Rc::new(RefCell::new(monitor));
         let signer = monitor.clone();
         let sign: SignFn = Box::new(move |message| {
@@ -248,6 +257,7 @@ impl ClientProxy<'_> {
             Ok(accepted) => accepted,
             Err(error) => return log_failed_handshake(address, &error),
         };
+        // The monitor does not trust this process, and verifies the key of the client itself.
         let mut monitor = monitor.borrow_mut();
         let body = [&proof.signature[..], &proof.transcript].concat();
         if proof.signature.len() != SIGNATURE_LEN || monitor.send(MessageKind::ClientProof, &body).is_err() {
@@ -286,6 +296,7 @@ impl ClientProxy<'_> {
                 }
                 Ok(Some(MessageKind::StartPacking)) => self.stream.pack(),
                 Ok(Some(MessageKind::Close)) => return self.stream.close(),
+                // `CloseAndLinger`, the last of `EXPECTED`.
                 Ok(Some(_)) => return self.stream.close_after(LINGER),
                 Ok(None) | Err(_) => return,
             };
@@ -331,6 +342,7 @@ impl ClientProxy<'_> {
     /// Sends a file that the monitor has opened.
     fn send_file(&mut self, monitor: &mut MonitorChannel) -> io::Result<()> {
         let malformed = || io::Error::from(ErrorKind::InvalidInput);
+        // The body: four bytes of the request's id, eight of the size, and one for whether a digest is wanted.
         let [a, b, c, d, size @ .., with_digest] = monitor.body.as_slice() else {
             return Err(malformed());
         };
