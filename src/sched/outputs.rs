@@ -159,6 +159,7 @@ impl RunOutput {
             if reader.read_until(b'\n', &mut line)? == 0 {
                 return Ok((lines.into(), false));
             }
+            // The summary is the last line, and is left out.
             if self.has_summary && is_summary(&line) && reader.fill_buf()?.is_empty() {
                 return Ok((lines.into(), false));
             }
@@ -213,6 +214,7 @@ fn is_summary(line: &[u8]) -> bool {
 fn differ(old: &Path, new: &Path) -> io::Result<bool> {
     let mut old = BufReader::new(File::open(old)?);
     let mut new = BufReader::new(File::open(new)?);
+    // Reads the next line that is not a summary. Returns its length, which is 0 at the end.
     let next = |reader: &mut BufReader<File>, line: &mut Vec<u8>| -> io::Result<usize> {
         loop {
             line.clear();

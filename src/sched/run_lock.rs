@@ -58,6 +58,7 @@ impl RunLock {
 
         let mut ended = None;
         if !lock::try_exclusive(&file).map_err(SchedError::file(path))? {
+            // Another run holds the lock. It is killed only if it has taken too long. A pid of 0 means that it is unknown.
             let (pid, since) = read_holder(&mut file).unwrap_or((0, now));
             let seconds = (now - since).max(0);
             let is_expired = pid > 1 && seconds >= EXPIRE_AFTER;
@@ -70,6 +71,7 @@ impl RunLock {
             && !force
             && (0..IF_ELAPSED).contains(&(now - since))
         {
+            // No run is active, but the file shows that the last one began less than five minutes ago.
             return Err(RunLockError::TooSoon(now - since).into());
         }
 

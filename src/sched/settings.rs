@@ -171,6 +171,7 @@ impl Settings {
             .map(|interface| interface.address)
             .find(|address| !address.is_loopback());
         let [a, b, c, d, ..] = dsau_base::digest::blake3(format!("{} {address:?}", host.full).as_bytes());
+        // Without a splay the divisor is 0, and there is no lag.
         let seconds = u32::from_le_bytes([a, b, c, d]).checked_rem(u32::from(self.splay) * 60);
         now.saturating_sub(jiff::SignedDuration::from_secs(seconds.unwrap_or(0).into()))
     }

@@ -174,6 +174,7 @@ fn send_until<'a>(
         }
     }
 
+    // There is nobody to send to. The caller finds the reasons in `refused`.
     if accepted == 0 {
         let _ = session.command("QUIT", CLOSING);
         return Ok(());
@@ -271,6 +272,7 @@ impl SmtpSession {
         loop {
             let line = self.line(left)?;
             left -= line.len();
+            // `250-text` announces a further line; the last one is `250 text`.
             if line.get(3) == Some(&b'-') {
                 continue;
             }

@@ -44,7 +44,11 @@ impl Unsent {
 
     /// Sends all mails, the oldest first, up to the first that has to wait. Returns all errors.
     pub fn send(&self, now: i64, mut send: impl FnMut(&Mail) -> Result<(), SchedError>) -> Vec<SchedError> {
-        let time = |name: &str| name.split_once('-')?.0.parse::<i64>().ok();
+        // The name of a file is `SECONDS-PID`.
+        let time = |name: &str| {
+            let (seconds, _pid) = name.split_once('-')?;
+            seconds.parse::<i64>().ok()
+        };
         let mut waiting: Vec<(i64, String)> = fs::read_dir(&self.dir)
             .into_iter()
             .flatten()
@@ -97,6 +101,7 @@ fn take(path: &Path) -> io::Result<Option<(File, Mail)>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         opened => opened?,
     };
+    // A file without links was sent and removed after we had opened it.
     if !lock::try_exclusive(&file)? || file.metadata()?.nlink() == 0 {
         return Ok(None);
     }

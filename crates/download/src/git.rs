@@ -115,6 +115,7 @@ impl Repository {
         }
     }
 
+    /// Fetches the ref of the download, and returns the ID of the commit to use: `pin`, or else the tip of the ref.
     fn fetch(
         &self,
         download: &Download,
@@ -124,12 +125,14 @@ impl Repository {
         let (name, tip) = self.look_up(download, progress)?;
         let wanted = pin.unwrap_or(&tip);
         let repin = format!("if you expect this content, run 'cfrun --pin {}'", download.pos.file);
+        // A tag must name the pinned commit itself. A branch only has to contain it, which is checked below.
         if let Some(tag) = name.strip_prefix("refs/tags/")
             && wanted != tip
         {
             return Err(DownloadError::new(format_args!("wrong commit: the tag {tag} names {tip}")).hint(repin));
         }
 
+        // The length of an ID tells which hash the remote repository uses.
         let format = if tip.len() == 64 {
             "--object-format=sha256"
         } else {
@@ -137,6 +140,7 @@ impl Repository {
         };
         self.ask(&["init", "--quiet", "--bare", "--template=", format], progress)?;
 
+        // The tip needs no history. An older commit does.
         let refspec = format!("+{name}:{FETCHED}");
         let mut fetch = |depth: &[&str]| {
             let words = [
@@ -180,6 +184,7 @@ impl Commit {
         }
     }
 
+    /// Visits each member of the commit. One git process lists the tree, and another one supplies the content of each file on request.
     pub fn walk(&self, visit: &mut Visit<'_>) -> Result<(), DownloadError> {
         let mut listing =
             self.repository
@@ -223,6 +228,7 @@ impl Commit {
                 .ok_or_else(unexpected)?;
 
             let mut content = (&mut answers).take(header.size);
+            // The modes of git: a symbolic link, an executable file, any other file.
             (header.kind, header.mode) = match mode {
                 b"120000" => (HeaderKind::link_from(&mut content)?, 0o777),
                 b"100755" => (HeaderKind::File, 0o755),
@@ -237,9 +243,11 @@ impl Commit {
     }
 }
 
-/// Reads up to the byte `end`, which is dropped. An overlong record is cut off; its path is then refused as too long.
+/// Reads up to the byte `end`, which is dropped; `None` at the end of the input. An overlong record is cut off; its path is then refused as
+/// too long.
 fn read_record(reader: impl BufRead, end: u8) -> io::Result<Option<Vec<u8>>> {
     let mut record = Vec::new();
     reader.take(2 * MAX_PATH as u64).read_until(end, &mut record)?;
-    Ok(record.pop().map(|_| record))
+    let last_byte = record.pop();
+    Ok(last_byte.is_some().then_some(record))
 }

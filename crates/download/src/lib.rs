@@ -112,6 +112,7 @@ pub fn fetch(
         (digest, container)
     };
 
+    // The first pass: check and digest each member. `room` is how many more bytes may be held in memory.
     let mut members = Members::new(download.take.as_deref().unwrap_or_default());
     let mut held = HashMap::new();
     let mut positions = HashMap::new();
@@ -149,6 +150,7 @@ pub fn fetch(
 
 /// Computes the digest of a member, and checks its size. Also returns the first `kept` bytes.
 fn digest(header: &Header, reader: &mut dyn Read, kept: u64) -> Result<(Content, Vec<u8>), DownloadError> {
+    // One byte more than stated, so that a member that is too long is noticed.
     let mut reader = reader.take(header.size + 1);
     let mut start = Vec::with_capacity(kept as usize);
     let mut hasher = blake3::Hasher::new();

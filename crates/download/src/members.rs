@@ -191,8 +191,10 @@ impl<'a> Members<'a> {
     /// A later member replaces an earlier one of the same name, as in tar.
     fn insert(&mut self, path: BString, node: Node) -> Result<(), DownloadError> {
         // Create the directories above the member, from the nearest one up to the empty path.
-        let ends = path.rfind_iter("/").chain((!path.is_empty()).then_some(0));
-        for above in ends.map(|end| path[..end].as_bstr()) {
+        let mut above = path.as_bstr();
+        while !above.is_empty() {
+            let parent_len = above.rfind_byte(b'/').unwrap_or(0);
+            above = above[..parent_len].as_bstr();
             match self.nodes.get(above) {
                 Some(Ok(Member::Directory)) => break,
                 Some(_) => return Err(refusal(&path, "has a path through a link or file")),
@@ -220,6 +222,7 @@ impl<'a> Members<'a> {
         Ok(())
     }
 
+    /// The paths that have one component for each wildcard, and match them all. `__MACOSX` matches only if it is spelled out.
     fn matching(&self, wildcards: &[String]) -> Vec<&BString> {
         let fits = |(name, wildcard): (&[u8], &String)| {
             name == wildcard.as_bytes() || (name != RESOURCE_FORKS && matches(wildcard.as_bytes(), name))
@@ -235,13 +238,17 @@ impl<'a> Members<'a> {
             [top] => Ok((*top).clone()),
             [] => {
                 // The hint lists members of the same name, or else those in the deepest directory of `take` that exists.
-                let beside = |depth| self.matching(&[&self.take[..depth], &["*".to_string()]].concat());
+                let members_below = |depth| self.matching(&[&self.take[..depth], &["*".to_string()]].concat());
                 let is_namesake = |path: &&BString| names(path).last() == self.take.last().map(String::as_bytes);
                 let namesakes: Vec<_> = self.nodes.keys().filter(is_namesake).collect();
-                let nearest = [namesakes]
-                    .into_iter()
-                    .chain((0..self.take.len()).rev().map(beside))
-                    .find(|paths| !paths.is_empty());
+                let nearest = if namesakes.is_empty() {
+                    (0..self.take.len())
+                        .rev()
+                        .map(members_below)
+                        .find(|paths| !paths.is_empty())
+                } else {
+                    Some(namesakes)
+                };
                 let error = DownloadError::new(format_args!("take = {take:?} matches no member"));
                 Err(error.hint(format!("the archive has {}", listed(nearest.unwrap_or_default()))))
             }

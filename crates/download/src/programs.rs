@@ -51,7 +51,8 @@ impl Account {
     }
 
     pub fn command(&self, words: &[&str]) -> Command {
-        let mut command = Command::new(Argv::Direct(words.iter().map(|word| (*word).into()).collect()));
+        let argv = Argv::Direct(words.iter().map(|word| (*word).into()).collect());
+        let mut command = Command::new(argv);
         command.search_path = true;
         command.chdir = Some("/".into());
         command.env.push(("LC_ALL".into(), "C".into()));
@@ -162,7 +163,8 @@ impl Running {
         let errors = beginning(&self.errors)?;
         let is_cause = |line: &&[u8]| !line.is_empty() && !line.to_ascii_lowercase().starts_with(b"warning: ");
         let lines: Vec<_> = errors.lines().map(|line| line.trim()).filter(is_cause).collect();
-        // Git ends with general advice. The line before its own error may be that of ssh or of the server.
+        // Git ends with general advice, so the cause is its first `fatal:` line, together with the line before it, which may be that of ssh
+        // or of the server. Without such a line, the cause is the first line.
         let end = lines.iter().position(|line| line.starts_with(b"fatal: ")).unwrap_or(0);
         Err(match lines.get(end.saturating_sub(1)..=end) {
             Some(cause) => DownloadError::new(bstr::join(" ", cause).as_bstr()),

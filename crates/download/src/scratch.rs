@@ -64,6 +64,8 @@ impl ScratchDir {
     /// Creates a directory for `owner`. First removes the directories that killed processes have left.
     pub fn new(owner: Option<&User>) -> io::Result<ScratchDir> {
         for entry in fs::read_dir(top()).into_iter().flatten().flatten() {
+            // A leftover has our prefix, is a directory of this user, and is not locked. It must also contain `work`: that is made after
+            // the lock is taken, so a directory that another process is just creating is spared.
             if entry.file_name().as_encoded_bytes().starts_with(PREFIX.as_bytes())
                 && entry
                     .metadata()

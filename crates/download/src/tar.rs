@@ -90,7 +90,8 @@ fn read(inner: impl Read, visit: &mut Visit<'_>) -> Result<(), DownloadError> {
         allowed.set(MAX_HEADERS);
     }
 
-    // The crate also accepts an archive that is cut off between two members.
+    // The crate also accepts an archive that is cut off between two members. A complete one ends with blocks of zeros, so at least one
+    // block must have been read since `allowed` was set after the last member.
     if MAX_HEADERS - allowed.get() < BLOCK {
         return Err(DownloadError::damaged("its end is missing"));
     }

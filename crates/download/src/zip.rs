@@ -46,7 +46,7 @@ pub(crate) fn walk(file: &File, visit: &mut Visit<'_>) -> Result<(), DownloadErr
 /// A link still counts as a file here, because its target is its content.
 fn header_of(record: &ZipFileHeaderRecord<'_>) -> Header {
     let is_from_unix = record.version_made_by().creator_system() == CreatorSystem::UNIX;
-    // The field has a version and a checksum before the name.
+    // A name in UTF-8 in an extra field replaces the ordinary one. Its first five bytes are a version and a checksum.
     let mut path = BString::from(
         record
             .extra_fields()
