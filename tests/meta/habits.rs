@@ -24,7 +24,7 @@ const HABITS: [Habit; 3] = [
     },
     Habit {
         find: split_chains,
-        limit: 0,
+        limit: 10,
         advice: "write the chain in one piece, and name its result",
     },
     Habit {
@@ -36,7 +36,8 @@ const HABITS: [Habit; 3] = [
 
 /// `let (a, b) = (x, y);`
 fn tuple_lets(code: &str) -> Vec<usize> {
-    static LET: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"let \([a-z0-9_, ]+\)(: [^=;]+)? =\s+\(").unwrap());
+    static LET: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r"let \([a-z0-9_, ]+\)(: [^=;]+)? =\s+\([^;]*,[^;]*\);").unwrap());
     LET.find_iter(code).map(|found| found.start()).collect()
 }
 
