@@ -1,7 +1,8 @@
 //! The state of the cluster, collected from Pacemaker and from the nodes.
 //!
 //! A [`Trouble`] is a warning with a hint. Each node periodically checks its *readiness* to run the packages, and *publishes* the
-//! result in Pacemaker. A plain view uses only what Pacemaker has; a detailed one also asks each node over ssh.
+//! result in Pacemaker. A plain view of a running cluster relies on that; a detailed one also asks each node over ssh.
+//! If the cluster runs on no node, every view asks the nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -271,7 +272,7 @@ pub(super) fn check_target(site: &Site, engine: &Engine<'_>, target: &str) -> Re
 }
 
 /// Runs a readiness check on each node whose published report is out of date, as in the first seconds after a change. Returns a warning
-/// for each node on which the check fails; a version without such checks causes none.
+/// for each node that cannot run the check; a version without such checks causes none. What a check finds goes into `published`.
 fn check_now(site: &Site, nodes: &ClusterNodes, state: &EngineState, published: &mut Reports) -> Vec<Trouble> {
     let unchecked: Vec<_> = site
         .readiness(state, published)

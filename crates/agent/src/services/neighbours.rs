@@ -60,7 +60,8 @@ fn unit_of(link: &Path) -> String {
     link.file_name().unwrap_or_default().to_string_lossy().into()
 }
 
-/// Whether a withdrawal restores the state of a unit. It does not for a job, or for a unit that the cluster or a login controls.
+/// Whether a withdrawal starts or stops a unit to restore its state. It does not for a job, a transient unit, or a unit that the cluster
+/// or a login controls. Whether such a unit is enabled is restored all the same.
 fn is_lasting(unit: &Unit) -> bool {
     let is_job =
         unit.kind() == Kind::Oneshot || unit.names(&["TriggeredBy"]).iter().any(|name| name.ends_with(".timer"));

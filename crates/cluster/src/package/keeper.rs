@@ -1,7 +1,7 @@
 //! The keeper is the parent process of one service, and a child of the package's supervisor.
 //!
 //! It adopts the processes that leave the service's process group, as those of `su -c` do, and does not end before them. Daemons are
-//! spared: a service may restart a daemon that the halt script stops properly, or one that is not part of the package.
+//! spared: a monitoring service may restart a daemon that the halt script stops properly, or one that is not part of the package.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;

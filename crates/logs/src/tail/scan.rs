@@ -285,7 +285,7 @@ impl Scan<'_> {
     /// Finds a file by its inode, under whatever name it has now. A deleted file that is still open counts as not found.
     fn locate(&mut self, index: usize, same_inode: &[&Entry], entries: &[Entry]) -> Result<bool, Changed> {
         let file = &mut self.files[index];
-        // An open file is not lost. It remains to be seen whether it still has the name of a log.
+        // An open file is found unless it has been deleted. It remains to be seen whether it still has the name of a log.
         if let Some(metadata) = file.metadata() {
             if metadata.nlink() == 0 {
                 file.deleted.get_or_insert_with(Instant::now);

@@ -13,12 +13,13 @@ impl Rule {
         self.attrs.get("destination").map(|attr| attr.value.as_bstr())
     }
 
-    /// Whether the rule has `classdirs=`, with any value. Its source then holds a directory for each class.
+    /// Whether the rule has `classdirs=`, with any value, even `false`. Its source may then hold a directory for each class.
     pub fn has_class_dirs(&self) -> bool {
         self.attrs.get("classdirs").is_some()
     }
 
     /// The path at or below which the rule may create, change or remove files.
+    /// This leaves out the `dest=` of a `disable:` rule, and the [`RESOLVER_FILE`].
     pub fn changed_path(&self) -> Option<&BStr> {
         match self.section {
             Section::Directories | Section::Disable | Section::Files | Section::Tidy => Some(self.promiser.as_bstr()),

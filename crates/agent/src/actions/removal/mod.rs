@@ -134,7 +134,7 @@ impl Remover {
         match (verdict, cause) {
             // The entry stays until a later run finds the object gone: a service may still revert the removal.
             (Verdict::Remove { .. } | Verdict::Pending, _) => self.has_pending = true,
-            // The entry stays as it is: the file is still needed, or a rollback may bring it back.
+            // The entry stays as it is: the file is still needed, is covered by a file or link, or may come back with a rollback.
             (Verdict::Needed, _) | (_, Cause::Dropped { is_covered: true }) | (Verdict::Gone, Cause::Unlisted) => {}
             // A former file that stays keeps its entry, so that the sweep of a later revision looks at it again.
             (Verdict::Managed | Verdict::Kept(_), Cause::Former { .. }) => {}

@@ -134,7 +134,8 @@ pub(super) fn owe_reverted(run: &Run<'_>, reverter: &Watch, restored: &BTreeSet<
 }
 
 /// Renews the watches after a method that began at `start`. The journal of a service did not cover the environment files of a unit
-/// that the method has installed, nor the paths that its rule has begun to watch. If these have changed, a reload is owed.
+/// that the method has installed, nor the paths that its rule has begun to watch. If these have changed, the service may lack
+/// that change. A restart is then owed for an environment file, and the usual loading of its files for a watched path.
 pub fn watch_after_method(run: &mut Run<'_>, start: SystemTime) {
     let paths = run.query.paths;
     let own = run.agent_id();

@@ -133,7 +133,8 @@ impl Scan<'_> {
             return Ok(());
         }
 
-        // Follow the file: from its end if a new setting says so, or else after what has been read of it in another file.
+        // Follow the file. A current file under a new setting starts at its end if the setting says so or the state is lost. Any other
+        // file starts after what has been read of it in another file.
         let mut file = Followed::unread(log);
         if entry.is_current() && new_setting.is_some_and(|setting| setting.from_end || self.skip_all) {
             file.progress.mark = content.end_of_last_line().map_err(|_| Changed)?;

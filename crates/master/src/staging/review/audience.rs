@@ -280,8 +280,8 @@ impl<'a> Privacy<'a> {
         let class = canonify(directory);
         let lower = class_name(directory);
         let is_restricted = registry.private.contains(&lower);
-        // A directory that the registry has made private is a host's only while that host is listed. Before that, it is a host's if the
-        // policy names such a host.
+        // A directory that the registry has made private is a host's only while that host is listed. Before that, it is a host's if a
+        // strict policy names such a host in a group.
         let is_of_host = || {
             if is_restricted {
                 self.host_directories.contains(&lower)

@@ -1,7 +1,7 @@
 //! Finds the private files that a push would make readable. Git keeps no modes, so any checkout can do that.
 //!
-//! A file is *closed* if the hosts install it as private, and has *opened* if it was closed and no longer is. It is *ruled* if its mode on
-//! the master is open, but a rule of the policy keeps it private on the hosts.
+//! A file is *closed* if it is a secret, or if the modes that the hosts take over from the master make it private. It has *opened* if it
+//! was closed and no longer is. It is *ruled* if it is not closed, but a rule of the policy keeps it private on the hosts.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, HashSet};
