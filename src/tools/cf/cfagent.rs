@@ -244,6 +244,7 @@ fn execute(args: &[OsString]) -> Result<Exit, Fail> {
         return Err(fail.hint("add links=traverse to the rules that need it"));
     }
 
+    // Each `answer` returns `None` unless one of its options is given, which then takes the place of a run.
     if let Some(result) = super::undo_history::answer(&cli.past, cli.json, cli.dry_run) {
         return result;
     }
@@ -364,7 +365,7 @@ fn environment() -> HashMap<BString, BString> {
         .collect()
 }
 
-/// Fails if there is no policy to check. A run without a policy is not an error, but a check of one that is missing is.
+/// Fails if the policy of this machine cannot be read. A run may have no policy yet, but a check (`-p`) must not pass without one.
 fn can_read_policy(paths: &Paths) -> Result<(), Fail> {
     let file = paths.edited_inputs().join("cfagent.conf");
     let Err(error) = std::fs::File::open(&file) else {
@@ -385,6 +386,7 @@ fn interpreter_args(args: &[OsString]) -> Vec<OsString> {
         let bytes = arg.as_bytes();
         // A blank in `--option=VALUE` belongs to the value.
         let has_several_options = bytes.starts_with(b"-") && bytes.contains(&b' ') && !bytes.contains(&b'=');
+        // The kernel's argument comes right after the name of the program.
         if index == 1 && has_several_options {
             out.extend(bytes.fields().map(|word| OsStr::from_bytes(word).to_os_string()));
         } else {

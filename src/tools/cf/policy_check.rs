@@ -16,7 +16,7 @@ use dsau_master::{Master, staging};
 use dsau_policy::{self as policy, About, Severity};
 use dsau_site_check::{Purpose, Site};
 
-/// Findings that a push prints. The rest is only counted.
+/// A push prints at most this many findings. The rest is only counted.
 const MAX_FINDINGS: usize = 20;
 
 /// A site without errors.
@@ -37,8 +37,8 @@ fn edited_tree(paths: &Paths) -> PathBuf {
     inputs.parent().map_or(inputs.clone(), PathBuf::from)
 }
 
-/// Fails if a site has an error for one of these hosts or would lock this master out, and prints its findings. `source` is its directory
-/// and its name; by default it is the working tree. Does nothing on a machine that is not a master.
+/// Prints the findings about a site, and fails if the site has an error for one of these hosts or would lock this master out. `source` is
+/// the directory of the site and its name in messages; by default the working tree is checked. Does nothing except on a master.
 pub fn check(
     paths: &Paths,
     source: Option<(&Path, &str)>,
@@ -87,8 +87,10 @@ pub fn check(
     }
 
     site::conclude(&problems, name, Exit::Policy)?;
-    // This runs the commands of functions, so it comes after the check of their names.
+    // `check_access` evaluates the policy on this machine, which runs the commands in its function calls. So it must come after the
+    // findings, which include the check of the names of those commands.
     check_access(paths, &tree, name)?;
+
     let has_findings = !problems.is_empty();
     Ok(Some(Checked { site, has_findings }))
 }

@@ -51,6 +51,7 @@ pub fn answer(options: &UndoOptions, json: bool, dry_run: bool) -> Option<Result
     Some(history.undo(argument, dry_run, options.force_undo))
 }
 
+/// Reads the records of earlier runs in the state directory, and prints them as text or as JSON.
 struct UndoHistory {
     state: PathBuf,
     now: Zoned,
@@ -103,6 +104,7 @@ impl UndoHistory {
     }
 
     fn history(mut self, argument: &str) -> Result<Exit, Fail> {
+        // `--history` without a value gives `all`.
         if argument != "all" {
             return self.details(argument);
         }
@@ -179,6 +181,7 @@ impl UndoHistory {
         let run = self.number(argument)?;
         let state = self.state.clone();
         let now = self.now.timestamp().as_second();
+        // An error of writing must not stop the undo halfway, so it is kept here and returned afterwards.
         let mut printed = Ok(());
         let mut restored = std::collections::BTreeSet::new();
         let undone = undo_run(&state, run, now, (dry, force), &drain, &mut |change, progress| {
@@ -247,10 +250,11 @@ impl UndoHistory {
             return Err(fail.hint("cfagent runs the policy; cfagent -p only checks it"));
         };
 
-        let kept: Option<PolicySnapshot> = Store::peek(&self.state.join(MAIN)).map_err(cannot)?;
-        let kept = kept.unwrap_or_default();
-        let files = kept.paths();
-        let changed = kept.changed();
+        // The snapshot has the policy files as they were last accepted, so it shows which of them have changed on disk since.
+        let snapshot: Option<PolicySnapshot> = Store::peek(&self.state.join(MAIN)).map_err(cannot)?;
+        let snapshot = snapshot.unwrap_or_default();
+        let files = snapshot.paths();
+        let changed = snapshot.changed();
         let version = String::from_utf8_lossy(&Vec::unescape_bytes(&current.version)).into_owned();
         let since = self.moment(current.since);
         self.print(

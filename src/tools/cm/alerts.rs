@@ -33,7 +33,7 @@ pub fn send_alert(paths: &Paths, deliver: impl FnOnce(&Alert) -> Result<(), Fail
 
     let site = Site::open(None)?;
 
-    // As long as all is well, the check needs no login on another node.
+    // The first decision uses only the record of this node, so that the check needs no login on another node while all is well.
     let local_record = Alerted::read(paths);
     // If no master runs, a failover may be under way, so wait for it.
     let is_settled = |snapshot: &Result<Snapshot, Fail>| match snapshot {
@@ -45,7 +45,8 @@ pub fn send_alert(paths: &Paths, deliver: impl FnOnce(&Alert) -> Result<(), Fail
         return Ok(());
     }
 
-    // There is news by the record of this node. Lock and merge the records of all nodes, and decide again by those.
+    // The record of this node lacks the news, but another node may have delivered it. So lock and merge the records of all nodes, and
+    // decide again with the merged record.
     let (nodes, _) = site.connect(&site.node_names());
     let Some((mut alerted, holders)) = lock(&nodes) else {
         return Ok(());

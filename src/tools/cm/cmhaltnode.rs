@@ -78,7 +78,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     }
 
     let before = Survey::of(&nodes)?;
-    // At a shutdown nobody reads the messages, and the machine must not wait for them.
+    // When the system shuts down, nobody reads the hints, and the machine must not wait to see where the packages start.
     let is_attended = !super::recording::is_system_event();
     for member in &nodes.members {
         let is_halted = before.node(&member.name).is_some_and(|info| !info.pacemaker);
@@ -153,13 +153,13 @@ fn report_packages(site: &Site, halted: &[&str], before: &Running) -> Result<Exi
     }
 
     let Ok((member, _)) = site.find_running() else {
-        let is_last = before
+        let has_halted_all = before
             .state
             .nodes
             .iter()
             .all(|node| !node.online || halted.contains(&node.name.as_str()));
         for name in packages.iter().map(|package| &package.name) {
-            super::warner(&TOOL)(&if is_last {
+            super::warner(&TOOL)(&if has_halted_all {
                 format!("package {name} is down: no node is running")
             } else {
                 format!("cannot tell where package {name} runs: no running node answers over ssh")

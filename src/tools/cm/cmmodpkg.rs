@@ -99,9 +99,10 @@ fn modify(
     }
 }
 
-/// The node on which a package will fail when its maintenance mode ends. Warns of each reason.
+/// The cluster does not monitor a package in maintenance mode, so a dead service or a lost disk counts only when that mode ends. If the
+/// package has such faults, this warns of each, and returns the node on which the package will fail.
 fn failing_node(site: &Site, running: &Packages<'_>, package: &PackageConfig) -> Result<Option<String>, ControlError> {
-    // The Boolean says whether the package is only partly started.
+    // Only a package that is in maintenance and fully started is checked; the Boolean is true after a partial start.
     let Some((node, false)) = running.maintenance_mode(package)? else {
         return Ok(None);
     };
@@ -205,7 +206,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         );
     }
     if options.action.enable || options.action.maintenance == Some(Maintenance::Off) {
-        // Enabling a node can cause a failback.
+        // These changes can halt a package: enabling a node can move the package back to it, and the end of maintenance can fail it.
         protect_caller(&site.paths, || predict().map(Prediction::into_steps))?;
         super::record(&TOOL, args, super::Effect::Other, &options.packages, [&member]);
     }

@@ -54,6 +54,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         let chosen = site.nodes_or_all(&named)?;
         let survey = site.survey()?;
         permit_start(&chosen, &survey)?;
+        // Put the chosen nodes into the order of the cluster file.
         let chosen: Vec<_> = site
             .node_names()
             .into_iter()
@@ -108,6 +109,7 @@ fn permit_start(chosen: &[&str], survey: &Survey) -> Result<(), Fail> {
 
 /// Decides how the cluster treats the nodes that are not started (`others`). If one of them may be running, the user must confirm.
 fn exclude(site: &Site, others: &[&str], survey: &Survey, force: bool) -> Result<Absent, Fail> {
+    // If too few nodes answer, they may all have missed a change of the configuration, such as a new node.
     let may_be_outdated = may_miss_a_change(survey.nodes.len(), site.cluster.nodes.len());
     let others: Vec<_> = others.iter().filter_map(|name| site.cluster.node(name)).collect();
     let presence = presence(&others, &site.paths);

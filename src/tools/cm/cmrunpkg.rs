@@ -102,7 +102,8 @@ fn check_modules(running: &Packages<'_>, package: &PackageConfig, options: &Opti
 /// Refuses a start while another node uses a disk of the package.
 fn check_disks(site: &Site, running: &Packages<'_>, package: &PackageConfig, node: &str) -> Result<(), ControlError> {
     let state = running.engine.state()?;
-    // A lost node is not asked, because the connection may take long to fail. A halted node is asked: it may have the disk mounted.
+    // A lost node (offline, but expected to be up) is not asked, because the connection may take long to fail. A node that was halted
+    // on purpose is asked: it may have the disk mounted.
     let should_ask = |name: &str| state.node(name).is_none_or(|node| node.online || !node.expected_up);
     let mut check = check_start(running.config, package, node, should_ask, &site.paths)?;
     // A halted node may be switched off, so it causes no warning if it does not answer.
@@ -162,6 +163,7 @@ fn run(
 fn relocate(cluster: &Packages<'_>, packages: &[&PackageConfig], node: &str, say: &dyn Fn(&str)) -> Vec<ControlError> {
     let halt_and_run = || {
         let state = cluster.engine.state()?;
+        // `state` is not read again, so in both loops `owner` is the node that ran the package before the move.
         let owner = |package: &PackageConfig| running_on(&state, &package.name).pop();
         let moving = packages
             .iter()
@@ -183,6 +185,7 @@ fn relocate(cluster: &Packages<'_>, packages: &[&PackageConfig], node: &str, say
 
 /// Refuses a node that could not run the packages, and warns of what else it lacks.
 fn check_target(site: &Site, running: &Packages<'_>, packages: &[&PackageConfig], node: &str) -> Result<(), Fail> {
+    // A trouble without a package is only a warning. One about a moving package on this node refuses the move, unless it is advisory.
     let mut troubles = super::view::check_target(site, &running.engine, node)?;
     for trouble in troubles.iter().filter(|trouble| trouble.package.is_none()) {
         super::warner(&TOOL)(&trouble.what);

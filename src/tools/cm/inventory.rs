@@ -34,7 +34,7 @@ use dsau_transfer::state::AgentLock;
 use dsau_wizard::csync::equipment::{self, Need, Shortfall};
 
 const SETTINGS: &str = "/etc/rc.config.d/cmcluster";
-/// In seconds: how far apart the runs of one push may begin, by the clocks of their nodes.
+/// In seconds: the clocks of the nodes differ, so a push is taken to have begun this much earlier than any node says.
 const SKEW: i64 = 3;
 /// How many files one warning names.
 const MAX_NAMED: usize = 5;
@@ -51,15 +51,16 @@ pub(super) enum Arriving {
 struct Needs {
     /// By package.
     watched: BTreeMap<String, Watched>,
-    /// The mount points of packages, and `READINESS_IGNORE`.
+    /// The paths that are not compared: the mount points of packages, and those in `READINESS_IGNORE`.
     excluded: BTreeSet<PathBuf>,
     /// See [`busy_since`].
     busy_since: Option<i64>,
     /// What a node needs in order to run the master.
     master: Vec<Need>,
-    /// In an answer: cfservd is known not to run on that node, which has a warning of its own.
+    /// Only in a node's answer of the first round: its cfservd is known not to run. That has a warning of its own, so the port of the
+    /// node is not tried.
     is_server_down: bool,
-    /// In a question: the ports to try.
+    /// Only in the question of the second round: the ports that each node is to try.
     ports: port::Targets,
 }
 
@@ -85,6 +86,7 @@ fn busy_since(paths: &Paths) -> Option<i64> {
     push.into_iter().chain(run.map(|run| run.since)).min()
 }
 
+/// The paths that the administrator has excluded from the comparison.
 fn ignored(paths: &Paths) -> Vec<PathBuf> {
     let settings = RcFile::load(&paths.at(SETTINGS), UnknownLines::Keep).ok();
     settings

@@ -41,7 +41,7 @@ struct Listed {
     /// The answer of each of `members`.
     infos: Vec<NodeInfo>,
     /// The nodes that answer, but have no configuration or that of another cluster.
-    others: Vec<(Member, Standing, NodeInfo)>,
+    non_members: Vec<(Member, Standing, NodeInfo)>,
     failed: Vec<MemberError>,
 }
 
@@ -50,14 +50,14 @@ impl Listed {
         let (mut members, mut failed) = site.connect_any(&site.node_names());
         let probed = probe::probe(&members);
         let mut infos = Vec::new();
-        let mut others = Vec::new();
+        let mut non_members = Vec::new();
         for (member, info) in std::mem::take(&mut members.members).into_iter().zip(probed) {
             match info.map(|info| (Standing::of(&info, &site.paths), info)) {
                 Ok((Standing::Member, info)) => {
                     infos.push(info);
                     members.members.push(member);
                 }
-                Ok((standing, info)) => others.push((member, standing, info)),
+                Ok((standing, info)) => non_members.push((member, standing, info)),
                 Err(error) => failed.push(error),
             }
         }
@@ -65,7 +65,7 @@ impl Listed {
         Listed {
             members,
             infos,
-            others,
+            non_members,
             failed,
         }
     }
@@ -87,12 +87,12 @@ impl Listed {
     }
 }
 
-/// Connects with the members that answer, and with the needed nodes that have no configuration. All of them, and `site`, then have the
-/// newest one. Also returns why the others did not answer.
+/// Connects with the members that answer, and with the needed nodes that have no configuration yet. Afterwards all these nodes, and
+/// `site`, have the newest configuration. Returns the connections, and the errors of the nodes that did not answer.
 pub(super) fn connect(site: &mut Site, purpose: Purpose<'_>) -> Result<(ClusterNodes, Vec<MemberError>), Fail> {
     let Listed {
         members: mut nodes,
-        others,
+        non_members,
         failed,
         ..
     } = Listed::current(site, purpose)?;
@@ -112,7 +112,7 @@ pub(super) fn connect(site: &mut Site, purpose: Purpose<'_>) -> Result<(ClusterN
     // Sort out the nodes that answer but are not members. A deletion leaves them alone. A node of another cluster ("foreign") is an
     // error if it is needed, or if it is running and this start would fence it. Any other needed node is blank: it has no configuration.
     let mut blank = Vec::new();
-    for (member, standing, info) in others {
+    for (member, standing, info) in non_members {
         if matches!(purpose, Purpose::Delete) {
             continue;
         }

@@ -59,7 +59,7 @@ impl Prediction {
     /// Leaves out the starts of packages that are detached, which means that they still run without the cluster. A failover package
     /// then needs no start at all; a package that runs on several nodes needs none on those where it is detached.
     pub fn without(mut self, site: &Site, detached: &Detached) -> Prediction {
-        let stays = |step: &Step| {
+        let is_detached = |step: &Step| {
             let is_failover = site
                 .packages
                 .iter()
@@ -68,12 +68,12 @@ impl Prediction {
                 .get(&step.package)
                 .is_some_and(|nodes| is_failover || nodes.contains(&step.node))
         };
-        self.steps.retain(|step| !stays(step));
+        self.steps.retain(|step| !is_detached(step));
         self
     }
 
-    /// Warns of the packages that would stay down, and of the starts on nodes that are not ready for them. The simulation takes every
-    /// start for a success.
+    /// Warns of the packages that would stay down. The simulation assumes that every start succeeds, so this also warns of starts on
+    /// nodes that are not ready for them.
     pub fn warn_of_risks(self, tool: &'static Tool, site: &Site) -> Result<Prediction, Fail> {
         let detailed = true;
         self.warn_of(tool, &View::of(site, detailed)?.troubles, &[]);
@@ -203,6 +203,7 @@ pub(super) fn announce(tool: &'static Tool, proposal: &Proposal, paths: &Paths) 
 /// One sentence for each package that the steps affect.
 fn describe(steps: &[Step]) -> Vec<String> {
     // For each package: the nodes on which it halts, and those on which it starts.
+    // A halt on a node where the package has just started cancels that start, if the package has already halted elsewhere.
     let mut packages: BTreeMap<&str, (Vec<&str>, Vec<&str>)> = BTreeMap::new();
     for step in steps {
         let (halted, started) = packages.entry(&step.package).or_default();

@@ -34,14 +34,14 @@ pub(super) enum Effect {
 struct Recording {
     /// The nodes that record the command. These are separate connections, because those of the command end before its result is known.
     nodes: ClusterNodes,
-    /// During a halt: the online nodes, which are sent a copy of the events. Normally they read the events that a node publishes in
-    /// the cluster, but those disappear when it halts, perhaps before anybody has read them.
+    /// During a halt: the online nodes, which are sent a copy of the events. Normally each node reads the events that the others publish
+    /// in the cluster. But the published events of a node disappear when that node halts, perhaps before anybody has read them.
     witnesses: Vec<Member>,
 }
 
 impl Recording {
     fn tell(&self, command: Command) {
-        // Older versions refuse the request, and the history must not fail a command.
+        // Errors are ignored: older versions refuse the request, and a command must not fail because of its history.
         drop(self.nodes.ask_all(&Request::Record { command }));
     }
 
@@ -90,6 +90,7 @@ fn online(nodes: &ClusterNodes) -> Vec<String> {
         .collect()
 }
 
+/// The commands that [`record`] has begun and [`conclude`] has not ended yet.
 static RECORDINGS: Mutex<Vec<Recording>> = Mutex::new(Vec::new());
 
 /// What the history shows in place of the command line if the system runs the command.

@@ -103,7 +103,7 @@ impl View {
             votes: None,
         };
 
-        // Without a quorum, the warnings above say all, and the nodes publish nothing new.
+        // Without a quorum, the warnings above explain everything and the nodes publish nothing new, so further checks are left out.
         let mut published = Reports::new();
         if state.quorate {
             view.troubles.extend(stranded(site, member, &running));
@@ -183,6 +183,7 @@ impl View {
         }
     }
 
+    /// The view when the cluster runs on none of the nodes that answer. Packages may still run there *detached*, without the cluster.
     fn halted(site: &Site, nodes: &ClusterNodes) -> View {
         let mut status = status::halted(&configured(site));
         let mut answered = Vec::new();
@@ -224,8 +225,9 @@ fn stranded(site: &Site, member: &Member, running: &Running) -> Vec<Trouble> {
 /// The packages with `auto_run no` that are down, though nobody has halted them.
 fn lost(site: &Site, state: &EngineState, status: &ClusterStatus) -> Vec<Trouble> {
     let events = std::cell::LazyCell::new(|| History::new(&site.paths).read().unwrap_or_default());
-    // In the status, `auto_run` is the current switching. A package that Pacemaker is told to keep down was halted on purpose.
-    let is_down = |name: &&str| {
+    // `auto_run` has two meanings here: in `site` it is the configured setting, and in `status` it says whether switching is enabled at
+    // present. The package must be halted with its switching disabled. If Pacemaker is told to keep it down, it was halted on purpose.
+    let is_unexpectedly_down = |name: &&str| {
         status
             .packages
             .iter()
@@ -236,7 +238,7 @@ fn lost(site: &Site, state: &EngineState, status: &ClusterStatus) -> Vec<Trouble
         .iter()
         .filter(|package| !package.auto_run)
         .map(|package| package.name.as_str())
-        .filter(is_down)
+        .filter(is_unexpectedly_down)
         .filter_map(|name| status::lost(name, &events))
         .collect()
 }

@@ -73,30 +73,30 @@ struct Options {
 struct Collation {
     numbers: HashMap<BString, usize>,
     names: Vec<BString>,
-    /// For each host, the one that followed it last time: a cheap guess, as hosts often take turns.
+    /// For each host, the other host whose line last followed one of its lines. Hosts often take turns, so this guess saves a look-up.
     next_host: Vec<usize>,
     transcripts: Transcripts,
     separator: Option<BString>,
-    /// Set if names may be node sets: looks up the groups in them.
+    /// Set if a name may be a node set (a host list of ClusterShell, such as `n[1-3]`). It resolves the groups in such names.
     node_sets: Option<SystemSources>,
     /// A name never stands for several hosts, even if it reads like a node set.
     plain_names: bool,
-    /// The hosts of each name that stands for several. No output is stored under such a name itself.
+    /// A node set also gets a number. This maps that number to the numbers of its hosts, under which its lines are stored.
     members: HashMap<usize, Vec<usize>>,
-    /// Lines without a host.
+    /// The number of lines without a host.
     stray: usize,
 }
 
 /// NAME_MAX of Linux.
 const MAX_FILE_NAME: usize = 255;
 
-/// The longest start of a line that is kept until its end is read. The host must be in it.
-const MAX_START: usize = 64 * 1024;
+/// At most this many bytes of an incomplete line are kept while waiting for its end. The name of the host must lie within them.
+const MAX_PARTIAL_LINE: usize = 64 * 1024;
 
 /// The size of the buffer for input, in bytes.
 const READ_BUFFER: usize = 128 * 1024;
 
-/// What happens to the remainder of a line that is longer than [`MAX_START`].
+/// What happens to the remainder of a line that is longer than [`MAX_PARTIAL_LINE`].
 #[derive(Clone, Copy)]
 enum LongLine {
     /// It is stored for this host as it arrives.
@@ -112,10 +112,10 @@ impl Collation {
     /// Adds all lines of an input.
     fn read(&mut self, from: &mut dyn BufRead) -> io::Result<()> {
         // The start of a line whose end has not been read yet.
-        let mut rest = Vec::new();
+        let mut partial_line = Vec::new();
         // The host of the previous line.
         let mut last = None;
-        // Set in the middle of a line that was too long to be kept in `rest`.
+        // Set in the middle of a line that was too long to be kept in `partial_line`.
         let mut long_line = None;
         loop {
             let buffer = match from.fill_buf() {
@@ -125,8 +125,8 @@ impl Collation {
 
             // At the end of the input, complete a last line that has no newline.
             if buffer.is_empty() {
-                if !rest.is_empty() {
-                    self.add_line(&rest, &mut last);
+                if !partial_line.is_empty() {
+                    self.add_line(&partial_line, &mut last);
                 }
                 if let Some(LongLine::OfHost(host)) = long_line {
                     self.transcripts.line(host, Stream::Out, b"");
@@ -155,28 +155,28 @@ impl Collation {
             while let Some(size) = buffer[begin..].find_byte(b'\n') {
                 let line = &buffer[begin..begin + size];
                 begin += size + 1;
-                if rest.is_empty() {
+                if partial_line.is_empty() {
                     self.add_line(line, &mut last);
                 } else {
-                    rest.extend_from_slice(line);
-                    self.add_line(&rest, &mut last);
-                    rest.clear();
+                    partial_line.extend_from_slice(line);
+                    self.add_line(&partial_line, &mut last);
+                    partial_line.clear();
                 }
             }
 
             // Keep the incomplete line at the end. If it has grown too long, pass its start on now, so that memory stays limited.
-            rest.extend_from_slice(&buffer[begin..]);
+            partial_line.extend_from_slice(&buffer[begin..]);
             let size = buffer.len();
             from.consume(size);
-            if rest.len() > MAX_START {
-                long_line = match self.find_host(&rest, &mut last) {
+            if partial_line.len() > MAX_PARTIAL_LINE {
+                long_line = match self.find_host(&partial_line, &mut last) {
                     Some((host, text)) => {
                         self.transcripts.part(host, Stream::Out, text);
                         Some(LongLine::OfHost(host))
                     }
                     None => Some(LongLine::Stray),
                 };
-                rest.clear();
+                partial_line.clear();
             }
         }
     }

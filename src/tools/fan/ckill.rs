@@ -24,7 +24,8 @@ pub static TOOL: Tool = Tool {
     main,
 };
 
-/// Signals each process whose start time is still the listed one. Arguments: signal, then pid and start time of each.
+/// Signals each process whose start time is still the listed one, so that a new process with a reused pid is spared. Prints the pid of
+/// each signalled process. Arguments: the signal, then the pid and the start time of each process.
 const KILL: &str = "s=$1; shift; w=0
 while [ $# -gt 1 ]; do
     t=; read -r l 2>/dev/null <\"/proc/$1/stat\" && t=$(printf %s \"${l##*) }\" | cut -d' ' -f20)
@@ -71,6 +72,7 @@ fn add_options(command: clap::Command) -> clap::Command {
 /// options, so it counts as a signal only as the first argument.
 fn kill_style(args: &[OsString]) -> Vec<OsString> {
     let command = TOOL.command();
+    // Whether the next argument is the value of `arg`. In a row of short options, such as `-fs`, only the last can take one.
     let takes_value = |arg: &OsString| {
         let text = arg.to_string_lossy();
         command.get_arguments().any(|option| {
@@ -173,10 +175,10 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         return Ok(survey.status());
     }
 
-    let many = |count: usize, one: &str, more: &str| format!("{count} {}", if count == 1 { one } else { more });
-    let processes = many(count, "process", "processes");
-    let on = many(victims.len(), "host", "hosts");
-    if !options.force && !confirm(&format!("{signal} to {processes} on {on}"))? {
+    let counted = |count: usize, one: &str, more: &str| format!("{count} {}", if count == 1 { one } else { more });
+    let processes = counted(count, "process", "processes");
+    let hosts = counted(victims.len(), "host", "hosts");
+    if !options.force && !confirm(&format!("{signal} to {processes} on {hosts}"))? {
         return Ok(Exit::Failed);
     }
 

@@ -1,15 +1,20 @@
 //! Host groups for output: `chosts -l` lists them, `--regroup` names hosts by them.
+//!
+//! A *source* provides groups; `@cluster:up` is the group `up` of the source `cluster`. The *configured* source is the default in
+//! groups.conf. The *selected* source is the one that this run uses for a plain `@web`: the configured source, unless an option has
+//! chosen another.
 
 use super::targets::SystemSources;
 use dsau_base::hosts::{self, Host, HostSet, ListError, ListSources};
 
+/// A group with its members.
 struct ExpandedGroup {
     name: String,
     hosts: HostSet,
 }
 
-/// Expands the groups of a source. One that cannot be expanded is reported and skipped; in the sources that every machine
-/// has, it is an error.
+/// Expands the groups of a source. A group that cannot be expanded is reported and skipped, except in the built-in sources `cfrun`
+/// and `cluster`, where the error is returned.
 fn members(system: &mut SystemSources, source: &str, names: Vec<String>) -> Result<Vec<ExpandedGroup>, ListError> {
     let mut groups = Vec::with_capacity(names.len());
     for name in names {
@@ -27,24 +32,24 @@ fn members(system: &mut SystemSources, source: &str, names: Vec<String>) -> Resu
 pub enum SourceNames {
     /// `@group`.
     Hidden,
-    /// `@source:group` unless it is the default source.
-    Others,
+    /// `@source:group` unless the source is the configured one.
+    UnlessConfigured,
     /// `@source:group`.
     All,
 }
 
 impl SourceNames {
-    /// Shows the source where it is not the default, unless `hidden` (`--groupbase`).
+    /// Shows the source where it is not the configured one, unless `hidden` (`--groupbase`).
     pub fn unless(hidden: bool) -> Self {
         if hidden {
             SourceNames::Hidden
         } else {
-            SourceNames::Others
+            SourceNames::UnlessConfigured
         }
     }
 
-    fn prefix(self, source: &str, default: &str) -> String {
-        if self == SourceNames::Hidden || (self == SourceNames::Others && source == default) {
+    fn prefix(self, source: &str, configured: &str) -> String {
+        if self == SourceNames::Hidden || (self == SourceNames::UnlessConfigured && source == configured) {
             "@".to_string()
         } else {
             format!("@{source}:")
@@ -52,7 +57,7 @@ impl SourceNames {
     }
 }
 
-/// One line for each group of the default source, or with `all_sources`, of every source that can list its groups. `depth` is the number
+/// One line for each group of the selected source, or with `all_sources`, of every source that can list its groups. `depth` is the number
 /// of `-l` options: 1 prints the names, 2 adds the hosts, and 3 their number. `within` restricts groups and hosts to those of this set.
 pub fn list(
     system: &mut SystemSources,
@@ -61,11 +66,11 @@ pub fn list(
     depth: u8,
     within: Option<&HostSet>,
 ) -> Result<Vec<String>, ListError> {
-    let default = system.groups.default_source()?;
+    let selected = system.groups.default_source()?;
     let sources = if all_sources {
         system.groups.sources()?
     } else {
-        vec![default.clone()]
+        vec![selected.clone()]
     };
     let configured = system.groups.configured_source()?;
     let mut lines = Vec::new();
@@ -84,8 +89,9 @@ pub fn list(
 
         let groups = match members(system, &source, names) {
             Ok(groups) => groups,
-            // The source `cluster` exists on machines outside a cluster too.
-            Err(_) if all_sources && source != default => continue,
+            // The source `cluster` exists on machines outside a cluster too, and cannot be expanded there. So a listing of all sources
+            // leaves out a source that fails, unless it is the selected one.
+            Err(_) if all_sources && source != selected => continue,
             Err(error) => return Err(error),
         };
         for group in groups {
@@ -113,7 +119,7 @@ pub fn list(
     Ok(lines)
 }
 
-/// Writes a set of hosts as the groups of the default source that it contains completely, followed by the remaining hosts. The largest
+/// Writes a set of hosts as the groups of the selected source that it contains completely, followed by the remaining hosts. The largest
 /// groups are tried first, and no host is in two of them.
 pub fn regrouped(system: &mut SystemSources, shown: SourceNames, mut rest: HostSet) -> Result<String, ListError> {
     let source = system.groups.default_source()?;

@@ -99,7 +99,7 @@ pub enum GroupsOf {
     ClusterShell(Option<PathBuf>),
 }
 
-/// What host lists refer to: files, standard input and groups of this machine.
+/// Supplies the files, the standard input and the groups of this machine while a host list is expanded.
 pub struct SystemSources {
     pub stdin_used: bool,
     pub groups: Groups,
@@ -173,6 +173,7 @@ impl ListSources for SystemSources {
     }
 
     fn group(&mut self, group: GroupName<'_>) -> Result<GroupText, ListError> {
+        // The sources of groups come first. Their error stands unless a class of the policy takes the place of the group.
         let error = match self.with_warnings(|groups| groups.group(group)) {
             Ok(found) => return Ok(found),
             Err(error) => error,
@@ -214,8 +215,8 @@ impl ListSources for SystemSources {
         self.names_as_written
     }
 
-    /// Two names are the same machine if they share an address. If the resolver does not know both, they count as the same unless the
-    /// domain of the full name is a single label, as in `web1.dc2`.
+    /// A short and a full name are the same machine if they share an address. If either name cannot be resolved, the form of the full
+    /// name decides: `web1.example.com` is taken for `web1`, but `web1.dc2`, whose domain is a single label, is not.
     fn same_machine(&mut self, short: &str, full: &str) -> bool {
         let addresses = |name: &str| (name, 0).to_socket_addrs().ok().map(Vec::from_iter);
         match addresses(short).and_then(|short| Some((short, addresses(full)?))) {
@@ -225,7 +226,7 @@ impl ListSources for SystemSources {
     }
 
     fn note(&mut self, note: ListNote) {
-        // Lists are sometimes expanded twice.
+        // Lists are sometimes expanded twice, so a note that repeats a recent one is dropped.
         if !self.notes.iter().rev().take(64).any(|known| *known == note) {
             self.notes.push(note);
         }

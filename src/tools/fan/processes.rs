@@ -53,6 +53,7 @@ pub fn parse(text: &str) -> Vec<Process> {
         }
         session.push(parent);
     }
+    // The query has replaced its shell by ps, so that is in `session`. Any children of the shell belong to the query too.
     all.retain(|process| !session.contains(&process.pid) && process.parent != shell_pid);
     all
 }
@@ -140,11 +141,11 @@ impl ProcessFilter {
     }
 
     pub fn selects(&self, process: &Process) -> bool {
-        // The kernel keeps 15 bytes of a name.
-        let named = |name: &String| {
+        // The kernel keeps only 15 bytes of a name, so a longer name also matches by its first 15 bytes.
+        let has_name = |name: &String| {
             process.name == *name || (name.len() > 15 && name.is_char_boundary(15) && process.name == name[..15])
         };
-        (self.names.is_empty() || self.names.iter().any(named))
+        (self.names.is_empty() || self.names.iter().any(has_name))
             && self.owner.as_ref().is_none_or(|owner| process.user == *owner)
             && self
                 .pattern

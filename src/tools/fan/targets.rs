@@ -19,6 +19,7 @@ use dsau_fanout::fan::logins::{Login, Prober, SudoUse};
 use dsau_fanout::fan::{self, Input, Job, Options, StopSignals};
 use dsau_fanout::ssh::{self, EndMarker, Ssh};
 
+/// The hosts of one run of a tool, and the settings with which their jobs are started.
 pub struct Targets {
     pub hosts: Vec<Host>,
     /// Run on this machine without ssh: no host was named, or `--local`.
@@ -66,7 +67,8 @@ impl Targets {
         })
     }
 
-    /// The number of the host at this place, which stays the same when the run is repeated.
+    /// The rank of the host at index `place` of `hosts`. That is `place` itself, except with `--retry`, where a host keeps the rank that
+    /// it had in the original run.
     pub fn rank(&self, place: usize) -> usize {
         self.hosts
             .get(place)
@@ -110,8 +112,8 @@ impl Targets {
     ) -> Result<Self, Fail> {
         for text in &options.exclude {
             let excluded = HostFilter::parse("-x", text, &mut source).map_err(|e| unusable_list(Some("-x"), &e))?;
-            // For pdsh and clush, `web1` and `web1.example.com` are two hosts. But `-x web1` removes the second if there is no first,
-            // which takes a second step.
+            // For pdsh and clush, `web1` and `web1.example.com` are two hosts. Still, `-x web1` removes `web1.example.com` if the list
+            // has no plain `web1`. That takes a second step, which needs the list as it was before the exclusion.
             let before = source.names_as_written.then(|| set.clone());
             excluded.remove_from(&mut set, &mut source);
             if let Some(before) = before {
@@ -137,14 +139,14 @@ impl Targets {
         // The options of the command line precede those of the report, because ssh takes the first value. `--user` replaces a
         // `User=` of the report.
         let is_user = |option: &String| option.to_ascii_lowercase().starts_with("user=");
-        let kept = repeated
+        let repeated_options = repeated
             .iter()
             .flat_map(|run| &run.ssh_options)
             .filter(|option| options.user.is_none() || !is_user(option));
         let ssh_options = options
             .ssh_option
             .iter()
-            .chain(kept)
+            .chain(repeated_options)
             .map(ssh_option)
             .collect::<Result<Vec<String>, Fail>>()?;
         let mut ssh = Ssh {
@@ -192,7 +194,8 @@ impl Targets {
         Ok(())
     }
 
-    /// Reports exclusions that match no host, and those that match only without the domain. `only_effects`: only the latter.
+    /// Reports exclusions that match no host, and exclusions that match a host only without its domain. With `only_effects`, just the
+    /// second kind is reported, which has removed a host.
     pub fn report_exclusions(&self, prog: &str, only_effects: bool) {
         let shown = |note: &&ListNote| !only_effects || matches!(note, ListNote::OtherSpelling(..));
         for note in self.notes.iter().filter(shown) {
@@ -309,16 +312,16 @@ pub fn without_domain(hosts: &[Host]) -> (Vec<Host>, Vec<String>) {
         .filter_map(|host| HostName::new(&host.name).domain())
         .collect();
     let has_address = hosts.iter().any(|host| host.name.parse::<std::net::IpAddr>().is_ok());
-    let full = hosts;
+    let with_domains = hosts;
     let mut hosts = hosts.to_vec();
     if domains.len() == 1 && !has_address {
         for host in &mut hosts {
             host.name.truncate(host.name.find('.').unwrap_or(host.name.len()));
         }
     }
-    let has_duplicates = hosts.iter().collect::<std::collections::HashSet<_>>().len() < full.len();
+    let has_duplicates = hosts.iter().collect::<std::collections::HashSet<_>>().len() < with_domains.len();
     if has_duplicates {
-        hosts = full.to_vec();
+        hosts = with_domains.to_vec();
     }
     let labels = labels(&hosts);
     (hosts, labels)

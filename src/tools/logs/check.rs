@@ -18,7 +18,7 @@ use dsau_logs::query::check::{HostStatus, LogProblem, Scope, incomplete, server_
 use dsau_logs::store::{MissingHost, Store};
 use dsau_wizard::{LogCoverage, log_coverage};
 
-/// Warnings that a search prints at once.
+/// A search prints at most this many warnings at a time.
 const MAX_WARNINGS: usize = 5;
 /// How often `clog -f` looks for new problems.
 const WARNING_INTERVAL: Duration = Duration::from_secs(2);
@@ -129,14 +129,14 @@ pub(super) struct Warner<'a> {
     store: &'a Store,
     scope: Scope<'a>,
     zone: TimeZone,
-    /// The hosts and kinds of problems of the last look.
+    /// The problems that the previous look has found, each as the name of the host and the kind of problem.
     known: HashSet<(String, Discriminant<LogProblem>)>,
     /// When to look again; `None`: never.
     due: Option<Instant>,
 }
 
 impl<'a> Warner<'a> {
-    /// A copy of the files has no host list, and gets no warning.
+    /// If `store` is only a copy of log files, it has no list of hosts to compare with, so there are no warnings.
     pub fn new(store: &'a Store, scope: Scope<'a>, zone: TimeZone, is_quiet: bool) -> Self {
         let is_copy = matches!(Store::open(store.dir()), Err(dsau_logs::Error::NoStore(_)));
         Warner {

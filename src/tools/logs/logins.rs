@@ -17,10 +17,11 @@ use dsau_wizard::remembered_logins;
 
 /// Has a line `USER@HOST` for each host that was reached as a named user.
 const FILE: &str = "/var/opt/dsau/clog_wizard.logins";
-/// The same for hosts that were reached as the user of csync_wizard. The copy is needed because that wizard forgets the user when it
+/// Like [`FILE`], for hosts that were reached as the user of csync_wizard. The copy is needed because that wizard forgets the user when it
 /// removes a client, whose logs may still be collected.
 const COPIES: &str = "/var/opt/dsau/clog_wizard.logins.csync";
 
+/// Runs scripts on hosts, each as the right user, and remembers the users that have worked.
 pub(super) struct Logins {
     remote: SshRemote,
     /// The logins that this run names.
@@ -38,7 +39,7 @@ struct LoginFile {
     logins: RefCell<Vec<Host>>,
 }
 
-/// The last entry with this very name, or else the last one with another spelling of it.
+/// The last entry with exactly this name, or else the last entry that names the same host in another spelling.
 fn entry_of<'a>(mut hosts: impl DoubleEndedIterator<Item = &'a Host> + Clone, name: &str) -> Option<&'a Host> {
     hosts
         .clone()
@@ -136,7 +137,7 @@ impl Logins {
         hosts
     }
 
-    /// Stores the users of these hosts.
+    /// Stores the users of the hosts that were reached: those named in this run in [`FILE`], and those of csync_wizard in [`COPIES`].
     fn remember(&self, reached: &[&str]) {
         for (file, known) in [(&self.stored, &self.named.borrow()[..]), (&self.copies, &self.of_csync)] {
             if let Err(error) = file.add(reached.iter().filter_map(|name| find(known, name)).collect()) {

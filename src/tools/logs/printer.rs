@@ -24,7 +24,7 @@ struct HeldLine {
     log: String,
     line: Vec<u8>,
     is_match: bool,
-    /// The line that starts a group when reading backwards ends it in the output.
+    /// This is the last line of its group (a match with its surrounding entries) in the output, because it was the first to be read.
     ends_group: bool,
 }
 
@@ -34,6 +34,7 @@ pub(super) struct Printer {
     out: Out,
     buffer: Vec<u8>,
     write_error: Option<io::Error>,
+    /// A group, which is a match with its surrounding entries, has been printed. So the next group needs a separator before it.
     has_groups: bool,
     /// The number of selected entries so far.
     pub matches: usize,
@@ -68,6 +69,7 @@ impl Printer {
                 self.print(name, line) && self.matches < lines
             }),
             // The last entries are found by reading backwards. They are held, and printed in forward order below.
+            // The `true` asks for the newest entry first. Each callback returns whether the search goes on.
             _ => query::search(logs, filter, true, &mut |name, line| {
                 last.push((name, line.to_vec()));
                 last.len() < lines

@@ -64,6 +64,7 @@ fn await_confirmation(paths: &Paths) -> Result<Exit, Fail> {
         Ok(Some(withdrawal)) => {
             let mut lines = describe(&withdrawal);
             let argv = [super::program(), vec!["--no-splay".into()]].concat();
+            // The revert needs a run of the earlier policy to be complete, so start cfagent again.
             if withdrawal.needs_run
                 && let Err(error) = process::run(&Command::new(Argv::Direct(argv)), &mut |_| ())
             {

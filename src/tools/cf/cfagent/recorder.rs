@@ -28,9 +28,9 @@ use notes::Notes;
 use results::Results;
 
 /// The file with the names of the servers that took the last report.
-const MASTERS: &str = "reported_to";
-/// Bytes of the report in one line: less than the lines of a command that cfservd reads whole.
-const PIECE: usize = 2048;
+const RECEIVERS_FILE: &str = "reported_to";
+/// The report is printed in pieces of this many bytes, one per line, because cfservd reads only lines of a limited length whole.
+const PIECE_BYTES: usize = 2048;
 
 #[derive(Clone)]
 pub(super) struct Recorder {
@@ -38,9 +38,10 @@ pub(super) struct Recorder {
     notes: Notes,
     address: String,
     started: Instant,
-    /// The last line that was printed. It says why a run ended that did nothing.
+    /// The last line that was printed. If the run ends before its first promise, this line gives the reason.
     last_line: String,
-    /// The results as this run last read or wrote them. Read at the first promise, because a push may wait for another agent.
+    /// The stored results as this run last read or wrote them. They are not read before the first promise: a pushed run may first wait
+    /// for another agent, which can still change them.
     stored: Option<Results>,
 }
 
@@ -186,6 +187,7 @@ impl Recorder {
             is_failure: leftover.is_unreverted && ending.site_rules.fails_while_unreverted,
             is_new: leftover.is_new,
         }));
+        // The run is partial if it uses a policy from `-f`, stops after the update, or leaves out actions.
         report.partial = options.is_named()
             || options.update_only
             || ending.not_concerned
@@ -193,6 +195,7 @@ impl Recorder {
             || !options.avoid.is_empty();
 
         report.kept = ending.counts.kept;
+        // A new policy that a dry run would fetch is not counted as a repair.
         report.repaired = ending.counts.repaired.saturating_sub(self.notes.policy_updates);
         report.failed = ending.counts.failed;
         report.pause.clone_from(&ending.pause);
@@ -249,11 +252,11 @@ impl Recorder {
         }
 
         // Send it over the network, and remember for the next run which servers have taken it.
-        let known = store.cached(MASTERS).map(|(names, _)| names).unwrap_or_default();
+        let known = store.cached(RECEIVERS_FILE).map(|(names, _)| names).unwrap_or_default();
         let names: Vec<String> = known.lines().map(|name| name.to_str_lossy().into_owned()).collect();
         let receivers = servers.report(encoded, &names);
         if !receivers.is_empty() && receivers != names {
-            let _ = store.cache(MASTERS, receivers.join("\n").as_bytes());
+            let _ = store.cache(RECEIVERS_FILE, receivers.join("\n").as_bytes());
         }
         is_master || !receivers.is_empty()
     }
@@ -271,7 +274,7 @@ fn print_for_cfservd(encoded: &[u8]) {
     }
 
     let mut lines = Vec::with_capacity(encoded.len() + 512);
-    for piece in encoded.chunks(PIECE) {
+    for piece in encoded.chunks(PIECE_BYTES) {
         lines.extend_from_slice(mark.as_bytes());
         lines.push(b' ');
         lines.extend_from_slice(piece);

@@ -70,7 +70,7 @@ pub(super) fn run(scheduler: &Scheduler, pid_file: &PidFile, foreground: bool) -
         pause(manager.sleep_time());
     }
 
-    // A current run continues: it stores its output itself.
+    // A run in progress is left running. It does not need the daemon, because it stores its output itself.
     let _ = sd_notify::notify(&[NotifyState::Stopping]);
     info!("ends");
     let _ = fs::remove_file(pid_file.path());
@@ -165,7 +165,7 @@ fn pause(time: Duration) {
     let _ = nix::poll::poll(&mut none, time);
 }
 
-/// The settings of the policy, read again when one of its files changes. A broken policy keeps the settings before it.
+/// The settings of the policy, which are read again when one of its files changes. If the policy has errors, the previous settings stay.
 #[derive(Default)]
 struct Policy {
     settings: Settings,
@@ -175,6 +175,7 @@ struct Policy {
 
 impl Policy {
     fn settings(&mut self, scheduler: &Scheduler, now: &Zoned) -> &Settings {
+        // `seen` is empty before the first reading, and after `forget`.
         let changed = self.seen.is_empty() || self.seen.iter().any(|(path, time)| stamp(path) != *time);
         if changed {
             let mut files = vec![scheduler.paths.inputs().join("cfagent.conf")];

@@ -33,11 +33,11 @@ use dsau_master::staging::Staging;
 use dsau_master::{Master, PushLock};
 use dsau_site_check::Purpose;
 
-/// One call of hosts: a push or a preview.
+/// One invocation of cfrun that calls hosts, for a push or a preview.
 pub struct Call<'a> {
     pub options: Options,
     pub paths: Paths,
-    /// Where the attempts are recorded.
+    /// The directory that records the result of calling each host, for `--retry`.
     pub records: PathBuf,
     /// This machine and its push lock; `None` if it is not a master, or cannot write its records.
     pub master: Option<(&'a Master, &'a PushLock)>,
@@ -90,6 +90,7 @@ impl<'a> Call<'a> {
         // Classes narrow the selection. Without staging they are passed on, and each host evaluates them. With staging the master
         // must evaluate them now, because it assigns the revisions before any host is called.
         let has_policy_classes = !named_classes.is_empty() || select::policy_classes(&classes, paths);
+        // The classes that were given as `@CLASS` go before those after the second `--`.
         classes.splice(0..0, named_classes);
         if is_staged && !classes.is_empty() {
             select::keep_members(&mut hosts, &std::mem::take(&mut classes), paths, inputs.as_deref())?;
@@ -97,7 +98,7 @@ impl<'a> Call<'a> {
 
         // Check the site, record the push and assign the revisions.
         let mut push = self.prepare(staging, source.as_mut(), &list, &hosts, is_for_all)?;
-        let tree = if self.master.is_some() { tree } else { None };
+        let master_tree = if self.master.is_some() { tree } else { None };
         if is_dry && matches!(self.action, Action::Rollback { is_staged: false, .. }) {
             stderr_line("cfrun: without staging, hosts can preview only the working tree; no host was called");
             return Ok(Exit::Done);
@@ -112,7 +113,7 @@ impl<'a> Call<'a> {
         // Describe how each host is called.
         let old_hosts = OldHosts {
             paths,
-            tree: tree.as_deref(),
+            tree: master_tree.as_deref(),
             unsupported_rule: OnceLock::new(),
             unreported: Mutex::default(),
         };
@@ -145,14 +146,14 @@ impl<'a> Call<'a> {
         let printer = Printer::new(form, &hosts).show_private(options.show_private);
         let number = push.as_ref().and_then(Prepared::number).unwrap_or_default();
         let mut results = Results::new(&hosts, &missing, printer, records, number);
-        let master = if is_dry {
+        let recording_master = if is_dry {
             None
         } else {
             self.master.map(|(master, _)| master)
         };
-        results.archive = master.map(Archive::of_master);
+        results.archive = recording_master.map(Archive::of_master);
         if is_staged
-            && let Some(master) = master
+            && let Some(master) = recording_master
             && let Some(push) = &push
         {
             let revisions = Revisions::new(master, &hosts, push, matches!(self.action, Action::Rollback { .. }));
@@ -167,7 +168,11 @@ impl<'a> Call<'a> {
 
         self.audit.start(&host_names(&hosts), push.as_ref());
         if !is_dry {
-            let staged_master = if results.revisions.is_some() { master } else { None };
+            let staged_master = if results.revisions.is_some() {
+                recording_master
+            } else {
+                None
+            };
             interrupt::watch(staged_master, &hosts, results.finished(), self.audit.clone());
         }
 
@@ -244,7 +249,8 @@ impl<'a> Call<'a> {
         Ok(Some(selection))
     }
 
-    /// With `-f`: the usual `cfrun.hosts`. Only its hosts can have a revision of their own.
+    /// Reads the usual `cfrun.hosts`, although `-f` names another file. Only the hosts of the usual file can be assigned a revision, so
+    /// this fails if a called host is missing there, unless the hosts only rerun the revisions that they have.
     fn usual_hosts(&self, called: &[&str]) -> Result<CfrunHosts, Fail> {
         let mut usual = CfrunHosts::read(&self.paths.cfrun_hosts()).map_err(|e| Fail::new(Exit::Policy, e))?;
         own_host::add(&mut usual, &self.paths);
@@ -381,7 +387,7 @@ struct OldHosts<'a> {
 }
 
 impl OldHosts<'_> {
-    /// Warns at once if the host will refuse the policy. Otherwise the host is left to [`OldHosts::warn`].
+    /// Warns at once if the host will refuse the policy. Otherwise the host is noted for the warning at the end, [`OldHosts::warn`].
     fn add(&self, host: &CfrunHost, lacks: Lacks) {
         let find = || policy_check::rule_for_new_agents(self.paths, self.tree?);
         if lacks == Lacks::Services

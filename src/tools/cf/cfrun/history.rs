@@ -16,7 +16,7 @@ use dsau_base::sys::Paths;
 use dsau_base::text::iso_time;
 use dsau_master::history::{Outcome, Push, PushLog};
 
-/// Paths of one push in the list.
+/// The list of pushes names at most this many changed paths for each push.
 const MAX_PATHS: usize = 3;
 
 #[derive(clap::Args)]
@@ -40,6 +40,7 @@ pub fn separate_hosts(args: &[OsString]) -> Vec<OsString> {
         .windows(2)
         .position(|pair| pair[0] == "--rollback" && is_host(&pair[1]))
     {
+        // This moves `--rollback` to the end of the arguments.
         args[index..].rotate_left(1);
     }
     args
@@ -137,20 +138,20 @@ fn as_json(push: &Push, is_certain: Option<bool>) -> String {
 fn as_text(push: &Push, is_certain: Option<bool>) -> String {
     let at = jiff::Timestamp::from_second(push.at).unwrap_or_default();
     let at = at.to_zoned(jiff::tz::TimeZone::system()).strftime("%Y-%m-%d %H:%M");
-    let named: Vec<String> = push
+    let shown_changes: Vec<String> = push
         .changes
         .iter()
         .take(MAX_PATHS)
         .map(|(letter, path)| format!("{letter} {path}"))
         .collect();
-    let more = push.changes.len() + push.left_out - named.len();
+    let more = push.changes.len() + push.left_out - shown_changes.len();
     // `tree` is the number of the revision, or 0.
     let mut what = if push.tree == 0 {
         "changes not recorded".to_string()
-    } else if named.is_empty() {
+    } else if shown_changes.is_empty() {
         "no change".to_string()
     } else {
-        named.join(", ")
+        shown_changes.join(", ")
     };
     if more > 0 {
         what += &format!(" and {more} more");
@@ -161,6 +162,7 @@ fn as_text(push: &Push, is_certain: Option<bool>) -> String {
     if push.restores > 0 {
         what = format!("rollback to {}: {what}", push.restores);
     }
+    // In the history of a path, which is when `is_certain` is given, the author is shown too.
     if is_certain.is_some() && !push.author.is_empty() {
         what += &format!(" [{}, by {}]", push.commit, push.author);
     } else if !push.commit.is_empty() {
@@ -172,7 +174,7 @@ fn as_text(push: &Push, is_certain: Option<bool>) -> String {
     for step in push.moves.iter().flatten() {
         hosts.entry(step.to).or_default().push(&step.hosts);
     }
-    // The moves are recorded before any host is called.
+    // The moves are recorded before any host is called, so after a stopped rollout they show only what was intended.
     let relation = if push.stopped { "meant for" } else { "on" };
     let hosts: String = hosts
         .iter()

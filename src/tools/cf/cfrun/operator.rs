@@ -33,6 +33,7 @@ const MAX_RESTORED: usize = 20;
 const NOT_PUSHED: &str = "nothing was pushed";
 const NO_CHECK: &str = "nothing was pushed; --no-check pushes anyway";
 
+/// Checks the site, prints notices and asks questions while one push is prepared, and remembers what the checks have found.
 pub struct Terminal<'a> {
     paths: &'a Paths,
     options: &'a Options,
@@ -41,9 +42,11 @@ pub struct Terminal<'a> {
     refusal: Option<Fail>,
     /// The site, if it has passed its check in this call.
     checked: Option<Checked>,
-    /// The directory of a site that needed no new check.
-    unread_site: Option<PathBuf>,
+    /// The directory of a site that has passed its check in an earlier call, so that this call has not read its policy.
+    prechecked_dir: Option<PathBuf>,
+    /// Shows the progress of the current download.
     fetching: Option<Fetching>,
+    /// The push could not be written to the history; see [`report_unrecorded`].
     pub is_unrecorded: bool,
 }
 
@@ -107,6 +110,7 @@ pub fn failed(error: PushError) -> Fail {
             "nothing was pushed; deploy the same commit from a clone without --depth and repeat this, or confirm with --allow-stale"
         }
         PushError::Refused(Doubt::Outdated { commit, .. })
+            // `commit` begins with the hash, which has this suffix if the revision had uncommitted edits.
             if commit.split(' ').next().is_some_and(|hash| hash.ends_with("-dirty")) =>
         {
             "nothing was pushed; that revision had uncommitted edits, which --preview shows: commit them, or confirm with --allow-stale"
@@ -175,7 +179,7 @@ impl<'a> Terminal<'a> {
             request,
             refusal: None,
             checked: None,
-            unread_site: None,
+            prechecked_dir: None,
             fetching: None,
             is_unrecorded: false,
         }
@@ -235,6 +239,7 @@ impl<'a> Terminal<'a> {
 
 impl Operator for Terminal<'_> {
     fn check_policy(&mut self, dir: &Path, name: &str, replaced: Option<&Replaced<'_>>) -> bool {
+        // `replaced` describes what the push replaces, and is `None` for a rollback.
         let visit = |visitor: &mut Visitor<'_>| {
             if let Some(replaced) = replaced {
                 replaced.visit(visitor);
@@ -270,7 +275,7 @@ impl Operator for Terminal<'_> {
 
     fn check_access(&mut self, dir: &Path, name: &str) -> bool {
         if !self.options.no_check {
-            self.unread_site = Some(dir.into());
+            self.prechecked_dir = Some(dir.into());
             let checked = policy_check::check_access(self.paths, dir, Path::new(name));
             self.refusal = checked.err().map(|fail| fail.hint(NO_CHECK));
         }
@@ -282,10 +287,13 @@ impl Operator for Terminal<'_> {
         self.checked.as_ref().is_some_and(is_conclusive)
     }
 
-    /// Returns those of `paths` that the policy keeps from being readable by every user on the hosts.
+    /// Returns those of `paths` that not every user on the hosts will be able to read, according to the policy.
     fn stay_private(&mut self, paths: &[BString]) -> Vec<BString> {
         let hosts = || self.request.managed.iter().map(ToString::to_string).collect();
-        let read_site = self.unread_site.as_ref().and_then(|dir| site::read(dir, hosts()).ok());
+        let read_site = self
+            .prechecked_dir
+            .as_ref()
+            .and_then(|dir| site::read(dir, hosts()).ok());
         let wanted: HashSet<&BStr> = paths.iter().map(|path| path.as_bstr()).collect();
         let reports = Master::find(self.paths)
             .ok()

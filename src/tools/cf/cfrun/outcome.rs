@@ -23,7 +23,7 @@ pub struct Outcome {
     changed: usize,
     /// Hosts where none of the classes holds.
     not_concerned: usize,
-    /// Hosts that a pause has kept from running, or would, by its description.
+    /// For the description of each pause: the hosts that it has kept from running, or in a dry run would keep from running.
     pauses: BTreeMap<String, Vec<usize>>,
     /// The number of hosts that a pause has kept from running; a dry run counts none.
     paused: usize,
@@ -33,16 +33,16 @@ pub struct Outcome {
     kinds: BTreeMap<FailureKind, usize>,
     /// The hosts whose call failed, grouped by the error, in which [`ANY_HOST`] stands for the name of the host.
     errors: Vec<(String, Vec<usize>)>,
-    /// The whole error of each of these hosts, with its name and address.
+    /// For each host in `errors`: its original error, with its name and address.
     full_errors: BTreeMap<usize, String>,
-    /// The hosts that could not keep promises, grouped by the number of those promises and their descriptions.
+    /// The hosts that could not keep promises. Hosts form a group if they have the same key: (count of failed promises, their notes).
     unkept: Vec<((u64, Vec<PromiseNote>), Vec<usize>)>,
     /// The hosts by the ID of the policy that they have run.
     policies: BTreeMap<String, Vec<usize>>,
 }
 
 /// Adds a host to the group with this key, or starts that group.
-fn add<T: PartialEq>(groups: &mut Vec<(T, Vec<usize>)>, key: T, number: usize) {
+fn add_to_group<T: PartialEq>(groups: &mut Vec<(T, Vec<usize>)>, key: T, number: usize) {
     match groups.iter_mut().find(|(known, _)| *known == key) {
         Some((_, numbers)) => numbers.push(number),
         None => groups.push((key, vec![number])),
@@ -65,11 +65,11 @@ impl Outcome {
 
         let notes = [&report.failures[..], &report.owed].concat();
         if failed > 0 || !notes.is_empty() {
-            add(&mut self.unkept, (failed, notes), number);
+            add_to_group(&mut self.unkept, (failed, notes), number);
         }
         if let Some((kind, text)) = &result.failure {
             *self.kinds.entry(*kind).or_default() += 1;
-            add(&mut self.errors, without_host(text, &host.name), number);
+            add_to_group(&mut self.errors, without_host(text, &host.name), number);
             self.full_errors.insert(number, text.clone());
             self.failed.push(number);
             return false;
@@ -105,7 +105,8 @@ impl Outcome {
         self.pauses.iter().map(line).collect()
     }
 
-    /// Replaces the result of a host that was counted before by a failure, which a later check of a rollout has found.
+    /// A rollout checks hosts again after their first result was counted. If that check fails, this replaces the host's result by the
+    /// failure.
     pub fn relapse(&mut self, number: usize, host: &CfrunHost, result: &CallResult) {
         // Take back the earlier count, and then count the new result.
         if self.failed.contains(&number) {
@@ -158,6 +159,7 @@ impl Outcome {
 
     /// `3 of 12 would change, 1 cannot say`
     pub fn preview(&self, total: usize) -> String {
+        // Count the hosts that could not keep promises, but whose call has succeeded.
         let failing = self
             .unkept
             .iter()

@@ -35,7 +35,7 @@ pub enum Form {
     Text,
     /// What would change, under the names of the hosts. Hosts without changes are left out.
     Preview,
-    /// The same for a real run, with what commands and alerts have printed.
+    /// What a real run has changed, under the names of the hosts, with what commands and alerts have printed.
     Changes,
     /// Nothing but the output.
     Bare,
@@ -104,7 +104,8 @@ impl<'a> Printer<'a> {
         Printer { show_private, ..self }
     }
 
-    /// Takes the output of a host. Text is printed when no other host can have the same.
+    /// Takes the output of a host. [`Form::Text`] is held until [`Printer::finish`], so that equal output of several hosts is printed once,
+    /// unless there is only one host or too much is held.
     pub fn add(&mut self, number: usize, result: &mut CallResult) -> io::Result<()> {
         let host = self.hosts[number];
         result.lines = changes::join_events(std::mem::take(&mut result.lines));

@@ -102,6 +102,7 @@ fn pin(path: &Path) -> Result<(), Fail> {
     let line = format!("{key} = \"{}\"", fetched.pin);
     let old = download.pin().ok();
     if old.as_ref() != Some(&fetched.pin) {
+        // The fetch may have taken long, and an edit made meanwhile must not be overwritten.
         let (_, current_text) = read(path)?;
         if current_text != text {
             return Err(
@@ -149,7 +150,8 @@ fn advice(path: &Path, download: &Download, fetched: &Fetched) -> Option<String>
             .iter()
             .any(|extension| name.contains(extension))
     };
-    // The URL is that of an archive, which is not unpacked (`take`), although the name of the installed file is not that of an archive.
+    // The URL names an archive, and the download has no `take`, so it is not unpacked. That is probably a mistake, unless the installed
+    // file is named like an archive too.
     if download.transport == Transport::Url
         && download.take.is_none()
         && has_extension(download.shown_address().rsplit('/').next()?)
@@ -158,7 +160,8 @@ fn advice(path: &Path, download: &Download, fetched: &Fetched) -> Option<String>
         return Some("hosts get the archive as one file; take = \".\" unpacks it".into());
     }
 
-    // The whole archive is taken, but all of it lies in one directory.
+    // The whole archive is taken (`take` is the empty path), but all of it lies in one directory. The member with the empty name is the
+    // top of the download itself.
     let at_top: Vec<_> = fetched
         .members
         .iter()

@@ -22,6 +22,7 @@ use dsau_master::attempts::{self, Attempts};
 use dsau_master::fleet::Archive;
 use dsau_master::rollout::{Event, Stopped};
 
+/// The results of all hosts in one invocation of cfrun, as far as they have arrived.
 pub struct Results<'a> {
     hosts: &'a [&'a CfrunHost],
     /// Named hosts that are not in the file.
@@ -40,9 +41,9 @@ pub struct Results<'a> {
     unsaved: Attempts,
     /// The hosts that a rollout has skipped and that are not announced yet.
     skipped: Vec<usize>,
-    /// A rollout has skipped hosts, and gives them its revision all the same.
+    /// A rollout has skipped hosts that did not answer. They get its revision with their next run, unless `has_withheld` is set.
     pub has_skipped: bool,
-    /// With staging, except in a dry run.
+    /// The revision of each host before and after the push. `None` without staging, and in a dry run.
     pub revisions: Option<Revisions<'a>>,
     /// The output ends with a line that has the revision and the summary.
     pub has_closing_line: bool,
@@ -50,7 +51,7 @@ pub struct Results<'a> {
     pub is_repeatable: bool,
     /// What a rollout says at its end about skipped hosts whose change no other host has tested.
     untested_notes: Vec<String>,
-    /// The rollout has withheld the revision from some of these hosts.
+    /// The rollout has withheld the revision from some skipped hosts, because no other host has tested their change.
     has_withheld: bool,
     /// For each host: whether its last call has ended without a failure. The thread that handles signals reads this.
     finished: Arc<[AtomicBool]>,
@@ -111,6 +112,7 @@ impl<'a> Results<'a> {
         self.progress_line.draw(&self.labels);
     }
 
+    /// Stores the result of a host: its report in the archive, and its attempt for `--retry`.
     fn record(&mut self, number: usize, result: &CallResult) {
         let host = self.hosts[number];
         if let (Some(archive), Some(report)) = (&self.archive, &result.report)
@@ -149,7 +151,7 @@ impl<'a> Results<'a> {
                 let is_rollout = true;
                 revisions::warn_of_old_hosts(self.hosts, hosts, is_rollout);
             }
-            Event::Batch(number, count, hosts) => {
+            Event::Batch(batch_number, count, hosts) => {
                 self.flush();
                 let mut skipped = std::mem::take(&mut self.skipped);
                 if !skipped.is_empty() {
@@ -157,7 +159,7 @@ impl<'a> Results<'a> {
                     stderr_line(&format!("cfrun: skipping {}: no answer", names(self.hosts, &skipped)));
                 }
                 stderr_line(&format!(
-                    "cfrun: batch {number} of {count}: {}",
+                    "cfrun: batch {batch_number} of {count}: {}",
                     names(self.hosts, hosts)
                 ));
             }
@@ -203,6 +205,7 @@ impl<'a> Results<'a> {
                 self.outcome.relapse(number, self.hosts[number], &result);
             }
             Event::Stopping(failed) => {
+                // The revision is being withdrawn, so no host counts as finished if a signal ends cfrun.
                 for flag in self.finished.iter() {
                     flag.store(false, Ordering::Relaxed);
                 }

@@ -16,20 +16,22 @@ use dsau_master::push::Prepared;
 use dsau_master::rollout::Stopped;
 use dsau_transfer::fsx::Revision;
 
+/// The line for hosts whose dsau is too old to revert a revision exactly.
 const OLD_HOST: &str =
     "not undone: additions, commands and packages: this version of dsau only runs the previous policy";
 
+/// How one push moves the called hosts between revisions, and what their reports say about that.
 pub struct Revisions<'a> {
     hosts: &'a [&'a CfrunHost],
     /// For each host: its revision before this push, and after it.
     moves: Vec<(Revision, Revision)>,
     pub is_rollback: bool,
-    /// What was not undone or is newly left behind, with the hosts.
+    /// For each line about something that was not undone or is newly left behind: the hosts that have reported it.
     remains: BTreeMap<String, BTreeSet<usize>>,
     /// The hosts that have answered with a dsau that cannot revert exactly.
     old: BTreeSet<usize>,
     master: &'a Master,
-    /// The names that the hosts have given themselves.
+    /// The name that each host gives in its report, which may differ from its name in `cfrun.hosts`.
     own_names: BTreeMap<usize, String>,
 }
 
@@ -142,16 +144,17 @@ impl<'a> Revisions<'a> {
     }
 
     /// One line for each thing that was not undone or is left behind. `has_withdrawn`: this call has withdrawn a revision.
-    fn remains(&self, has_withdrawn: bool) -> Vec<String> {
-        let old = (has_withdrawn && !self.old.is_empty()).then_some((OLD_HOST, &self.old));
+    fn remains_lines(&self, has_withdrawn: bool) -> Vec<String> {
+        let old_hosts_line = (has_withdrawn && !self.old.is_empty()).then_some((OLD_HOST, &self.old));
         self.remains
             .iter()
             .map(|(what, hosts)| (what.as_str(), hosts))
-            .chain(old)
+            .chain(old_hosts_line)
             .map(|(what, hosts)| format!("{what} (on {})", names(self.hosts, &Vec::from_iter(hosts.clone()))))
             .collect()
     }
 
+    /// Warns of hosts that report under an unexpected name, and prints what was not undone or is left behind.
     pub fn print_remains(&self) {
         let reported = self
             .own_names
@@ -160,7 +163,7 @@ impl<'a> Revisions<'a> {
         for line in self.master.misnamed_hosts(reported) {
             stderr_line(&format!("cfrun: warning: {line}"));
         }
-        for line in self.remains(self.is_rollback) {
+        for line in self.remains_lines(self.is_rollback) {
             stderr_line(&format!("cfrun: {line}"));
         }
     }
@@ -196,7 +199,7 @@ impl<'a> Revisions<'a> {
             });
         }
         let has_withdrawn = true;
-        for line in self.remains(has_withdrawn) {
+        for line in self.remains_lines(has_withdrawn) {
             stderr_line(&format!("  {line}"));
         }
 

@@ -35,6 +35,7 @@ pub fn select<'a>(
     paths: &Paths,
     inputs: Option<&Path>,
 ) -> Result<Selection<'a>, Fail> {
+    // Start with all hosts of the file. A host that is listed twice is called once.
     let mut all = Vec::new();
     let mut seen = HashSet::new();
     for host in &list.hosts {
@@ -84,6 +85,7 @@ pub fn select<'a>(
         let named = expand_list(&text, &selection.hosts, &mut source).map_err(|error| unusable_list(None, &error))?;
         source.report_notes("cfrun");
         keep_named(&mut selection, &named, file);
+        // Warn if the lists are empty, or if `@CLASS` stands beside them: a class looks as if it added hosts, but only narrows them.
         if named.iter().next().is_none() {
             stderr_line(&format!("cfrun: warning: {text} has no hosts"));
             warn_of_former_members(&lists, paths);
@@ -105,8 +107,8 @@ pub fn warn_of_departure(group: &str, hosts: &[String]) {
     stderr_line(&format!("cfrun: warning: {names} {what}"));
 }
 
-/// Warns of hosts that are still registered in these groups, which have become empty. A push usually gives this warning, but here
-/// there is no host to push to.
+/// The groups among `words` have become empty. Warns of the hosts that the master still has registered as their members. A push
+/// usually gives this warning, but here there is no host to push to.
 fn warn_of_former_members(words: &[&str], paths: &Paths) {
     let registered = Master::find(paths)
         .ok()

@@ -20,8 +20,10 @@ use dsau_transfer::state;
 /// File name of the last valid policy in the state directory.
 const LAST_GOOD: &str = "last_good.server";
 
+/// Where the policy of cfservd comes from, and which files must be watched for its changes.
 pub struct Policy {
     pub paths: Paths,
+    /// The file of the policy that is read first: `cfservd.conf`, or that of `-f`.
     pub entry: BString,
     env: Vec<(OsString, OsString)>,
     launcher: Vec<BString>,
@@ -104,6 +106,7 @@ impl Policy {
 
         config.env.clone_from(&self.env);
         config.launcher.clone_from(&self.launcher);
+        // If the policy has the same files as before, the stamps from before the reading stay. Otherwise the new files are watched.
         let known: Vec<PathBuf> = self.watched.iter().map(|(path, _)| path.clone()).collect();
         if program.files != known {
             self.watched = program.files.iter().map(|path| (path.clone(), stamp(path))).collect();
@@ -114,8 +117,8 @@ impl Policy {
         Ok(config)
     }
 
-    /// The last valid policy, used when the policy is broken at the start, so that the host can still be managed and
-    /// repaired.
+    /// Loads the stored copy of the last valid policy. It is used if the policy has `errors` when the server starts, so that the host can
+    /// still be managed and repaired.
     pub fn read_last_good(&mut self, errors: &[PolicyError]) -> Option<Config> {
         let store = state::Store::open(self.last_good_dir.as_deref()?).ok()?;
         let kept = PolicySnapshot::load(&store, LAST_GOOD)

@@ -81,7 +81,7 @@ const CANNOT_RUN: u8 = 126;
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let Options { action, service } = match crate::tools::options(&TOOL, args) {
-        // Pacemaker asks agents for actions that they may lack.
+        // Pacemaker may ask for an action that this agent lacks. So a single unknown argument gets the OCF status for "not implemented".
         Err(fail) if fail.exit() == Exit::Usage && args.len() == 2 => {
             fail.report(TOOL.name);
             return Err(Fail::silent(Exit::Code(UNIMPLEMENTED)));
@@ -125,6 +125,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         WatchedService::await_package_health(&paths, package).map_err(|error| Fail::new(Exit::Failed, error))?;
         return Ok(Exit::Done);
     }
+    // The remaining actions with an argument are about a watched service.
     if let Some(name) = service {
         return watched_service(action, &name, &paths);
     }
@@ -211,6 +212,7 @@ fn watched_service(action: &str, name: &str, paths: &Paths) -> Result<Exit, Fail
     let step: fn(&WatchedService) -> Result<(), WatchError> = match action {
         "start-service" => WatchedService::start,
         "stop-service" => WatchedService::stop,
+        // `watch` returns only with an error.
         "watch" => |service| Err(service.watch()),
         _ => return Err(Fail::usage(format!("{action} takes no argument"))),
     };

@@ -104,7 +104,8 @@ struct Transfer<'a> {
     into: bool,
 }
 
-/// Sudo, and the hosts where it has failed. These get no further transfer: each would count as another failed attempt.
+/// Sudo, and the labels of the hosts where it has failed. Those hosts get no further transfer, because sudo would count each one as
+/// another failed attempt.
 struct SudoAccess {
     sudo: Option<Sudo>,
     refused: HashSet<String>,
@@ -126,12 +127,12 @@ fn sudo<'p>(options: &Options, mut paths: impl Iterator<Item = &'p [u8]>) -> Res
 
 /// Groups the sources of the command line by target.
 fn transfers<'a>(options: &Options, paths: &'a [&OsString]) -> Result<Vec<Transfer<'a>>, Fail> {
-    let same = options.same_path || paths.len() == 1;
+    let has_no_target = options.same_path || paths.len() == 1;
     let (sources, target) = match paths {
         [] => {
             return Err(Fail::usage("no files to copy").hint("try 'ccp FILE... TARGET'"));
         }
-        all if same => (all, None),
+        all if has_no_target => (all, None),
         [sources @ .., target] => (sources, Some(target)),
     };
 
@@ -169,8 +170,9 @@ fn transfers<'a>(options: &Options, paths: &'a [&OsString]) -> Result<Vec<Transf
     }])
 }
 
-/// Lists the files of a transfer; with `--per-host`, those for `host`. Reports the sources that cannot be read, and then sets `missing`.
-fn pack(options: &Options, transfer: &Transfer<'_>, host: Option<&str>, missing: &mut bool) -> FileList {
+/// Lists the files of a transfer; with `--per-host`, those for `host`. Reports any source that cannot be read, and then sets
+/// `has_unreadable`.
+fn pack(options: &Options, transfer: &Transfer<'_>, host: Option<&str>, has_unreadable: &mut bool) -> FileList {
     let mut files = FileList::new();
     for source in &transfer.sources {
         match (host, &options.source_name) {
@@ -188,7 +190,7 @@ fn pack(options: &Options, transfer: &Transfer<'_>, host: Option<&str>, missing:
     for note in files.troubles().iter().chain(files.notes()) {
         stderr_line(&format!("{}: {note}", TOOL.name));
     }
-    *missing |= !files.troubles().is_empty();
+    *has_unreadable |= !files.troubles().is_empty();
     files
 }
 
@@ -238,7 +240,7 @@ pub(super) fn run(args: &[OsString], groups: &GroupsOf) -> Result<Exit, Fail> {
     targets.report_default(TOOL.name);
 
     let paths: Vec<&OsString> = options.paths.iter().collect();
-    // A first source that does not exist may be the rest of an unquoted list of hosts.
+    // A first source that does not exist may be the rest of a host list with a blank in it, as in `-w web1, web2`.
     if let Some(path) = paths.first().filter(|path| std::fs::symlink_metadata(path).is_err()) {
         split_list::warn(TOOL.name, &matches, &targets.hosts, path, "a file");
     }
@@ -328,24 +330,25 @@ fn copy(
         delete: options.delete,
         dry: options.recon,
     };
-    let mut missing = false;
-    let mut deliveries: Vec<Option<Arc<Upload>>> = Vec::new();
+    let mut has_unreadable = false;
+    // The upload for each host; `None` if there is no file to send to it.
+    let mut uploads: Vec<Option<Arc<Upload>>> = Vec::new();
 
     if options.per_host {
         for host in &targets.hosts {
-            let files = pack(options, transfer, Some(&host.name), &mut missing);
-            deliveries.push((files.count() > 0).then(|| Upload::new(files, upload_options.clone())));
+            let files = pack(options, transfer, Some(&host.name), &mut has_unreadable);
+            uploads.push((files.count() > 0).then(|| Upload::new(files, upload_options.clone())));
         }
     } else {
-        let files = pack(options, transfer, None, &mut missing);
-        let delivery = (files.count() > 0).then(|| Upload::new(files, upload_options));
-        deliveries.resize(targets.hosts.len(), delivery);
+        let files = pack(options, transfer, None, &mut has_unreadable);
+        let host_upload = (files.count() > 0).then(|| Upload::new(files, upload_options));
+        uploads.resize(targets.hosts.len(), host_upload);
     }
 
     // Skip the hosts that have no file (with --per-host), and those where sudo has failed in an earlier transfer.
     let mut recipients = Vec::new();
-    for ((host, label), delivery) in targets.hosts.iter().zip(targets.labels()).zip(deliveries) {
-        if let Some(upload) = delivery
+    for ((host, label), host_upload) in targets.hosts.iter().zip(targets.labels()).zip(uploads) {
+        if let Some(upload) = host_upload
             && !access.refused.contains(&label)
         {
             recipients.push(Recipient {
@@ -384,7 +387,7 @@ fn copy(
 
     let worst = exit_status(TOOL.name, &reports, stop, StatusRule::HostState);
     Ok(match worst.code() {
-        0 if missing || targets.incomplete => Exit::Failed,
+        0 if has_unreadable || targets.incomplete => Exit::Failed,
         _ => worst,
     })
 }

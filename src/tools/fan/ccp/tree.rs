@@ -34,14 +34,15 @@ const MAX_RELAY_OUTPUT: usize = 64 * 1024;
 /// The number of relays. `None` if this machine copies to all hosts itself, as it does without `--tree`.
 pub(super) fn relays(options: &Options, targets: &Targets, target: &BStr, recipients: &[Recipient]) -> Option<usize> {
     let hosts = recipients.len();
+    // `--tree` without a number takes the square root, so that each relay serves about as many hosts as this machine does.
     let relays = options.tree?.map_or_else(|| hosts.isqrt(), |relays| relays as usize);
     let user = |recipient: &Recipient| targets.login(&recipient.host).user.or(targets.ssh.user.clone());
-    let first = user(recipients.first()?);
+    let first_user = user(recipients.first()?);
 
     // A relay must write exactly what this machine would write. So all hosts need the same login. A relative target lies in the home
     // of that user, who must therefore be named. And a directory is not relayed, because the relay may have files of its own in it.
-    let has_one_user = recipients.iter().all(|recipient| user(recipient) == first);
-    let has_definite_target = first.is_some() || target.starts_with(b"/");
+    let has_one_user = recipients.iter().all(|recipient| user(recipient) == first_user);
+    let has_definite_target = first_user.is_some() || target.starts_with(b"/");
     let can_relay = has_one_user && has_definite_target && !options.recursive;
     (can_relay && relays < hosts).then_some(relays)
 }
@@ -108,6 +109,7 @@ fn pass_on(
                 .collect()
         };
 
+        // A renamed copy has lost its name on the relay, which therefore gets it as `--source-name`. Empty means no such option.
         let name: &[u8] = if is_renamed {
             names.first().map_or(b"", |name| name)
         } else {

@@ -81,6 +81,7 @@ struct Prompt<'a> {
     targets: Targets,
     format: OutputFormat,
     prompt: String,
+    /// Standard input is a terminal.
     terminal: bool,
     /// Lines typed while a command ran.
     typed_ahead: VecDeque<Vec<u8>>,
@@ -238,6 +239,7 @@ impl Prompt<'_> {
 
     fn change_hosts(&mut self, change: HostChange, list: &str) -> Result<Next, Fail> {
         let fail = |e| unusable_list(None, &e);
+        // Standard input holds the commands, so a host list must not read it.
         let mut source = SystemSources {
             stdin_used: true,
             ..SystemSources::new(&self.invocation.groups)
@@ -305,6 +307,7 @@ fn parse(line: &[u8]) -> Result<PromptCommand<'_>, Fail> {
         _ if matches!(line.trim_ascii_end(), b"quit" | b"exit") => return Ok(PromptCommand::Exit),
         _ => return Ok(PromptCommand::Run(line)),
     };
+    // The `@` of `@GROUP` is part of the host list. The other signs are not.
     let list = if sign == b'@' { line } else { rest };
     let list = std::str::from_utf8(list.trim_ascii()).map_err(|_| Fail::usage("a host name is not UTF-8 text"))?;
     Ok(PromptCommand::Hosts(change, list))
@@ -323,6 +326,7 @@ fn prompt_text(targets: &Targets) -> String {
 struct Editor {
     editor: rustyline::Editor<(), FileHistory>,
     prog: &'static str,
+    /// The history file; `None` after writing it has failed, so that the error is reported only once.
     file: Option<PathBuf>,
 }
 

@@ -44,7 +44,8 @@ pub struct CommandOptions {
     pub subst: bool,
 }
 
-/// The environment of the command, and the path of its script. Options win over the report of a retried run.
+/// Returns the wrapper, which is all that surrounds the command on a host (script, variables, directory and sudo), and the local path
+/// of the script. Options win over `retried`, the report of the run that `--retry` repeats.
 pub fn wrap(
     options: &CommandOptions,
     dry_run: bool,
@@ -156,8 +157,8 @@ pub fn jobs(
             .collect());
     }
 
-    // Without a wrapper, the words are the command line of ssh. Input that is "held" stays open until the job ends, so that the host
-    // can tell from its end that the connection is lost.
+    // Without a wrapper, the words are the command line of ssh. Input that is "held" stays open until the job ends. So if the host sees
+    // the end of that input, it knows that the connection is lost. With `--stdin` it is also told the size of the real input.
     let mut input_size = None;
     let input = match on_disconnect {
         OnDisconnect::EndInput => {
@@ -253,7 +254,8 @@ impl OpenQuotes {
         }
     }
 
-    /// Within double quotes the value keeps its own quotes: a command there may be for another shell, as in `sh -c "ls %H"`.
+    /// The text that stands for `value` at a place where these quotes are open. Within double quotes the value is quoted all the same,
+    /// because the text there may be a command for another shell, as in `sh -c "ls %H"`.
     fn insert(self, value: &str) -> Vec<u8> {
         if self == OpenQuotes::Single {
             value.replace('\'', "'\\''").into_bytes()

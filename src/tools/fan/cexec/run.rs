@@ -27,9 +27,9 @@ pub struct Invocation<'a> {
     pub script: Option<PathBuf>,
     /// Directories for one file per host: standard output, standard error.
     pub output_dirs: [Option<PathBuf>; 2],
-    /// Empty: hosts are reached from here.
+    /// The hosts through which the other hosts are reached; empty if they are reached directly.
     pub gateways: Vec<Host>,
-    /// The same as a list, for the report.
+    /// The gateways as the text of a host list, for the report.
     pub gateway_list: Option<String>,
     /// `%h` and the like in the command stand for the host.
     pub subst: bool,
@@ -126,6 +126,7 @@ impl Invocation<'_> {
         let pause = Duration::from_secs(self.options.delay.unwrap_or(0).into());
         let mut results = Vec::with_capacity(jobs.len());
         for index in 0..sizes.count(0, jobs.len(), jobs.len()) {
+            // Each job has one result, so the number of results is the index of the next job.
             let rest = &jobs[results.len()..];
             let batch = &rest[..sizes.size(index, jobs.len()).min(rest.len())];
             // There is no pause before the first batch, or once the run is stopping.

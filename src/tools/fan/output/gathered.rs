@@ -48,7 +48,8 @@ pub fn sort_by_name(groups: &mut [AnswerGroup]) {
     groups.sort_by(|a, b| (b.hosts.jobs.len(), &a.names).cmp(&(a.hosts.jobs.len(), &b.names)));
 }
 
-/// Prints the groups, which are sorted by size; with `diff` all but the first as a unified diff against it.
+/// Prints the output of each group. `groups` are sorted by size, so the first has the most common output. With `options.diff`, all
+/// other groups are shown as a unified diff against the first. A *bare* diff has no header with the names of the hosts above it.
 pub fn print_gathered(
     transcripts: &Transcripts,
     groups: &[AnswerGroup],
@@ -154,6 +155,7 @@ fn diff_to_common(
 
 /// A line of a diff in the form that diff(1) gives it: a count of one line is left out. `color`: in the colours of ClusterShell.
 fn bare_diff_line(line: &[u8], is_title: bool, color: bool) -> Vec<u8> {
+    // `code` is the terminal's code for bold, cyan, red or green.
     let (line, code) = match line.first() {
         _ if is_title => (line.to_vec(), "1"),
         Some(b'@') => (line.replace(",1 ", " "), "96"),

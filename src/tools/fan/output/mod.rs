@@ -62,6 +62,7 @@ pub struct OutputSink {
     /// Whether standard output and standard error are terminals.
     terminals: [bool; 2],
     write_error: Option<io::Error>,
+    /// Advice about unreachable hosts, which is printed once, at the end.
     hints: Vec<&'static str>,
     /// With `--regroup`: the groups that can replace host names.
     groups_for_names: Option<SystemSources>,
@@ -79,7 +80,7 @@ impl OutputSink {
         labels: Vec<String>,
         output_dirs: [Option<PathBuf>; 2],
     ) -> Self {
-        let keep = matches!(
+        let needs_transcripts = matches!(
             format,
             OutputFormat::Gathered | OutputFormat::Ordered | OutputFormat::Json
         ) || output_dirs.iter().any(Option::is_some);
@@ -88,7 +89,7 @@ impl OutputSink {
             format,
             options: OutputOptions::default(),
             progress_line: ProgressLine::new(prog, hosts.len(), false, false),
-            transcripts: keep.then(|| Transcripts::new(hosts.len())),
+            transcripts: needs_transcripts.then(|| Transcripts::new(hosts.len())),
             states: vec![None; hosts.len()],
             labels,
             hosts: hosts.to_vec(),
@@ -200,6 +201,7 @@ impl OutputSink {
         matches!(self.format, OutputFormat::Gathered | OutputFormat::Ordered)
     }
 
+    /// Whether a job that has ended in this state gets a message. With `quiet`, a mere exit status gets none.
     fn is_reported(&self, state: &State) -> bool {
         is_failure(state) && !(self.options.quiet && matches!(state, State::Exited(_)))
     }
@@ -210,7 +212,7 @@ impl OutputSink {
         if let Some(system) = &mut self.groups_for_names {
             let set = hosts.clone().cloned().collect();
             // Without readable groups the host names still serve.
-            if let Ok(names) = groups::regrouped(system, SourceNames::Others, set) {
+            if let Ok(names) = groups::regrouped(system, SourceNames::UnlessConfigured, set) {
                 return names;
             }
         }
@@ -297,7 +299,7 @@ impl OutputSink {
         };
 
         // What the header of a group says about its end.
-        let state = |job: usize| match self.states[job].as_ref()? {
+        let end_text = |job: usize| match self.states[job].as_ref()? {
             State::Exited(0) | State::NotStarted(_) => None,
             State::Unreachable(_) => Some("connection lost".to_string()),
             State::Cancelled => Some("stopped".to_string()),
@@ -307,7 +309,7 @@ impl OutputSink {
         let groups = transcripts.alike(key);
         let states: Vec<_> = groups
             .iter()
-            .map(|hosts| hosts.jobs.first().and_then(|&job| state(job)))
+            .map(|hosts| hosts.jobs.first().and_then(|&job| end_text(job)))
             .collect();
         let mut groups: Vec<AnswerGroup> = groups
             .into_iter()
@@ -327,8 +329,8 @@ impl OutputSink {
 
         let live_errors = self.options.errors == ErrorOutput::Live;
         let was_shown_live = |stream| live_errors && stream == Stream::Err;
-        let is_due = |&stream: &Stream| !self.only_saved(stream) && !was_shown_live(stream);
-        let streams: Vec<Stream> = [Stream::Out, Stream::Err].into_iter().filter(is_due).collect();
+        let needs_printing = |&stream: &Stream| !self.only_saved(stream) && !was_shown_live(stream);
+        let streams: Vec<Stream> = [Stream::Out, Stream::Err].into_iter().filter(needs_printing).collect();
         let Some(transcripts) = &self.transcripts else {
             return Ok(());
         };
@@ -341,6 +343,7 @@ fn is_failure(state: &State) -> bool {
 }
 
 impl OutputSink {
+    /// The stream on which output that a host has written to `stream` is shown.
     fn destination(&self, stream: Stream) -> Stream {
         match self.options.errors {
             ErrorOutput::Joined => Stream::Out,
@@ -398,6 +401,7 @@ impl OutputSink {
             _ => (self.labels[job].as_bytes(), b": "),
         };
 
+        // On a terminal, a carriage return within the line would overwrite the label, so the label is repeated there.
         let relabeled;
         let line = if self.terminals[stream as usize] {
             relabeled = relabel(line, &[label, colon].concat());
@@ -435,8 +439,8 @@ impl Sink for OutputSink {
         let stream = self.destination(stream);
         self.keep(job, host, stream, text, false);
         // Only the output of a single host may end without a newline; that of several hosts must not run together.
-        let exact = self.format == OutputFormat::Plain && self.hosts.len() == 1 && stream == Stream::Out;
-        if exact && !self.only_saved(stream) {
+        let may_omit_newline = self.format == OutputFormat::Plain && self.hosts.len() == 1 && stream == Stream::Out;
+        if may_omit_newline && !self.only_saved(stream) {
             self.progress_line.clear();
             let written = self.out.write_all(text);
             self.record_error(written);

@@ -11,6 +11,7 @@ use signal_hook::consts::SIGUSR1;
 use dsau_base::hosts::{self, Host};
 use dsau_base::sys::terminal::typed_bytes;
 
+/// A line such as `[3/10] at work: web4 web5` on standard error, which is redrawn in place.
 pub struct ProgressLine {
     prog: &'static str,
     /// The line is on the screen at present.
@@ -26,6 +27,7 @@ pub struct ProgressLine {
     running: Vec<usize>,
     /// Readable after SIGUSR1.
     signalled: Option<UnixStream>,
+    /// Enter on the terminal asks for a report. This ends when the terminal cannot be read, or has input for another reader.
     watch_stdin: bool,
     /// Typed lines are kept for [`ProgressLine::take_typed`]; otherwise they stay for whoever reads the terminal next.
     keeps_typed: bool,

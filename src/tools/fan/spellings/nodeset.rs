@@ -87,18 +87,18 @@ struct Request {
     options: Vec<(&'static str, String)>,
     command: Command,
     /// Lists in the order of the command line, each with its operator: `,` adds, `!` excludes, `&` intersects, and `^` is xor.
-    steps: Vec<(char, String)>,
+    operations: Vec<(char, String)>,
 }
 
 impl Request {
     fn parse(items: Vec<ParsedArg>) -> Result<Self, Fail> {
         let mut options = Vec::new();
-        let mut steps = Vec::new();
+        let mut operations = Vec::new();
         let mut command = None;
         for item in items {
             let (name, value) = match item {
                 ParsedArg::Word(word) => {
-                    steps.push((',', word.to_string_lossy().into_owned()));
+                    operations.push((',', word.to_string_lossy().into_owned()));
                     continue;
                 }
                 ParsedArg::Option(opt, value) => (opt.names.first().copied().unwrap_or_default(), value),
@@ -112,9 +112,9 @@ impl Request {
             }
 
             match name {
-                "-x" => steps.push(('!', value)),
-                "-i" => steps.push(('&', value)),
-                "-X" => steps.push(('^', value)),
+                "-x" => operations.push(('!', value)),
+                "-i" => operations.push(('&', value)),
+                "-X" => operations.push(('^', value)),
                 _ => options.push((name, value)),
             }
         }
@@ -123,7 +123,7 @@ impl Request {
         Ok(Request {
             options,
             command: command.ok_or_else(nothing)?,
-            steps,
+            operations,
         })
     }
 
@@ -175,7 +175,7 @@ impl Request {
             })?),
         };
         Ok(FoldStyle {
-            steps: self.value("--autostep").map(steps).transpose()?.flatten(),
+            steps: self.value("--autostep").map(step_threshold).transpose()?.flatten(),
             axes,
             contiguous: self.has("--contiguous"),
             largest_first: true,
@@ -188,7 +188,7 @@ impl Request {
         } else if self.has("-s") {
             SourceNames::All
         } else {
-            SourceNames::Others
+            SourceNames::UnlessConfigured
         }
     }
 
@@ -199,7 +199,7 @@ impl Request {
         let mut has_left_operand = self.has("-a");
         if has_left_operand {
             set = hosts::exact_set(hosts::expand_with("@*", sources).map_err(|e| unusable_list(Some("-a"), &e))?);
-        } else if !self.steps.iter().any(|(operator, _)| *operator == ',') {
+        } else if !self.operations.iter().any(|(operator, _)| *operator == ',') {
             // Without a list nodeset reads a pipe, but not a terminal.
             if std::io::stdin().is_terminal() {
                 return Err(Fail::usage("no hosts given"));
@@ -208,17 +208,17 @@ impl Request {
             has_left_operand = !set.is_empty();
         }
 
-        for (operator, text) in &self.steps {
-            let other = self.read(text, sources).map_err(fail)?;
+        for (operator, text) in &self.operations {
+            let operand = self.read(text, sources).map_err(fail)?;
             if *operator != ',' && !has_left_operand && !self.has("-q") {
                 stderr_line(&format!("{prog}: no hosts to the left of '{text}'"));
             }
             has_left_operand = true;
             match operator {
-                '!' => set.minus(&other),
-                '&' => set.and(&other),
-                '^' => set.xor(&other),
-                _ => set.add(&other),
+                '!' => set.minus(&operand),
+                '&' => set.and(&operand),
+                '^' => set.xor(&operand),
+                _ => set.add(&operand),
             }
         }
         Ok(set)
@@ -288,6 +288,7 @@ impl Request {
                 let text = groups::regrouped(sources, self.source_names(), plain.collect());
                 format(Value::Text(&text.map_err(|e| unusable_list(Some("-r"), &e))?))
             }
+            // The remaining cases fold the set. With `-R` it has only numbers, which are written without brackets.
             _ if self.has("-R") => {
                 let folded = hosts::fold_parts(list, style).join(",");
                 format(Value::Text(&folded.replace(['[', ']'], "")))
@@ -308,7 +309,7 @@ impl Request {
 }
 
 /// Parses the threshold of `--autostep`. `None` means that ranges are never written with a step.
-fn steps(text: &str) -> Result<Option<StepThreshold>, Fail> {
+fn step_threshold(text: &str) -> Result<Option<StepThreshold>, Fail> {
     let wrong = || {
         Fail::usage(format!(
             "--autostep must be a number, a percentage or 'auto', not '{text}'"
@@ -350,7 +351,7 @@ fn run(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
     }
 
     if request.command == Command::List {
-        let within = if request.steps.is_empty() {
+        let within = if request.operations.is_empty() {
             None
         } else {
             Some(request.evaluate(spelling.name, sources)?)
@@ -443,6 +444,7 @@ fn unescaped(text: &str) -> String {
             .strip_prefix('x')
             .and_then(|hex| hex.get(..2))
             .and_then(|hex| u8::from_str_radix(hex, 16).ok());
+        // `length` counts the bytes of the escape after its backslash. An unknown escape stays as it is.
         let (character, length) = match (code, after.chars().next()) {
             (Some(code), _) => (char::from(code), "xHH".len()),
             (None, Some('n')) => ('\n', 1),

@@ -11,7 +11,7 @@ pub enum Value<'a> {
 pub(crate) fn format(format: &str, value: Value<'_>) -> Result<String, String> {
     let mut out = String::new();
     let mut rest = format;
-    let mut used = 0;
+    let mut conversions_found = 0;
     while let Some((before, after)) = rest.split_once('%') {
         out.push_str(before);
         if let Some(after) = after.strip_prefix('%') {
@@ -33,13 +33,15 @@ pub(crate) fn format(format: &str, value: Value<'_>) -> Result<String, String> {
             _ => return Err(format!("'%{spec}{kind}' does not match the type of the value")),
         };
         out.push_str(&padded(text, spec, kind != "s"));
-        used += 1;
+        conversions_found += 1;
         rest = &after[end + 1..];
     }
 
-    match used {
+    match conversions_found {
         1 => Ok(out + rest),
-        _ => Err(format!("'{format}' has {used} conversions, but must have exactly one")),
+        _ => Err(format!(
+            "'{format}' has {conversions_found} conversions, but must have exactly one"
+        )),
     }
 }
 
@@ -48,12 +50,12 @@ fn padded(mut text: String, spec: &str, is_number: bool) -> String {
     let digits = spec.trim_start_matches(['-', '+', ' ', '#', '0']);
     let flags = &spec[..spec.len() - digits.len()];
     let (width, precision) = digits.split_once('.').unwrap_or((digits, ""));
-    // Longer output than any line has is a mistake in the format.
+    // A huge width is a mistake in the format, and is limited so that it does not fill the memory.
     let width = width.parse().unwrap_or(0).min(1000);
-    if let Ok(most) = precision.parse::<usize>()
+    if let Ok(max_chars) = precision.parse::<usize>()
         && !is_number
     {
-        text = text.chars().take(most).collect();
+        text = text.chars().take(max_chars).collect();
     }
 
     if flags.contains('-') {

@@ -15,7 +15,7 @@ const VALUES: &[(char, &str)] = &[
     ('p', "Port"),
 ];
 
-/// Options without a value, and their ssh_config(5) setting. Empty: ignored.
+/// Options without a value, and their ssh_config(5) setting. An option whose setting is empty is accepted and ignored.
 const FLAGS: &[(char, &str)] = &[
     ('1', ""),
     ('2', ""),
@@ -62,10 +62,12 @@ pub fn translate(source: &str, text: &str) -> Result<Vec<String>, Fail> {
             }
 
             let key = VALUES.iter().find(|(known, _)| *known == letter).map(|(_, key)| *key);
+            // `-l USER` and `-o OPTION` also take a value, but have no keyword. They are translated separately below.
             if key.is_none() && !matches!(letter, 'l' | 'o') {
                 return Err(refuse(word));
             }
 
+            // The value is the rest of this word, as in `-p22`, or else the next word.
             let value = match std::mem::take(&mut letters) {
                 "" => rest.next().map(String::as_str).ok_or_else(|| refuse(word))?,
                 attached => attached,

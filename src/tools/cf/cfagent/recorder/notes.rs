@@ -23,16 +23,16 @@ pub(super) struct Notes {
     pub earlier: Results,
     /// The results of this run.
     results: Results,
-    /// The promises that were checked, or skipped by their locks, outside of a dry run.
+    /// The names of the promises that this run has *met*: checked, or skipped because of their locks. Dry promises do not count.
     met: HashSet<String>,
-    /// The met promises that only repeat their earlier results.
+    /// The promises in `met` that were not checked, and only repeat their earlier results.
     repeated: HashSet<String>,
     /// A result differs from the earlier one, and has not been stored yet.
     pub has_news: bool,
     /// Promises of the update phase that a dry run would repair.
     pub policy_updates: u64,
     inputs: PathBuf,
-    /// Actions that describe their changes. The promises of others are listed as a whole.
+    /// The actions that have described a change in a finding. For any other action, a repaired promise is itself listed as the change.
     described: HashSet<&'static str>,
     /// Failures and listings whose promise has not ended yet.
     open_failures: Vec<PromiseNote>,
@@ -40,10 +40,12 @@ pub(super) struct Notes {
     open_revision: Option<ReportedRevision>,
     /// The revisions of the copies that their locks skipped.
     locked_revisions: Vec<ReportedRevision>,
+    /// The rules that write into the inputs directory.
     policy_copies: Vec<PolicyCopy>,
 }
 
-/// What a promise is about: the subject of its rule (the "promiser"). For a copy that is the source, so the destination is taken.
+/// The object that a promise acts on. Usually that is the subject of its rule, the "promiser". But the promiser of a copy is its
+/// source, so the object of a copy is the destination, which the event has in `other`.
 fn object_of(promise: &PromiseEvent) -> &str {
     match &promise.other.other {
         Some(destination) if promise.action == "copy" => destination,
@@ -181,12 +183,14 @@ impl Notes {
     pub fn promise(&mut self, promise: &PromiseEvent) {
         self.note_policy_copy(promise);
         let name = promise_name(promise);
+        // A checked promise has new results. A locked one repeats its earlier results, once in a run.
         if !promise.locked {
             self.checked(promise, &name);
         } else if !self.met.contains(&name) {
             self.keep_earlier(&name, &former_name(promise));
             self.repeated.insert(name.clone());
         }
+        // A promise that was skipped before it began, or only previewed, leaves its lock as it was, so its stored results must stay too.
         if !promise.is_passed_over && !promise.dry {
             self.has_news |= !self.results.agrees(&self.earlier, &name);
             self.met.extend([name, former_name(promise)]);
@@ -203,7 +207,7 @@ impl Notes {
             self.results.revisions.insert(name.into(), revision);
         }
 
-        // One failed object does not keep others of a promise from being changed.
+        // A promise may cover many objects. If one of them fails, the outcome is a failure, although others may have been changed.
         let has_changed =
             promise.outcome == PromiseOutcome::Repaired || promise.objects.is_some_and(|objects| objects.repaired > 0);
         self.report.unapplied |= promise.dry && has_changed;
@@ -264,8 +268,8 @@ impl Notes {
 
     /// Repeats the stored results of a promise that was not checked. `former` is its name in version 0.3.
     fn keep_earlier(&mut self, name: &str, former: &str) {
-        let stored = if self.earlier.has(name) { name } else { former };
-        if let Some(note) = self.earlier.failures.get(stored) {
+        let stored_name = if self.earlier.has(name) { name } else { former };
+        if let Some(note) = self.earlier.failures.get(stored_name) {
             self.results.failures.insert(name.into(), note.clone());
             self.report.add_owed(note.clone());
         }
@@ -273,21 +277,21 @@ impl Notes {
             .earlier
             .further_failures
             .iter()
-            .filter(|(promise, _)| promise == stored)
+            .filter(|(promise, _)| promise == stored_name)
         {
             if self.results.add_further_failure(name, note) {
                 self.report.add_owed(note.clone());
             }
         }
 
-        if let Some(revision) = self.earlier.revisions.get(stored) {
+        if let Some(revision) = self.earlier.revisions.get(stored_name) {
             self.results.revisions.insert(name.into(), revision.clone());
             if !self.locked_revisions.contains(revision) {
                 self.locked_revisions.push(revision.clone());
             }
         }
 
-        if let Some(sources) = self.earlier.sources.get(stored) {
+        if let Some(sources) = self.earlier.sources.get(stored_name) {
             if sources.iter().any(|source| source.class_dirs) {
                 self.report.classes.extend(self.earlier.classes.iter().cloned());
             }
@@ -295,7 +299,7 @@ impl Notes {
         }
     }
 
-    /// The promises of actions that an option has switched off keep their results, like locked ones.
+    /// `off` are the actions that an option has switched off, such as `copy` with `-k`. Their promises repeat their earlier results.
     pub fn keep_actions(&mut self, off: &[&str]) {
         for name in self.earlier.of_actions(off) {
             self.repeat(name);
@@ -369,7 +373,7 @@ impl Notes {
     }
 }
 
-/// Whether a message has this object as a whole word, or as several.
+/// Whether a message names this object in full: `cannot read /etc/a: denied` mentions `/etc/a`, but not `/etc`.
 fn mentions(message: &str, object: &str) -> bool {
     let message = format!(" {message} ");
     message.contains(&format!(" {object} ")) || message.contains(&format!(" {object}: "))

@@ -1,7 +1,8 @@
-//! The last results of promises. A promise that its lock skips keeps them: it has neither recovered nor got newer files.
+//! The stored results of promises. A *promise* is a rule applied to one object, and its *lock* makes runs skip it for a while after it
+//! was checked. A skipped promise keeps its results: if it had failed, it has not recovered, and if it copies, it has no newer files.
 //!
-//! So a result must last as long as the lock: only a run that checks the promise replaces it. A run *meets* a promise if it checks it,
-//! or skips it because of its lock.
+//! So a result must last as long as the lock: only a run that checks the promise replaces it. A run *meets* a promise if it checks the
+//! promise, or skips it because of its lock. A *whole* run is one of the entire policy.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -10,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use dsau_master::fleet::{MAX_NOTES, PromiseNote, ReportedRevision, SourceDigest};
 use dsau_transfer::state::Durability;
 
-/// Promises that keep their results while no run meets them. Most have been removed from the policy.
+/// At most this many promises keep their results while no run meets them. Most such promises have been removed from the policy.
 const MAX_UNMET: usize = 500;
 
 /// In the name of a promise, what precedes the digest of its lock.
@@ -35,7 +36,8 @@ pub(super) struct Results {
     pub unneeded: BTreeSet<String>,
 }
 
-/// The stored form. Version 0.3 reads and writes only the outer members, whose names lack the [`LOCK_MARK`] and what follows it.
+/// The stored form, which has the results twice. Version 0.3 reads and writes only `former`, in which the name of a promise lacks the
+/// [`LOCK_MARK`] and what follows it. `by_lock` has the full names, and is missing if version 0.3 has written the file.
 #[derive(Serialize, Deserialize)]
 struct Stored {
     #[serde(flatten)]
@@ -76,8 +78,8 @@ impl Results {
         serde_json::to_vec(&Stored { former, by_lock })
     }
 
-    /// Whether these results must be synced when they replace `earlier`. That is not needed if only the revisions differ: no lock
-    /// depends on a revision, because none skips a copy from it.
+    /// Whether these results must be synced to disk when they replace `earlier`, so that a crash leaves no lock without its result. That
+    /// is not needed if only the revisions differ, because a lock never skips a copy from a revision.
     pub fn durability_after(&self, earlier: &Results) -> Durability {
         let with_earlier_revisions = Results {
             revisions: earlier.revisions.clone(),
@@ -139,7 +141,8 @@ impl Results {
         is_new
     }
 
-    /// What to store after a run that has `met` these promises: their results, and the earlier ones of all others.
+    /// Lays the results of this run (`self`) over the `earlier` ones, and returns what to store: the new results of the promises in
+    /// `met`, and the earlier results of all other promises.
     pub fn over(&self, earlier: &Results, met: &HashSet<String>, is_whole_run: bool) -> Results {
         // List the promises that have earlier results and were not met. Those that were already unmet before this run come last, so
         // that the limit drops them first.

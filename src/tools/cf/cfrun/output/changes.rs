@@ -54,7 +54,8 @@ pub(super) fn blocks(lines: &[BString], is_real: bool, is_private: &dyn Fn(&str)
     reader.end_diff();
 
     let mut blocks = reader.blocks;
-    // A real run prints its diffs only as text, in which it hides private content.
+    // A real run prints its diffs only as text, not as events. So attach each diff to the change of its file. The agent itself has hidden
+    // any private content there.
     if is_real {
         for (path, lines) in &reader.diffs {
             // The title is such as `PATH: content updated` or `PATH: created`.
@@ -90,6 +91,7 @@ pub(super) fn blocks(lines: &[BString], is_real: bool, is_private: &dyn Fn(&str)
     blocks
 }
 
+/// Collects the changes from the lines of one agent, in the order in which they arrive.
 #[derive(Default)]
 struct Reader {
     blocks: Vec<Block>,
@@ -97,7 +99,7 @@ struct Reader {
     is_real: bool,
     /// The actions that have described a change in an event.
     described: HashSet<String>,
-    /// The objects of these changes.
+    /// The objects, such as paths, whose changes were described in events.
     objects: HashSet<String>,
     /// Collects the `Diff` events that follow a change. `None` if the last change is not shown, so that its diff is dropped.
     diff: Option<String>,
@@ -154,7 +156,7 @@ impl Reader {
         }
     }
 
-    /// Keeps what a command or an alert has printed. Failures are listed at the end of the push.
+    /// Keeps what a command or an alert has printed. This is not called for a failed promise, which is listed at the end of the push.
     fn add_output(&mut self, action: &str, mut lines: Vec<BString>) {
         let is_progress = |line: &BString| {
             line.is_empty()

@@ -15,9 +15,9 @@ use dsau_base::hosts::CfrunHost;
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{Kind, Local, Select, Source};
 
-/// Stands for the name of the host in a change that differs in nothing else.
+/// Replaces the name of the host in a change, so that changes which differ only in that name are printed as one.
 const HOST_MARK: &str = "<host>";
-/// Hosts whose own version of a change is shown. If there are more, one stands for all.
+/// If a change differs from host to host, the versions of this many hosts are shown. With more hosts, one version is shown as a sample.
 const MAX_VARIANTS: usize = 3;
 /// Bytes of diffs that are held. Later changes keep only their titles.
 const MAX_HELD: usize = 256 << 20;
@@ -25,13 +25,15 @@ const MAX_HELD: usize = 256 << 20;
 /// Stands for a diff that was printed for an earlier batch.
 const REPEATED: &str = "(same diff as above)";
 
-/// The hosts that have a change, and the latest position that it has in the run of any of them.
+/// Where a change was seen. `numbers` are the hosts that have it. `position` orders the output: it is the index of the change among
+/// the changes of a host's run, and the highest such index if the hosts differ.
 #[derive(Clone, Debug, Default)]
 struct Seen {
     numbers: Vec<usize>,
     position: usize,
 }
 
+/// The changes that have been reported and not printed yet. A [`Block`] is one change: its title, and lines such as a diff.
 #[derive(Default)]
 pub(super) struct Preview {
     changes: HashMap<Block, Seen>,
@@ -41,6 +43,7 @@ pub(super) struct Preview {
     printed: HashMap<String, Vec<BString>>,
     /// The changes were made, and not only previewed.
     is_real: bool,
+    /// The result of [`private_names`], once it is needed.
     private_names: OnceCell<HashSet<BString>>,
 }
 
@@ -197,7 +200,8 @@ fn insert_variants(
     }
 }
 
-/// Groups changes with one title, such as the commands of one program: the first of each host, the second of each host, and so on.
+/// A host may have several changes with one title, such as two commands of the same program. This lines them up across the hosts:
+/// the first group has the first such change of each host, the second group has the second, and so on.
 fn by_turn(mut all: Vec<(Block, Seen)>) -> Vec<Vec<(Block, Seen)>> {
     all.sort_by_key(|(_, seen)| (seen.numbers[0], seen.position));
     let mut turns: Vec<Vec<(Block, Seen)>> = Vec::new();

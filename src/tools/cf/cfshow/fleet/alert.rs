@@ -20,7 +20,8 @@ const MAX_TEXT: usize = 30_000;
 
 /// `--alert`. All members of a cluster may run it from cron.
 pub(super) fn now(paths: &Paths) -> Result<Exit, Fail> {
-    // A standby need not have a policy, or alerts in it.
+    // A standby is a cluster node on which the master does not run at present. It need not have a policy, or alerts in its policy, so
+    // neither is an error there.
     let is_standby = match Master::find(paths) {
         Ok(_) => false,
         Err(NotMaster::Standby) => true,
@@ -69,7 +70,7 @@ pub fn check_for_alerts(paths: &Paths, host: &str, settings: &Settings) -> Resul
     send_heartbeat(paths, settings)
 }
 
-/// Only the master knows the hosts.
+/// Sends the alert about the managed hosts. Only the master knows their state, so a standby does nothing.
 fn send_fleet_alert(paths: &Paths, deliver: impl FnOnce(&Alert) -> Result<(), Fail>) -> Result<(), Fail> {
     let Ok(master) = Master::find(paths) else {
         return Ok(());
@@ -119,6 +120,7 @@ fn send_heartbeat(paths: &Paths, settings: &Settings) -> Result<(), Fail> {
 fn deliver(alert: &Alert, host: &str, settings: &Settings) -> Result<(), Fail> {
     let mailed = settings.alert_to.as_ref().map(|to| mail(alert, to, host, settings));
     let handled = settings.alert_command.as_ref().map(|line| pipe(alert, line));
+    // This gives the first error, if there is any.
     mailed.into_iter().chain(handled).collect()
 }
 
@@ -131,6 +133,7 @@ fn mail(alert: &Alert, to: &str, host: &str, settings: &Settings) -> Result<(), 
     sched::send(&mail, settings.server.as_ref(), host).map_err(|error| Fail::new(Exit::Failed, error))
 }
 
+/// Runs the shell command `line` with the subject and the text of the alert on its standard input, and in its environment.
 fn pipe(alert: &Alert, line: &str) -> Result<(), Fail> {
     let pipeline = r#"printf '%s\n\n%s' "$DSAU_ALERT" "$DSAU_ALERT_TEXT" | /bin/sh -c "$1""#;
     let mut command = Command::new(Argv::Direct(

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::tools::cf::host_list::folded;
 use dsau_master::fleet::{HostState, HostView, LastChange, Overview, PastRun, PromiseNote, RunOutcome, problems};
 
-/// Changes that the summary lists.
+/// The summary lists at most this many groups of hosts with the same last changes, and this many changes for each group.
 const MAX_CHANGES: usize = 5;
 /// The summary lists at most this many leftovers: things that a removed rule has left behind, or that were not undone.
 const MAX_LEFTOVERS: usize = 20;
@@ -87,8 +87,9 @@ pub(super) fn summary(overview: &Overview) -> Vec<String> {
     lines
 }
 
-/// Hosts that made the same changes are listed together, with the time of the first and of the last. `by_revision` keeps those of
-/// different revisions apart: the same words may stand for different contents.
+/// Lists the last changes of the hosts. Hosts that made the same changes are listed together, with the earliest and the latest time at
+/// which one of them did. With `by_revision`, changes of different revisions stay apart, because the same description, such as "content
+/// updated", may stand for different contents.
 fn last_changes(hosts: &[HostView], by_revision: bool, now: i64) -> Vec<String> {
     let mut lines = Vec::new();
     // The key is what was changed and the revision. The value is the time of the latest of these changes, and the hosts.

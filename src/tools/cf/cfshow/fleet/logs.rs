@@ -58,11 +58,13 @@ impl Collector {
 
         // Invalid settings count as those of a server, so that reading the store below reports their error.
         let is_server = Settings::load(&paths).map_or(true, |settings| settings.server);
+        // A master that is a cluster package may have the log store with it.
         let is_beside_master = master.is_package() && log_store(&paths).is_some();
         if !is_required && !is_package && !is_server && !is_beside_master {
             return None;
         }
 
+        // Read the local store. If there is none because the package `clog` runs on another node, ask the members of the cluster.
         let ask = move || match read_store(&paths) {
             Err(dsau_logs::Error::NoStore(_)) if is_package => ask_members(&paths),
             answer => answer.map_err(|error| plain(&error.to_string())),
@@ -99,7 +101,7 @@ impl Collector {
         };
 
         // Match each host of the site with a host of the collector.
-        let logs_of = |summary: &HostSummary| logs_of(summary, answer.rebooting.contains(&summary.host));
+        let host_logs = |summary: &HostSummary| logs_of(summary, answer.rebooting.contains(&summary.host));
         let namesakes = Namesakes::among(site.iter().map(|host| &host.name));
         let mut hosts = BTreeMap::new();
         let mut matched = HashSet::new();
@@ -115,7 +117,7 @@ impl Collector {
             };
             if let Some(summary) = answer.hosts.iter().find(is_same_host) {
                 matched.insert(&summary.host);
-                hosts.insert(host.name.clone(), logs_of(summary));
+                hosts.insert(host.name.clone(), host_logs(summary));
             } else if let Some(absent) = absent {
                 let problems = vec![absent.reason.clone()];
                 if !absent.is_excluded {
@@ -134,7 +136,7 @@ impl Collector {
 
         // Add the hosts that only the collector knows.
         for other in answer.hosts.iter().filter(|summary| !matched.contains(&summary.host)) {
-            hosts.entry(other.host.clone()).or_insert_with(|| logs_of(other));
+            hosts.entry(other.host.clone()).or_insert_with(|| host_logs(other));
         }
 
         // A gap is planned while the collector or the host is halted for maintenance.
@@ -176,7 +178,8 @@ fn read_store(paths: &Paths) -> Result<Answer, dsau_logs::Error> {
     })
 }
 
-/// `cexec` may run anywhere, so the master learns of a reboot from the host's own log. A log that cannot be read excuses nothing.
+/// The hosts that are not collected because `cexec --reboot` has just rebooted them. `cexec` may run on any machine, so the master
+/// learns of a reboot from the announcement in the host's own log. If that log cannot be read, the host does not count as rebooting.
 fn rebooting(store: &Store, hosts: &[HostSummary]) -> HashSet<String> {
     let stopped: HashSet<&String> = hosts
         .iter()
@@ -208,7 +211,8 @@ fn rebooting(store: &Store, hosts: &[HostSummary]) -> HashSet<String> {
     rebooting
 }
 
-/// Only the member that runs the package has the log directory, and prints hosts.
+/// Runs `clog --check` on all other members of the cluster, and takes the first answer that lists hosts. Only the member that runs the
+/// package `clog` has the log directory, and can list any.
 fn ask_members(paths: &Paths) -> Result<Answer, String> {
     let cluster = dsau_cluster::here(paths).map_err(|error| error.to_string())?;
     let ssh = Arc::new(dsau_cluster::node::root_ssh());

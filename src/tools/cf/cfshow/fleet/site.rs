@@ -49,7 +49,7 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
     reports.extend(Archive::below(records).all().map_err(cannot_read(records))?);
 
     let seen: Option<Hosts> = Store::peek(&state.join(Hosts::FILE)).map_err(cannot_read(&state))?;
-    // The keys of hosts that have connected to this machine are `-ADDRESS`.
+    // A host that has connected to this machine is recorded as `-ADDRESS`. Only those entries are contacts.
     let contacts = seen
         .unwrap_or_default()
         .seen
@@ -63,7 +63,8 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
     };
     let expected = expected(master, &this_machine(&host), &listed, &reports, &target);
 
-    // A master that is a package moves between nodes. A report is foreign if another node has received it.
+    // A master that is a cluster package moves between nodes. A report is foreign if another node has received it, which shows that the
+    // master ran there at that time.
     let is_foreign =
         |stored: &&StoredReport| !stored.receiver.is_empty() && !HostName::new(&stored.receiver).is_alike(&host.full);
     let former_owners: BTreeSet<&str> = reports
@@ -82,6 +83,7 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
         attempts: attempts::read(records).map_err(cannot_read(records))?,
         tree: MasterTree::at(master.tree(), &master.tree().join("inputs")).also_at(master.paths().master()),
         revisions: Revisions::of(master),
+        // No host has the empty name, so this is the revision for hosts without one of their own.
         default_target: target(""),
         has_moved: last_foreign.is_some(),
         now: now.as_millisecond(),
@@ -186,8 +188,9 @@ pub(super) fn is_server_down(master: &Master) -> bool {
     config.is_ok_and(|config| config.running.is_none() && (config.at_boot || master.is_package()))
 }
 
-/// Looks for keys that two machines use, as after cloning a host: such a key connects from two addresses in turn. If it has returned
-/// to its former address only once, the host gets a note, which is returned. Otherwise the host is marked as failing.
+/// Looks for keys that two machines use, as after cloning a host: such a key connects from two addresses in turn. If the key has gone
+/// back to its former address only once, that is merely worth a note; these notes are returned. If it has done so more often, the host
+/// is marked as failing.
 fn check_copied_keys(master: &Master, hosts: &mut [HostView], now: i64) -> Vec<String> {
     let mut notes = Vec::new();
     for host in hosts {
@@ -228,14 +231,14 @@ fn expected(
     reports: &[StoredReport],
     target: &dyn Fn(&str) -> Option<ReportedRevision>,
 ) -> Vec<ExpectedHost> {
-    let named: HashSet<String> = reports
+    let names_in_reports: HashSet<String> = reports
         .iter()
         .filter(|stored| !stored.address.is_empty())
         .map(|stored| stored.name.to_ascii_lowercase())
         .collect();
     let host = |name: &str, role| {
-        // A host whose reports have its name needs no look-up.
-        let addresses = if named.contains(&name.to_ascii_lowercase()) {
+        // Addresses serve to find the reports of a host. If a report has the name of the host, no DNS look-up is needed.
+        let addresses = if names_in_reports.contains(&name.to_ascii_lowercase()) {
             Vec::new()
         } else {
             sync::resolve(name, 0).unwrap_or_default()

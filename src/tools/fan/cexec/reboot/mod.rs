@@ -114,7 +114,8 @@ pub fn run(
         .settings(options.targets.command_timeout, earlier_settings);
     let started = earlier_run.map_or_else(|| jiff::Timestamp::now().to_string(), |run| run.started.clone());
 
-    // A shared connection does not notice at once that its host has rebooted.
+    // A shared ssh connection does not notice at once that its host has rebooted. So none is used: neither ours, nor (`ControlPath`) one
+    // that the user's ssh configuration sets up.
     Arc::make_mut(&mut targets.ssh).multiplex = None;
     targets.choose_logins(&[], stop, SudoUse::of(invocation.wrap.sudo.as_deref()))?;
     let mut ssh = Arc::clone(&targets.ssh);
@@ -154,6 +155,7 @@ pub fn run(
     targets.hosts = entries.iter().map(|entry| entry.host.clone()).collect();
 
     // Plan the batches. The controller is this machine, which cannot reboot itself.
+    // A retry is planned with all hosts of the original run in view, including those that are done.
     let original_hosts = earlier_run.and_then(|run| run.select(HostFilter::All).ok());
     let sizes = options.batch.clone().unwrap_or_else(|| BatchSizes::of(1));
     let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").map_err(cannot_run)?;

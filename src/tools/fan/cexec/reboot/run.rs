@@ -23,17 +23,19 @@ use dsau_fanout::fan::history::{HostRecord, OpenReport};
 use dsau_fanout::fan::reboot::{Access, Ending, Entry, Event, Phase, Plan, Settings, When, run_batch};
 use dsau_fanout::fan::{Report, Sink, State, Stream};
 
+/// A run of `cexec --reboot` or `--upgrade` in progress.
 pub(super) struct Run<'a> {
     invocation: &'a Invocation<'a>,
     settings: &'a Settings,
     sink: OutputSink,
     upgraded: Upgraded,
     entries: Vec<Entry>,
-    /// For each entry; `None` until its turn has ended.
+    /// How the turn of each entry has ended; `None` until it has.
     endings: Vec<Option<Ending>>,
     results: Vec<Report>,
     report: OpenReport,
-    /// The place of each host in the report, which also has those that an earlier run has finished.
+    /// The index of each host in the report. It can differ from the index of the entry, because the report also has the hosts that an
+    /// earlier run has finished.
     places: HashMap<String, usize>,
 }
 
@@ -46,7 +48,7 @@ impl<'a> Run<'a> {
         settings: &'a Settings,
     ) -> Self {
         let mut sink = invocation.output_sink(targets, invocation.options.output_format(true));
-        // This installs the handler of SIGUSR1; `observe` polls.
+        // This installs the handler of SIGUSR1, which asks for the progress. `observe` checks whether the signal has arrived.
         sink.watch();
         Run {
             invocation,
@@ -68,7 +70,8 @@ impl<'a> Run<'a> {
     }
 
     pub fn carry_out(mut self, plan: Plan, access: &Access<'_>) -> Result<Exit, Fail> {
-        // A host may be in a state that an earlier run has caused, such as halted. Put that into this report too, for `--retry`.
+        // A host may start its turn afresh (it has a survey, the inspection before the run) in a state that an earlier run has caused,
+        // such as halted. Put that state into this report too, for `--retry`.
         for index in 0..self.entries.len() {
             if self.entries[index].survey.is_some() && self.entries[index].progress.is_touched() {
                 self.update_record(index, &not_started(&self.entries[index].host));
@@ -199,6 +202,7 @@ impl<'a> Run<'a> {
                 Event::Notice(text) => self.sink.host_notice(index, &text),
                 // The turn has reached a new phase, and waits for the reply that this is saved.
                 Event::Record(progress, reply) => {
+                    // A turn that is not done is recorded as cancelled, which is true if this run dies before the next record.
                     let state = if progress.phase == Phase::Done {
                         State::Exited(0)
                     } else {

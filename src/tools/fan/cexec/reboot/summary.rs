@@ -28,7 +28,8 @@ pub(super) fn reason_to_skip(ending: &Ending) -> Option<&str> {
     }
 }
 
-/// Warns of the hosts whose default checks of health fail already, or are incomplete.
+/// Warns of hosts that are unhealthy before their turn, or whose dsau is too old to check its services. Both concern only the default
+/// checks of health, so there is no warning if the user has given a check instead.
 pub(super) fn warn(entries: &[Entry], plan: &Plan, settings: &Settings) {
     if settings.health.is_some() {
         return;
@@ -59,6 +60,7 @@ pub(super) fn warn(entries: &[Entry], plan: &Plan, settings: &Settings) {
 /// The steps of a host's turn, for `--plan`.
 fn steps(entry: &Entry, access: &Access<'_>) -> String {
     let Some(condition) = entry.condition() else {
+        // A turn that an earlier run has begun is resumed without a new look at the host.
         return format!("continue in the phase '{}'", entry.progress.phase.name());
     };
 
@@ -203,6 +205,7 @@ pub(super) fn print_end(
             }
             Some(Ending::ThisMachine) => this_machine = Some(host),
             Some(Ending::Paused(pause)) => notes.push(format!("skipped {}: {pause}", host.name)),
+            // The turn has not begun, or was interrupted.
             None | Some(Ending::Failed(State::Cancelled)) => match progress.phase {
                 Phase::Waiting => untouched.push(host),
                 Phase::Command => notes.push(format!("the command continues on {}", host.name)),
@@ -381,11 +384,11 @@ fn manual_command(invocation: &Invocation<'_>, access: &Access<'_>, is_node: boo
 
     // Other work may have begun during the command.
     let reboot = format!("{wait} && reboot");
-    let is_current = "cfagent --facts | grep -x 'reboot needed: no'";
+    let needs_no_reboot = "cfagent --facts | grep -x 'reboot needed: no'";
     match (when, is_node) {
         (When::Always, _) => steps.push(reboot),
-        (When::Needed, false) => steps.push(format!("if ! {is_current}; then {reboot}; fi")),
-        (When::Needed, true) => steps.push(format!("if {is_current}; then cmrunnode; else {reboot}; fi")),
+        (When::Needed, false) => steps.push(format!("if ! {needs_no_reboot}; then {reboot}; fi")),
+        (When::Needed, true) => steps.push(format!("if {needs_no_reboot}; then cmrunnode; else {reboot}; fi")),
         (When::Never, true) => steps.push("cmrunnode".into()),
         (When::Never, false) => {}
     }

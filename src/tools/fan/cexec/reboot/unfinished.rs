@@ -9,7 +9,7 @@ use dsau_base::hosts::{Host, HostName};
 use dsau_fanout::fan::history::{self, HostRecord, OpenReport};
 use dsau_fanout::fan::reboot::{Entry, Phase, Progress};
 
-/// What an older report says about a host is out of date.
+/// Reports that are older than this are ignored, because what they say about a host is out of date.
 const MAX_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// A turn that has begun.
@@ -56,6 +56,7 @@ fn past_turns(reports_dir: &Path, is_chosen: impl Fn(&Path) -> bool) -> impl Ite
 /// Gives a new run the last turn of each host, if that has not ended.
 pub(super) fn take_over(entries: &mut [Entry], reports_dir: &Path) -> Result<(), Fail> {
     let age = |path: &Path| path.metadata().ok()?.modified().ok()?.elapsed().ok();
+    // The turns come oldest first, so each turn of a host replaces the one before it.
     let mut open: Vec<PastTurn> = Vec::new();
     for turn in past_turns(reports_dir, |report| age(report).is_none_or(|age| age < MAX_AGE)) {
         open.retain(|earlier| !earlier.is_of(&turn.host));
@@ -88,7 +89,7 @@ pub(super) fn catch_up(report: &mut OpenReport, reports_dir: &Path) {
     let path = report.path().to_owned();
     let is_open = |record: &&mut HostRecord| record.reboot.as_ref().is_some_and(|progress| progress.phase.is_open());
     let mut open: Vec<_> = report.run.hosts.iter_mut().filter(is_open).collect();
-    // The name of a report contains its time.
+    // The name of a report contains its time, so later reports have greater names.
     for turn in past_turns(reports_dir, |other| other.file_name() > path.file_name()) {
         for record in &mut open {
             // A later turn counts if it has got at least as far as this one, and at least to the reboot.
