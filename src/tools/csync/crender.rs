@@ -92,7 +92,8 @@ fn failed(error: TemplateError) -> Fail {
     Fail::new(Exit::Policy, what).hint("give values with -D NAME=VALUE, --rc FILE, --json FILE or -e")
 }
 
-/// Reads a template, at most [`template::MAX_BYTES`].
+/// Reads a template or a JSON file of at most [`template::MAX_BYTES`]; `-` is standard input. Returns its name for messages, and its
+/// content.
 fn read(path: &Path) -> Result<(String, Vec<u8>), Fail> {
     let (name, input): (String, Box<dyn Read>) = if path.as_os_str() == "-" {
         ("<stdin>".to_string(), Box::new(std::io::stdin().lock()))

@@ -1,4 +1,6 @@
 //! `csync_dispatcher`: configure members that were added to the cluster of the master, or deleted from it.
+//!
+//! The master of csync can be a cluster. Each of its nodes is then a member, and the member that runs the package `csync` is the master.
 
 use std::ffi::OsString;
 
@@ -48,7 +50,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     dsau_base::log::init(c"csync_dispatcher", ::log::LevelFilter::Info);
     dsau_base::log::to_syslog();
 
-    let (others, cluster) = others(&paths, member, added).inspect_err(|fail| ::log::error!("{fail}"))?;
+    let (others, cluster) = check_event(&paths, member, added).inspect_err(|fail| ::log::error!("{fail}"))?;
     let members = Members {
         paths: &paths,
         names: &SystemNameService,
@@ -85,9 +87,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     Ok(Exit::Done)
 }
 
-/// The other members that are up, and the cluster. Fails if the package does not run here, or if the event contradicts the
-/// configuration of the cluster.
-fn others(paths: &Paths, member: &str, added: bool) -> Result<(Vec<String>, ClusterConfig), Fail> {
+/// Checks that this node runs the package `csync`, and that the configuration of the cluster agrees with the event: an added `member`
+/// is in the configuration, and a deleted one is not. Returns the nodes that are up, except this node and `member`, and the cluster.
+fn check_event(paths: &Paths, member: &str, added: bool) -> Result<(Vec<String>, ClusterConfig), Fail> {
     let failed = |what: String| Fail::new(Exit::Failed, what);
     let applied = Applied::read(&paths.at("/etc/cmcluster/cmclconfig"))
         .map_err(|error| Fail::new(Exit::Failed, error))?

@@ -46,6 +46,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         }
     });
 
+    // Serve as the master until a signal comes. Meanwhile clogd is kept running, if the package's file system has a log directory.
     let paths = Paths::from_env();
     with_collector(&paths, &mount, || {
         MasterService::new(&paths, address, &mount).run(&stopped)

@@ -101,7 +101,8 @@ impl Options {
         self.check || self.backups || self.examples
     }
 
-    /// Whether the wizard asks questions, provided that it has no answers: for the menu, and for `--undo` on a terminal.
+    /// Whether the wizard asks questions, if there is neither an answer file nor a list of clients. It asks in the menu, which appears
+    /// when no option names a task, and for `--undo` on a terminal.
     fn is_interactive(&self, is_terminal: bool) -> bool {
         !self.retry
             && !self.is_query()
@@ -124,7 +125,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let paths = Paths::from_env();
     let answers = match &options.file {
         Some(file) => Some(read_answers(file)?),
-        None => named_clients(&options.clients, &paths)?,
+        None => answers_for_clients(&options.clients, &paths)?,
     };
     let install = options.install || !options.package.is_empty();
     if install && answers.is_none() && !options.retry {
@@ -228,13 +229,15 @@ fn run_command(
         (None, None) => wizard.menu(),
     };
 
+    // The log collector must learn of changed clients and groups, even after a partial failure. The two listings change nothing.
     if !options.examples && !options.backups {
         site::refresh_with(TOOL.name, paths, remote);
     }
     done.map_err(failed)
 }
 
-/// Lists the rules that begin to run because the site has become strict, although no `actionsequence` names their section.
+/// Lists the rules that `--enable strict` wakes. A strict policy also runs the sections that no `actionsequence` names, so the rules in
+/// those sections begin to run.
 fn report_woken_rules(paths: &Paths, dialog: &mut dyn Dialog) -> Result<(), Fail> {
     let rules = policy_check::rules_woken_by_strict(paths)?;
     if rules.is_empty() && dialog.is_brief() {
@@ -254,7 +257,7 @@ fn report_woken_rules(paths: &Paths, dialog: &mut dyn Dialog) -> Result<(), Fail
     Ok(())
 }
 
-/// The answers in a file. An empty one is a mistake: it would make any machine a master.
+/// Reads an answer file. A file without settings is refused, because the default answers would make any machine a master.
 fn read_answers(path: &Path) -> Result<Answers, Fail> {
     let file = RcFile::load(path, UnknownLines::Refuse).map_err(invalid_answers)?;
     if file.settings().next().is_none() {
@@ -264,18 +267,16 @@ fn read_answers(path: &Path) -> Result<Answers, Fail> {
     Answers::parse(&file).map_err(invalid_answers)
 }
 
-/// The answers that stand for clients on the command line.
-fn named_clients(lists: &[String], paths: &Paths) -> Result<Option<Answers>, Fail> {
+/// Turns the clients on the command line into the answers that an answer file would give; `None` without clients. A master adds the
+/// clients, and any other system becomes their master.
+fn answers_for_clients(lists: &[String], paths: &Paths) -> Result<Option<Answers>, Fail> {
     if lists.is_empty() {
         return Ok(None);
     }
     let clients = expand(lists)?;
-    let site = CurrentConfig::read(paths).map_err(failed)?;
+    let is_master = CurrentConfig::read(paths).map_err(failed)?.policy_host.is_some();
     Ok(Some(Answers {
-        action: match site.policy_host {
-            Some(_) => Action::Add,
-            None => Action::Master,
-        },
+        action: if is_master { Action::Add } else { Action::Master },
         clients,
         ..Answers::default()
     }))

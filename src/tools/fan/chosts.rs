@@ -171,9 +171,10 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         return print(source.groups.sources().map_err(|e| unusable_list(None, &e))?);
     }
 
-    // The number of `-l` options; `-L` counts as one.
+    // List the groups. `depth` is the amount of detail: the number of `-l` options, and 1 for `-L` alone.
     let depth = options.list_groups.max(u8::from(options.list_all));
     if depth > 0 {
+        // If hosts are given, only their groups are listed.
         let within = if !options.operands.is_empty() || options.all {
             Some(combine(&options, &mut source)?)
         } else {
@@ -188,6 +189,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     }
 
     let set = combine(&options, &mut source)?;
+    // Invalid entries of the lists were skipped. The other hosts are still printed, but the exit status is a failure.
     let status = match source.skipped {
         0 => Exit::Done,
         _ => Exit::Failed,
@@ -214,16 +216,18 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         return print((!text.is_empty()).then_some(text)).map(|_| status);
     }
 
+    // Divide the hosts into the lists that are printed separately.
     let parts: Vec<Vec<Host>> = match options.split {
         Some(n) => split(&list, n as usize).into_iter().map(<[Host]>::to_vec).collect(),
         None if style.contiguous => {
+            // Folding gives one text for each run of numbers, such as `n[1-3]` and `n[7-9]`. Each text is expanded again.
             let lists = hosts::fold_parts(&list, &style);
             let lists: Vec<Vec<Host>> = lists
                 .iter()
                 .map(|list| hosts::expand(list).map(|set| set.into_iter().collect()))
                 .collect::<Result<_, ListError>>()
                 .map_err(|e| unusable_list(None, &e))?;
-            // An empty list has a count too.
+            // Without any hosts there must still be one list, so that `--count` prints 0.
             if lists.is_empty() { vec![Vec::new()] } else { lists }
         }
         None => vec![list],
@@ -240,8 +244,9 @@ fn print(lines: impl IntoIterator<Item = String>) -> Result<Exit, Fail> {
     Ok(Exit::Done)
 }
 
-/// Applies lists and operations in the order of the command line. The set starts as the first lists that stand together, even if an
-/// operation precedes them: `-x n2 n[1-3]` is the same as `n[1-3] -x n2`.
+/// Applies lists and operations in the order of the command line, to a starting set. With `--all` that set has all hosts, and without
+/// any list it has the default hosts. Otherwise it is made of the first list and the lists directly after it, even if an operation
+/// precedes them: `-x n2 n[1-3]` is the same as `n[1-3] -x n2`.
 fn combine(options: &Options, source: &mut SystemSources) -> Result<HostSet, Fail> {
     let mut operands: Vec<(Operation, String)> = options
         .operands
@@ -253,8 +258,11 @@ fn combine(options: &Options, source: &mut SystemSources) -> Result<HostSet, Fai
     if options.all {
         set = hosts::expand_with("@*", source).map_err(|e| unusable_list(Some("-a"), &e))?;
     } else if let Some(first) = operands.iter().position(is_list) {
-        let run = operands[first..].iter().take_while(|operand| is_list(operand)).count();
-        let texts: Vec<String> = operands.drain(first..first + run).map(|(_, text)| text).collect();
+        let list_count = operands[first..].iter().take_while(|operand| is_list(operand)).count();
+        let texts: Vec<String> = operands
+            .drain(first..first + list_count)
+            .map(|(_, text)| text)
+            .collect();
         set = if options.rangeset {
             numbers(&texts, source)?
         } else {
@@ -288,7 +296,7 @@ fn combine(options: &Options, source: &mut SystemSources) -> Result<HostSet, Fai
     Ok(set)
 }
 
-/// Expands the lists that begin the command line. If they only filter, they apply to the default hosts.
+/// Expands the lists that begin the command line. If they are only filters, such as `/regex/`, they select among the default hosts.
 fn first_lists(text: &str, source: &mut SystemSources) -> Result<HostSet, Fail> {
     let fail = |e: ListError| unusable_list(None, &e);
     if hosts::only_filters(text).map_err(fail)? {
@@ -340,9 +348,11 @@ fn summary(options: &Options, style: &FoldStyle, set: &HostSet) -> Option<String
     } else if !options.expand && separator.is_none() {
         Some(set.fold_parts(style).join(","))
     } else if options.sort {
+        // Sorting needs the hosts one by one.
         None
     } else {
-        Some(set.texts(false)?.join(separator.unwrap_or("\n")))
+        let in_fold_order = false;
+        Some(set.texts(in_fold_order)?.join(separator.unwrap_or("\n")))
     }
 }
 
@@ -367,6 +377,7 @@ fn arrange(options: &Options, set: HostSet) -> Result<Vec<Host>, Fail> {
     Ok(list)
 }
 
+/// How lists are folded, from `--autostep`, `--axis` and `--contiguous`. Also checks the format of `-O`.
 fn style(options: &Options) -> Result<FoldStyle, Fail> {
     let steps = match options.autostep.as_deref() {
         None => None,
@@ -418,7 +429,7 @@ pub fn axes(text: &str) -> Option<Vec<i32>> {
     if text.starts_with('-') {
         return Some(vec![text.parse().ok()?]);
     }
-    // 100 is more than the numbers of any name.
+    // `indices` needs an upper bound, and no host name contains 100 numbers.
     let places = hosts::indices(text, 100).ok()?;
     (!places.is_empty() && !places.contains(&0)).then(|| places.into_iter().map(|place| place as i32).collect())
 }
@@ -434,6 +445,7 @@ fn format_list(options: &Options, style: &FoldStyle, list: &[Host]) -> Option<St
         return None;
     }
 
+    // `-O` turns each host into a new name. The new names are kept as hosts, so that they can be folded.
     let formatted: Option<Vec<Host>> = format.map(|format| {
         let name = |host: &Host| Host {
             name: format.replacen("%s", &host.to_string(), 1),

@@ -16,11 +16,12 @@ pub struct CompatProfile {
     pub sorted_hosts: bool,
     /// Output that is written to the files of `--outdir` and `--errdir` is also shown.
     pub shows_saved: bool,
-    /// The prefix of a collated line is a node set: it may contain blanks, and stand for several hosts.
+    /// `ccollate` reads lines of the form `PREFIX: TEXT`. With this flag the prefix is a node set, which is ClusterShell's word for a list
+    /// of hosts: it may contain blanks, and stand for several hosts.
     pub node_sets: bool,
-    /// The prefix never stands for several hosts, even if it reads like a node set.
+    /// `ccollate` takes each prefix as one name, even if it looks like a list, such as `n[1-3]`.
     pub plain_names: bool,
-    /// Outputs of equally many hosts are sorted by the host names, as text.
+    /// If two gathered outputs come from the same number of hosts, the names of their hosts decide the order, compared as text.
     pub by_name: bool,
     pub groups: GroupsOf,
     /// The program to use instead of ssh.

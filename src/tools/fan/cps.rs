@@ -75,7 +75,8 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     }
     if !options.words.is_empty() {
         let mut command = vec![OsString::from("ps")];
-        // The login shell splits the words at blanks, and must read nothing else in them.
+        // An argument may hold several options, as in `cps '-o pid'`, so it is split at blanks. Each piece is quoted, so that the login
+        // shell on the host expands nothing.
         command.extend(
             options
                 .words

@@ -18,7 +18,8 @@ const CONTROL_U: u8 = 21;
 const CONTROL_BACKSLASH: u8 = 28;
 const DELETE: u8 = 127;
 
-/// Asks for the password of sudo on other hosts. `None` without an answer. Control-C has its usual effect.
+/// Asks for the password of sudo on other hosts. `None` without an answer. [`ask`] reads Control-C as a byte, so SIGINT is
+/// raised here to give the key its usual effect.
 pub fn for_sudo() -> Option<Vec<u8>> {
     let answer = ask("password for sudo: ");
     if answer
@@ -86,7 +87,7 @@ pub fn ask(question: &str) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
-/// The password for `--sudo`; empty without a terminal.
+/// The password for `--sudo`; empty without a terminal. Unlike [`for_sudo`], this returns an interruption as a failure.
 pub fn ask_for_sudo() -> Result<Vec<u8>, Fail> {
     match ask("password for sudo: ") {
         Ok(answer) => Ok(answer.unwrap_or_default()),

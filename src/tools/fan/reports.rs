@@ -35,11 +35,13 @@ pub enum Which {
     All,
 }
 
-/// Arguments that conflict with `--retry` or that it may need.
+/// What the command line has besides [`ReportOptions`], as far as `--retry` must know it.
 pub struct OtherArguments<'a> {
-    /// Hosts, or a command or files to copy, were given; `--retry` takes them from the report.
+    /// Hosts, or a command or files to copy, were given. That is an error, because `--retry` takes them from the report.
     pub replaced: bool,
+    /// `--stdin` was given. A report does not store the input, so a retry needs it again.
     pub stdin: bool,
+    /// The arguments of `--env`. A report stores only the names of variables, so a retry needs their values again.
     pub env: &'a [String],
     /// `--reboot`: without `--report`, only the runs with reboots count.
     pub reboot: bool,
@@ -71,6 +73,7 @@ fn choose_report(prog: &str, options: &ReportOptions, dir: &Path, reboot: bool) 
         None => 1,
         Some(path) => match path.to_str().map(str::parse) {
             Some(Ok(number)) => number,
+            // Anything but a number is the path of a report.
             _ => return Ok(path.clone()),
         },
     };
@@ -88,7 +91,8 @@ fn choose_report(prog: &str, options: &ReportOptions, dir: &Path, reboot: bool) 
     }
 }
 
-/// The hosts and the run that `--retry` repeats. `what`: what the report has besides the hosts.
+/// The hosts and the run that `--retry` repeats. Returns `None` without that option. `what` names the work of the tool in messages, such as
+/// "the command".
 pub fn retry(
     prog: &str,
     options: &ReportOptions,

@@ -1,5 +1,7 @@
-//! Lists of hosts that the shell has cut into several words: the first is the list then, and the second is treated as the
-//! command. The brackets of an unquoted list match files (`n[1-3]`), and an unquoted variable has blanks in it.
+//! Warnings about a list of hosts that the shell has cut into several words.
+//!
+//! `cexec -w n[1-2] uptime` becomes `cexec -w n1 n2 uptime` if the current directory has the files `n1` and `n2`. The same happens to
+//! `-w $HOSTS` if the variable contains a blank. Only `n1` is then the list, and `n2` is taken for the command.
 
 use std::ffi::OsStr;
 use std::path::Path;
@@ -10,7 +12,8 @@ use super::target_options::last_list;
 use dsau_base::diag::{Fail, stderr_line};
 use dsau_base::hosts::Host;
 
-/// Warns if `word`, which is taken for `what`, seems to be a part of the list before it.
+/// Warns if `word`, the first argument that is not an option, seems to be a part of the list before it. `what` says what the tool takes
+/// the word for, such as "the command".
 pub fn warn(prog: &str, matches: &ArgMatches, hosts: &[Host], word: &OsStr, what: &str) {
     let Some(list) = last_list(matches) else { return };
     let seems_expanded =
@@ -50,6 +53,7 @@ pub fn hint_at_empty_variable(fail: Fail, matches: &ArgMatches) -> Fail {
 /// Whether a word differs from the name of a host in its numbers only.
 fn is_like_one_of(word: &str, hosts: &[Host]) -> bool {
     let word = word.trim_end_matches(',');
+    // Each number becomes a single 0, so `web12` and `web3` both give `web0`.
     let pattern = |name: &str| {
         let mut pattern: String = name.chars().map(|c| if c.is_ascii_digit() { '0' } else { c }).collect();
         while pattern.contains("00") {

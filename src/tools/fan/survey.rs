@@ -16,7 +16,7 @@ use dsau_fanout::ssh;
 /// Bytes of one answer that are kept.
 const MAX_ANSWER: usize = 16 << 20;
 
-/// A line before the output of a query: a start file of the login shell may have printed something first.
+/// A query prints this line first. Anything before it comes from a start file of the login shell, and is dropped.
 const ANSWER_BEGINS: &str = "dsau: the answer begins";
 
 pub struct Survey {
@@ -25,6 +25,7 @@ pub struct Survey {
     pub labels: Vec<String>,
     pub answers: Vec<HostOutput>,
     stop: StopSignals,
+    /// The list of hosts could not be read completely, so the run fails even if all hosts succeed.
     incomplete: bool,
 }
 
@@ -41,7 +42,8 @@ impl Survey {
         Survey::query_each(prog, targets, |_| Some(Arc::clone(&command)))
     }
 
-    /// As [`Survey::query`] with a command of [`query`] per host; hosts for which `command` returns `None` are skipped.
+    /// As [`Survey::query`], but with a different script for each host. `command` gets the index of a host in `targets`, and returns a
+    /// command that the function [`query`] has made, or `None` to skip the host.
     pub fn query_each(
         prog: &'static str,
         targets: &Targets,
@@ -101,7 +103,7 @@ impl Survey {
             .filter(|(_, answer)| answer.report.state.is_ok())
     }
 
-    /// Prints the standard error of all hosts, and why others gave no answer.
+    /// Prints the standard error of all hosts, and the reason for each host that has failed.
     fn report_failures(&self) {
         let mut hints = Vec::new();
         for (label, answer) in self.labels.iter().zip(&self.answers) {

@@ -52,13 +52,15 @@ pub struct TargetOptions {
 impl TargetOptions {
     /// Connection sharing from `--mux`, `--no-mux` and `--persist`.
     pub fn kept_connections(&self, hosts: usize, local: bool) -> Result<Option<MultiplexOptions>, Fail> {
-        if local || self.no_mux || !(self.mux || hosts <= MAX_KEPT_BY_DEFAULT) {
+        let is_wanted = !self.no_mux && (self.mux || hosts <= MAX_KEPT_BY_DEFAULT);
+        if local || !is_wanted {
             return Ok(None);
         }
         let default = if self.interactive { 600 } else { 60 };
         let seconds = self.persist.unwrap_or(default);
         match MultiplexOptions::prepare(&Paths::from_env(), seconds, self.mux) {
             Ok(keep) => Ok(Some(keep)),
+            // It is an error only if the user has asked for kept connections.
             Err(why) if self.mux => Err(Fail::usage("cannot keep connections open").because(why)),
             Err(_) => Ok(None),
         }
@@ -73,5 +75,6 @@ pub fn last_list(matches: &ArgMatches) -> Option<&str> {
         Some((at, text.as_str()))
     };
     let lists = [last("hosts"), last("exclude")];
+    // The pairs begin with the position on the command line, so the greatest pair is the last list.
     lists.into_iter().flatten().max().map(|(_, text)| text)
 }

@@ -200,6 +200,7 @@ fn filter(options: &Options) -> Result<Filter, Fail> {
         kernel: options.dmesg,
         pattern: pattern.transpose().map_err(invalid)?,
     };
+    // `None` compares as less than any time, so a missing `--since` passes.
     if filter.until.is_some() && filter.since > filter.until {
         return Err(Fail::usage("--since must not be later than --until"));
     }
@@ -250,28 +251,30 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
 
     // Select the logs, and warn about those that are missing or incomplete.
     let mut logs = current_logs(&store)?;
-    let names: Vec<_> = logs.iter().map(|log| log.name.clone()).collect();
+    let known_names: Vec<_> = logs.iter().map(|log| log.name.clone()).collect();
     if !options.quiet {
-        check::warn_of_missing(&store, &|name| selection.contains(name, &names));
+        check::warn_of_missing(&store, &|name| selection.contains(name, &known_names));
     }
 
-    let exit = selection.check(&names)?;
+    let exit = selection.check(&known_names)?;
     if !options.quiet {
         warn_of_idle_exclusions(&store, &options.exclude, &logs);
     }
-    logs.retain(|log| selection.contains(&log.name, &names));
+    logs.retain(|log| selection.contains(&log.name, &known_names));
 
     let hosts: HashSet<String> = logs.iter().map(|log| log.host.clone()).collect();
-    if hosts.iter().all(|host| store.host_dir(host).read_dir().is_err()) {
-        // No directory of a host can be read. If this user may not read the store at all, this call fails, which gives one message
-        // instead of one for each host.
+    let is_nothing_readable = hosts.iter().all(|host| store.host_dir(host).read_dir().is_err());
+    if is_nothing_readable {
+        // This call is made only for its error. It fails if this user may not read the store at all, which gives one message instead
+        // of one for each host.
         store.try_is_collecting().map_err(failed)?;
     }
 
     let scope = Scope {
         filter: &filter,
-        is_selected: &|name| hosts.contains(name) || selection.contains(name, &names),
+        is_selected: &|name| hosts.contains(name) || selection.contains(name, &known_names),
         names_hosts: !options.hosts.is_empty(),
+        // Only the last entries are shown: with `-n N`, or with `-f` and no `-n`. `usize::MAX` stands for `-n all`.
         is_tail: options.lines.map_or(options.follow, |lines| lines != usize::MAX),
     };
     let mut warner = check::Warner::new(&store, scope, zone.clone(), options.quiet);
@@ -307,19 +310,20 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         follower.advance(logs);
 
         while !printer.is_closed() && !wait_for_hangup() {
-            // This fails when the package moves to another node, because the directory disappears.
+            // If the logs belong to a cluster package that moves to another node, their directory disappears and this ends with an error.
             let mut logs = current_logs(&store)?;
             logs.retain(|log| {
                 *selected
                     .entry(log.name.clone())
-                    .or_insert_with(|| selection.contains(&log.name, &names))
+                    .or_insert_with(|| selection.contains(&log.name, &known_names))
             });
             warner.warn();
 
             let logs = follower.advance(logs);
+            let reverse = false;
             match &mut context {
-                Some(context) => printer.show_groups(context, &logs, false)?,
-                None => printer.show(&logs, &filter, usize::MAX, false)?,
+                Some(context) => printer.show_groups(context, &logs, reverse)?,
+                None => printer.show(&logs, &filter, usize::MAX, reverse)?,
             }
         }
     }

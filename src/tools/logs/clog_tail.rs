@@ -107,8 +107,8 @@ fn run_daemon(paths: &Paths) -> Result<(), Fail> {
     result.map_err(failed)
 }
 
-/// Loads the settings, and also returns the errors of invalid drop-in files. Such a file may have named any of the logs that are
-/// followed, so all of these are kept until it is repaired.
+/// Loads the settings, and also returns the errors of invalid drop-in files. An invalid file may have named any of the logs that
+/// are being followed, so all these logs stay in the settings until the file is repaired.
 fn load_settings(paths: &Paths, tailer: &Tailer) -> Result<(Settings, Vec<Error>), Error> {
     let (mut settings, invalid) = Settings::load_with_drop_ins(paths)?;
     if !invalid.is_empty() {
@@ -117,7 +117,8 @@ fn load_settings(paths: &Paths, tailer: &Tailer) -> Result<(Settings, Vec<Error>
     Ok((settings, invalid))
 }
 
-/// The first poll is part of the start: it fixes where new logs begin.
+/// Makes the tailer and polls once. That poll fixes the position from which each new log is read, so it must come before the daemon
+/// reports that it is ready.
 fn start(paths: &Paths, status: &mut StatusFile) -> Result<(Tailer, Settings), Error> {
     let mut tailer = Tailer::new(paths)?;
     let (settings, _) = load_settings(paths, &tailer)?;

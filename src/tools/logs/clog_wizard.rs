@@ -83,6 +83,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let paths = Paths::from_env();
     let remote = SshRemote::new(None, None).with_password_prompt(Box::new(password_prompt::for_sudo));
     let logins = Logins::read(&paths, remote);
+    // `logins` remembers the user of each `USER@HOST`, and returns the hosts without their users.
     let expand = |list: &str| expand(list).map(|hosts| logins.take(hosts));
     let hosts = expand(&list).map_err(|error| unusable_list(None, &error))?;
     if hosts.is_empty() && !lists.is_empty() {
@@ -91,7 +92,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if options.host_key.is_some() && hosts.len() > 1 {
         return Err(Fail::usage("--host-key requires exactly one host"));
     }
-    if paths.at("/") == Path::new("/") && !nix::unistd::geteuid().is_root() {
+    // Below `DSAU_ROOT`, any user may run the wizard.
+    let has_own_root = paths.at("/") != Path::new("/");
+    if !has_own_root && !nix::unistd::geteuid().is_root() {
         return Err(Fail::new(Exit::Failed, "only root can configure log consolidation"));
     }
     if options.disable && is_clog_enabled(&paths) {
@@ -154,10 +157,12 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         add: options.text_log,
         from_end: options.from_end,
         remove: options.remove_text_log,
+        // A list with a group is passed on as text, so that later members of the group get these logs too.
         group: names_group(&list).then_some(list),
     };
     let result = result.and_then(|()| wizard.change_text_logs(&hosts, &text_logs));
-    // This is left out for --add-members, because the package clog runs that every few seconds.
+    // Bring the collector up to date with the hosts of csync, and show which of them are collected. Both are left out for
+    // --add-members, because the package clog runs that every few seconds.
     if result.is_ok() && !options.add_members {
         super::site::refresh_with(TOOL.name, &paths, &logins);
         for line in log_coverage(&paths).lines() {

@@ -42,8 +42,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     umask(Mode::from_bits_truncate(0o027));
     dsau_logs::raise_file_limit();
 
-    // An installation below DSAU_ROOT has no users of its own.
-    if options.prepare || (nix::unistd::geteuid().is_root() && paths.at("/") == Path::new("/")) {
+    // Root prepares the directories and then continues as the collector's user. An installation below DSAU_ROOT has no such user.
+    let drops_root = || nix::unistd::geteuid().is_root() && paths.at("/") == Path::new("/");
+    if options.prepare || drops_root() {
         let user = store.prepare().map_err(failed)?;
         if options.prepare {
             return Ok(Exit::Done);

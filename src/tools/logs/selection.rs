@@ -12,7 +12,7 @@ pub(super) struct Selection {
     included: Vec<HostFilter>,
     excluded: Vec<HostFilter>,
     /// The hosts that `-w` names without patterns.
-    named: Vec<Host>,
+    literal_hosts: Vec<Host>,
     /// For each stored host, the former names, aliases and addresses by which the lists name it.
     other_names: HashMap<String, Vec<String>>,
     sources: RefCell<SystemSources>,
@@ -22,6 +22,7 @@ impl Selection {
     pub fn parse(store: &Store, included: &[String], excluded: &[String]) -> Result<Self, Fail> {
         let mut sources = SystemSources::default();
         if !nix::unistd::geteuid().is_root() {
+            // Only root can read the groups of the policy. Other users get the copy in the store.
             sources.copied_groups = store.site().groups;
         }
 
@@ -41,11 +42,11 @@ impl Selection {
                 .flatten()
                 .collect()
         };
-        let named = without_patterns(included);
+        let literal_hosts = without_patterns(included);
         let left_out = without_patterns(excluded);
         Ok(Selection {
-            other_names: store.other_names(named.iter().chain(&left_out)),
-            named,
+            other_names: store.other_names(literal_hosts.iter().chain(&left_out)),
+            literal_hosts,
             included: included_filters,
             excluded: excluded_filters,
             sources: RefCell::new(sources),
@@ -56,11 +57,11 @@ impl Selection {
         self.other_names.get(name).into_iter().flatten()
     }
 
-    /// Whether a host is selected. `known` are all hosts with logs. If it has both `web1` and `web1.example.com`, these may be
-    /// different machines, and the resolver decides which of them a list means.
+    /// Whether a host is selected. `known` are all hosts with logs. If `known` has both `web1` and `web1.example.com`, these
+    /// may be different machines, and the resolver decides which of them a list means.
     pub fn contains(&self, name: &str, known: &[String]) -> bool {
         // A filter can only be applied to a set. So the name is put into a set, together with the known hosts that have the same
-        // short name. The filter matches the name if it removes it from there.
+        // short name. The filter matches if the name is gone after `remove_from`.
         let has_name = |filter: &HostFilter, name: &str| {
             let mut set: HostSet = known
                 .iter()
@@ -73,12 +74,15 @@ impl Selection {
             !Host::named(name).is_ok_and(|host| set.contains(&host))
         };
         let matches = |filter| has_name(filter, name) || self.other_names(name).any(|other| has_name(filter, other));
-        (self.included.is_empty() || self.included.iter().any(matches)) && !self.excluded.iter().any(matches)
+        // Without `-w`, all hosts are included.
+        let is_included = self.included.is_empty() || self.included.iter().any(matches);
+        is_included && !self.excluded.iter().any(matches)
     }
 
-    /// Reports the names in `-w` that have no logs, so that a typing error does not look like a quiet host.
+    /// Reports the names in `-w` that have no logs, so that a typing error does not look like a quiet host. Returns an error if
+    /// no selected host has logs, and `Exit::Failed` if only some names have none, because the search can then go on.
     pub fn check(&self, known: &[String]) -> Result<Exit, Fail> {
-        let mut unknown = self.named.clone();
+        let mut unknown = self.literal_hosts.clone();
         unknown.retain(|host| {
             !known.iter().any(|name| {
                 HostName::new(name).is_alike(&host.name) || self.other_names(name).any(|other| *other == host.name)

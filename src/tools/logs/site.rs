@@ -1,4 +1,7 @@
 //! Tells the collector on this machine about the hosts and groups of csync, after anything that can change them.
+//!
+//! The collector is clogd, and the store is its log directory. A text log is a plain file that clog_tail follows on a host. A drop-in
+//! file adds text logs to the settings of clog_tail; the master can distribute one like any other file.
 
 use std::collections::BTreeSet;
 use std::{fs, io};
@@ -24,8 +27,8 @@ pub(in crate::tools) fn refresh(program: &str, paths: &Paths) {
     }
 }
 
-/// Stores the groups for readers without root, and gives new members the text logs of their groups. Failures are only warnings: the
-/// next call tries again.
+/// Copies the groups into the store, where users other than root can read them. If a text log is collected from a group, such as
+/// `@web`, also sets it up on hosts that have joined the group. Failures are only warnings: the next call tries again.
 pub(in crate::tools) fn refresh_with(program: &str, paths: &Paths, remote: &dyn ScriptRunner) {
     let is_writable = |store: &Store| nix::unistd::access(&store.config(""), nix::unistd::AccessFlags::W_OK).is_ok();
     let Some(store) = log_store(paths).filter(is_writable) else {
@@ -43,6 +46,7 @@ pub(in crate::tools) fn refresh_with(program: &str, paths: &Paths, remote: &dyn 
 
     let expand = |list: &str| {
         let mut sources = SystemSources {
+            // Standard input is marked as used, so that no stored list reads from it.
             stdin_used: true,
             ..SystemSources::default()
         };
@@ -71,7 +75,7 @@ pub(in crate::tools) fn refresh_with(program: &str, paths: &Paths, remote: &dyn 
 /// Stores the copy of the hosts and groups.
 pub(super) fn publish(paths: &Paths, store: &Store) -> Result<(), dsau_logs::Error> {
     let mut site = match log_site(paths) {
-        // The tools of csync report an invalid list.
+        // cfrun.hosts is invalid. The tools of csync report that, and the store keeps its last valid copy.
         Err(_) if paths.cfrun_hosts().exists() => return Ok(()),
         site => site.unwrap_or_default(),
     };
@@ -80,8 +84,8 @@ pub(super) fn publish(paths: &Paths, store: &Store) -> Result<(), dsau_logs::Err
     store.save_site(&site)
 }
 
-/// The collected hosts whose golden files include a drop-in file of clog_tail. An old dsau ignores such files without saying so, so the
-/// master works this out from the names and groups of the hosts.
+/// The collected hosts that get a drop-in file of clog_tail from `master_files`. An old dsau ignores such files without saying so. The
+/// hosts therefore cannot be asked, and the master works the list out from their names and groups.
 fn hosts_with_drop_ins(paths: &Paths, site: &Site) -> Option<BTreeSet<String>> {
     let master = Master::find(paths).ok()?;
     let has_drop_in = |dir: &fs::DirEntry| {
@@ -106,6 +110,7 @@ fn hosts_with_drop_ins(paths: &Paths, site: &Site) -> Option<BTreeSet<String>> {
         .filter_map(|class| site.groups.get(class)?.as_ref().ok())
         .flatten()
         .collect();
+    // This maps the name of each client in cfrun.hosts to its name in the store.
     let mut hosts = log_coverage(paths).listed;
     hosts.retain(|client, _| {
         let own_classes = ["all", client.as_str(), HostName::new(client).short()];

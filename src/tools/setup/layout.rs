@@ -42,7 +42,7 @@ const DIRECTORIES: &[(&str, &str, u32)] = &[
     ("init/", "/etc/", 0o644),
 ];
 
-/// Sites copy these, so their scripts are executable.
+/// The source directories whose scripts are installed as executable, because administrators copy them into their own policy.
 const WITH_SCRIPTS: [&str; 2] = ["share/site/", "share/roles/"];
 
 /// The directories that are installed empty, with their modes.
@@ -144,7 +144,7 @@ pub(super) fn entries(paths: &Paths) -> io::Result<Vec<Entry>> {
 fn completions() -> Vec<Entry> {
     let mut entries = Vec::new();
     for tool in all() {
-        // bash-completion has files of these two names for another suite.
+        // The package bash-completion already has files of these two names, for another suite. So ours go to a directory of dsau.
         let bash = match tool.name {
             "cfagent" | "cfrun" => "/opt/dsau/share/bash-completion/",
             _ => "/usr/share/bash-completion/completions/",
@@ -165,7 +165,8 @@ fn completions() -> Vec<Entry> {
 /// The programs, and the links by which the tools are called.
 fn programs(paths: &Paths) -> io::Result<Vec<Entry>> {
     let dsau = std::env::current_exe()?;
-    // `cargo install` puts cfservd beside this program.
+    // Each tool is a link to dsau, except cfservd, which has a program of its own. `cargo install` puts it beside this program.
+    // If it is neither there nor installed already, cfservd becomes a link too.
     let beside = dsau.with_file_name("cfservd");
     let installed = paths.opt().join("sbin/cfservd");
     let cfservd = [beside, installed].into_iter().find(|path| path.is_file());
@@ -182,7 +183,7 @@ fn programs(paths: &Paths) -> io::Result<Vec<Entry>> {
         entries.push(Entry::link(format!("/usr/{directory}/{name}"), target));
     }
 
-    // Any user runs `cfrun --check`.
+    // Any user may run `cfrun --check`, so cfrun is also in /usr/bin.
     entries.push(Entry::link("/usr/bin/cfrun", "../../opt/dsau/sbin/cfrun"));
     for spelling in spellings::ALL {
         let path = format!("/opt/dsau/lib/spellings/{}", spelling.name);

@@ -89,7 +89,7 @@ pub(super) fn main(args: &[OsString]) -> Result<Exit, Fail> {
         ));
     }
 
-    // The mark is installed first, so that an interrupted run can be repeated.
+    // The mark is installed first. Without it, the next run would take an interrupted installation for that of a package.
     let mut changed = 0;
     let mark = Entry::file(MARK, 0o644, b"");
     for entry in std::iter::once(&mark).chain(&entries) {
@@ -125,7 +125,8 @@ fn failed(what: &str, path: &Path) -> impl FnOnce(io::Error) -> Fail {
     }
 }
 
-/// Another package, such as cfengine2, may have a program of the same name.
+/// Fails if `entry` is the link of a tool and would replace a file that is not ours. Another package, such as cfengine2, may have a
+/// program of the same name.
 fn refuse_foreign_program(paths: &Paths, entry: &Entry) -> Result<(), Fail> {
     let path = paths.at(&entry.path);
     let is_program = entry.path.starts_with("/usr/bin/") || entry.path.starts_with("/usr/sbin/");
@@ -238,7 +239,7 @@ fn undo(paths: &Paths, entries: &[Entry]) -> Result<Exit, Fail> {
     let opt = paths.opt();
     fs::remove_dir_all(&opt).map_err(failed("remove", &opt))?;
 
-    // Of the directories that this command may have created, `remove_dir` removes only those that are empty.
+    // Remove the directories that this command may have created. `remove_dir` fails for one that still has files, which then stays.
     directories.sort_unstable();
     directories.dedup();
     let may_be_ours =
@@ -257,7 +258,7 @@ fn selinux_labels(paths: &Paths, verb: &str) {
     }
 }
 
-/// Calls systemctl for all services where systemd runs this machine.
+/// Runs `systemctl daemon-reload`, and then `systemctl VERB` for all services. Does nothing below `DSAU_ROOT` or without systemd.
 fn manage_services(paths: &Paths, verb: &[&str]) {
     if paths.at("/") != Path::new("/") || !Path::new("/run/systemd/system").is_dir() {
         return;

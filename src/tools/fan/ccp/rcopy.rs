@@ -32,17 +32,19 @@ pub(super) fn run(
     }
 
     // The path of each source on the hosts, and its file name.
-    let mut named: Vec<(BString, BString)> = Vec::new();
+    let mut remote_files: Vec<(BString, BString)> = Vec::new();
     for source in sources {
         let path = BString::from(source.as_bytes());
         let name = Path::new(source)
             .file_name()
             .map(|name| BString::from(name.as_bytes()))
             .ok_or_else(|| Fail::usage(format!("'{path}' has no file name")))?;
-        if name.find_byteset(b"*?[").is_none() && named.iter().any(|(_, known)| *known == name) {
+        // Sources of the same name would overwrite each other here. The names that a pattern matches are not known yet.
+        let is_pattern = name.find_byteset(b"*?[").is_some();
+        if !is_pattern && remote_files.iter().any(|(_, known)| *known == name) {
             return Err(Fail::usage(format!("more than one source is named {name}")));
         }
-        named.push((path, name));
+        remote_files.push((path, name));
     }
 
     let labels = targets.labels();
@@ -50,9 +52,14 @@ pub(super) fn run(
         return Err(Fail::usage(format!("'{label}' cannot be part of a file name")));
     }
 
-    let keep = options.preserve;
-    let download = Download::new(named, Path::new(directory), labels.clone(), options.recursive, keep)
-        .map_err(|e| Fail::new(Exit::Failed, directory.as_bytes().as_bstr()).because(e))?;
+    let download = Download::new(
+        remote_files,
+        Path::new(directory),
+        labels.clone(),
+        options.recursive,
+        options.preserve,
+    )
+    .map_err(|e| Fail::new(Exit::Failed, directory.as_bytes().as_bstr()).because(e))?;
 
     let (command, input) = download.start(sudo(options, sources.iter().map(|source| source.as_bytes()))?.as_ref());
     let command = command.into();

@@ -98,16 +98,17 @@ impl CopyReport {
         CopyReport { dir: place(), run }
     }
 
-    /// Adds the results of one transfer. A host keeps its first failure.
+    /// Adds the results of one transfer. A copy can consist of several transfers, but the report has one record for each host. That record
+    /// shows the first failure of the host, if any, and the time of all its transfers.
     pub fn add(&mut self, reports: &[Report]) {
         let hosts = &mut self.run.hosts;
-        let places: HashMap<String, usize> = hosts
+        let index_of_host: HashMap<String, usize> = hosts
             .iter()
             .enumerate()
             .map(|(index, line)| (line.host.clone(), index))
             .collect();
         for line in reports.iter().map(HostRecord::from) {
-            match places.get(&line.host) {
+            match index_of_host.get(&line.host) {
                 Some(&index) if hosts[index].kind == EndKind::Succeeded => {
                     let millis = hosts[index].millis + line.millis;
                     hosts[index] = HostRecord { millis, ..line };
@@ -118,7 +119,8 @@ impl CopyReport {
         }
     }
 
-    /// Marks successful hosts as stopped, because a later transfer was not started.
+    /// To be called if the copy ends before its last transfer. The hosts that have succeeded so far still lack files, so they are marked
+    /// as stopped.
     pub fn cut_short(&mut self) {
         for line in self.run.hosts.iter_mut().filter(|line| line.kind == EndKind::Succeeded) {
             line.kind = EndKind::Stopped;

@@ -91,7 +91,8 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         reboot::check_retry(&options, &matches, run)?;
     }
 
-    // `reboots`: the module `reboot` takes the hosts in turn. `--upgrade` with `--local` runs like any other command instead.
+    // With `--reboot` or `--upgrade`, and in the retry of such a run, the module `reboot` takes the hosts in turn. The exception is
+    // `--upgrade --local`, which runs like any other command.
     let asks_for_reboots = options.reboot.is_given() && !options.local;
     let reboots = asks_for_reboots || earlier_run.is_some_and(|run| run.rolling.reboot.is_some());
     let resumes = reboots || matches!(options.reports.retry, Some(reports::Which::Unfinished));
@@ -125,13 +126,14 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         Some(run) => run.command.iter().map(OsString::from).collect(),
         None => options.words.clone(),
     };
+    // The first word of the command may really be a part of an unquoted list of hosts.
     if let Some(word) = words.first()
         && retried.is_none()
     {
         split_list::warn(profile.prog, &matches, &targets.hosts, word, "the command");
     }
 
-    // In a retry, an empty list turns off the gateways of the report.
+    // The gateways come from `--gateway`, or else from the retried report. In a retry, `--gateway ''` means to use no gateways.
     let gateway_list = options
         .gateways
         .gateway
@@ -170,6 +172,7 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         wrap.audit = dsau_fanout::fan::Audit::Task("cexec --upgrade".into());
     }
 
+    // A command or script is required, except at a prompt, for `--upgrade`, and for a reboot alone.
     let only_reboots = reboots && words.is_empty();
     let needs_command = !interactive && !options.reboot.upgrade && !only_reboots;
     if needs_command && script.is_none() && words.iter().all(|word| word.is_empty()) {

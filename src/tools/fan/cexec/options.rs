@@ -94,7 +94,8 @@ pub(super) struct Options {
 }
 
 impl Options {
-    /// The output format. `--gather` and `--diff` are ignored unless `may_gather` is set; the prompt can turn them off.
+    /// The output format. `may_gather` is false if the user has turned gathering off at the prompt; `--gather` and `--diff` are then
+    /// ignored.
     pub fn output_format(&self, may_gather: bool) -> OutputFormat {
         if self.json {
             OutputFormat::Json

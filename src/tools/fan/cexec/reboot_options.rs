@@ -21,6 +21,7 @@ pub const CONFLICTS: [&str; 8] = [
     "halt",
 ];
 
+// The group `turns` has the options that take the hosts in turn, and `waits` those that wait for a busy host.
 #[derive(clap::Args)]
 #[command(group = clap::ArgGroup::new("turns").args(["reboot", "upgrade"]).multiple(true))]
 #[command(group = clap::ArgGroup::new("waits").args(["reboot", "upgrade", "wait_idle"]).multiple(true))]
@@ -77,7 +78,8 @@ impl RebootOptions {
         self.reboot_timeout.unwrap_or(REBOOT_TIMEOUT)
     }
 
-    /// The options take precedence over the settings of the run that is continued.
+    /// The settings of this run. With `--retry`, `earlier` has those of the run that is continued. Each value comes from the command line,
+    /// or else from `earlier`, or else is the default. Only `upgrade` cannot be changed in a retry.
     pub(super) fn settings(&self, command_timeout: Option<u32>, earlier: Option<&Settings>) -> Settings {
         let command_timeout = command_timeout.map(u64::from).or_else(|| earlier?.command_timeout);
         Settings {
@@ -91,6 +93,7 @@ impl RebootOptions {
             },
             upgrade: earlier.map_or(self.upgrade, |earlier| earlier.upgrade),
             health: self.health.clone().or_else(|| earlier?.health.clone()),
+            // 0 seconds means no limit.
             command_timeout: command_timeout.filter(|seconds| *seconds > 0),
             reboot_timeout: self
                 .reboot_timeout

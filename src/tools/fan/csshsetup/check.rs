@@ -58,6 +58,7 @@ fn print_host(out: &mut Out, host: &Host, diagnosis: &Diagnosis) -> io::Result<(
 }
 
 fn print_host_json(out: &mut Out, host: &Host, diagnosis: &Diagnosis) -> io::Result<()> {
+    // The cause is the kind of ssh failure. Without one, it is `output` if the login prints text of its own (`junk`).
     let cause = diagnosis
         .trouble
         .as_ref()
@@ -79,6 +80,7 @@ fn print_host_json(out: &mut Out, host: &Host, diagnosis: &Diagnosis) -> io::Res
     out.line(object.to_string())
 }
 
+/// Prints what a connection costs with a key exchange algorithm, and what the cheaper algorithms would save.
 fn print_exchange(out: &mut Out, exchange: &ExchangeCost) -> io::Result<()> {
     let Some(cost) = exchange.cost else { return Ok(()) };
     let ExchangeCost { name, .. } = exchange;

@@ -34,6 +34,7 @@ pub static TOOL: Tool = Tool {
 };
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
+    // ssh starts this same program to get a password.
     if let Some(answer) = password::helper(args) {
         return print_password(answer);
     }
@@ -81,7 +82,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             let allowed = error.allowed.join(", ");
             Fail::new(Exit::Policy, error).hint(format!("it allows {allowed}"))
         })?;
-        setup.set_up_hosts(!round_robin).map_err(internal)?;
+        // First the trust of this machine with each host. With `-r` a host is not finished then: the trust among the hosts follows.
+        let report_success = !round_robin;
+        setup.set_up_hosts(report_success).map_err(internal)?;
         setup.set_exchange_order(order.as_deref()).map_err(internal)?;
         if round_robin && !setup.cancelled() {
             setup.between_all().map_err(internal)?;
@@ -91,7 +94,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         }
     }
 
-    // A login that was refused may work now.
+    // Other tools remember which logins were refused. These logins may work after this run, so that record is dropped.
     logins::forget(&Paths::from_env());
     match stop.code() {
         Some(code) => Ok(Exit::Code(code)),

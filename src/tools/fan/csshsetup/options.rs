@@ -74,7 +74,7 @@ pub(super) struct Options {
     pub lists: Vec<String>,
 }
 
-/// Accepts only the SHA256 form; no other would ever match.
+/// Parses a fingerprint. Only the SHA256 form is accepted, because the keys of hosts are compared in that form.
 fn fingerprint(text: &str) -> Result<String, String> {
     match text.strip_prefix("SHA256:") {
         Some(rest) if !rest.is_empty() => Ok(text.trim_end_matches('=').to_string()),
@@ -82,7 +82,7 @@ fn fingerprint(text: &str) -> Result<String, String> {
     }
 }
 
-/// A group is the name of a file.
+/// Parses the name of a group. It becomes a file name, so only plain characters are accepted.
 fn group(text: &str) -> Result<String, String> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     if text.starts_with(|c: char| c.is_ascii_alphanumeric()) && text.len() <= 64 && text.chars().all(plain) {

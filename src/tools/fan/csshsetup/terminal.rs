@@ -97,7 +97,7 @@ impl SetupDialog for Terminal<'_> {
     }
 }
 
-/// Asks on the terminal. Returns the reason if the keys are not accepted.
+/// Asks on the terminal whether to trust the host keys. Returns `None` if the user accepts them, and otherwise the reason for the refusal.
 fn confirm(stop: Option<&StopSignals>) -> io::Result<Option<String>> {
     let Ok(mut terminal) = OpenOptions::new().read(true).write(true).open("/dev/tty") else {
         return Ok(Some(
@@ -116,7 +116,7 @@ fn confirm(stop: Option<&StopSignals>) -> io::Result<Option<String>> {
              Trust these keys and pin them? (yes/no) "
         )?;
         while !answer.ends_with(b"\n") {
-            // SIGINT is caught and would not interrupt a blocking read.
+            // SIGINT is caught and would not interrupt a blocking read. So wait at most 200 ms for each byte, and look for a signal.
             let mut fds = [PollFd::new(terminal.as_fd(), PollFlags::POLLIN)];
             let ready = poll(&mut fds, PollTimeout::from(200u8)).unwrap_or(0) > 0;
             if stop.is_some_and(|stop| stop.signal().is_some()) {

@@ -8,7 +8,7 @@ use indexmap::IndexMap;
 use super::OutputSink;
 use dsau_fanout::fan::Stream;
 
-/// The largest output of a host that is compared so, in bytes. Longer ones are shown as a whole.
+/// The largest output of a host that is compared line by line, in bytes.
 const MAX_OUTPUT: u64 = 16 << 20;
 
 impl OutputSink {
@@ -26,13 +26,14 @@ impl OutputSink {
             texts.push(text);
         }
 
-        let mut lines: Vec<_> = texts
+        // One iterator over the lines of each host. Each round of the loop takes the next line from all of them.
+        let mut lines_of_hosts: Vec<_> = texts
             .iter()
             .map(|text| text.split_inclusive(|&byte| byte == b'\n'))
             .collect();
         loop {
             let mut hosts_by_line: IndexMap<&[u8], Vec<usize>> = IndexMap::new();
-            for (job, lines) in lines.iter_mut().enumerate() {
+            for (job, lines) in lines_of_hosts.iter_mut().enumerate() {
                 if let Some(line) = lines.next() {
                     hosts_by_line.entry(line).or_default().push(job);
                 }

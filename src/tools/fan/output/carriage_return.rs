@@ -2,7 +2,8 @@
 
 use std::borrow::Cow;
 
-/// Repeats the label of a line wherever the cursor returns to the first column and more text follows, which would overwrite the label.
+/// A line is shown after a label, such as `web1: `. Text that follows a return to the first column would overwrite the label, so the
+/// label is inserted again before that text: `10%\r20%` becomes `10%\rweb1: 20%`.
 pub fn relabel<'a>(line: &'a [u8], label: &[u8]) -> Cow<'a, [u8]> {
     if label.is_empty() || !line.iter().any(|&byte| matches!(byte, b'\r' | b'\x1b')) {
         return Cow::Borrowed(line);
@@ -12,6 +13,7 @@ pub fn relabel<'a>(line: &'a [u8], label: &[u8]) -> Cow<'a, [u8]> {
     let mut rest = line;
     let mut needs_label = false;
     while let Some(&byte) = rest.first() {
+        // Each round copies one control sequence, or else one byte.
         let escape = escape_sequence(rest);
         let (text, after) = rest.split_at(escape.map_or(1, |(length, _)| length));
         match (byte, escape) {
@@ -41,6 +43,7 @@ enum Escape {
 /// The length and meaning of a control sequence (ECMA-48) at the start of a text.
 fn escape_sequence(text: &[u8]) -> Option<(usize, Escape)> {
     let parameters = text.strip_prefix(b"\x1b[")?;
+    // A byte from `@` to `~` ends the sequence. The final byte `G` moves the cursor to the column in the parameter.
     let length = parameters.iter().position(|byte| (0x40..=0x7e).contains(byte))?;
     let meaning = match (parameters[length], &parameters[..length]) {
         (b'G', b"" | b"0" | b"1") => Escape::ToStart,

@@ -47,6 +47,7 @@ pub fn json_line(
     transcripts: &Transcripts,
     texts: &[(&str, usize, Stream)],
 ) -> io::Result<()> {
+    // The object is written without its closing brace, so that the texts can be streamed into it.
     let object = object.to_string();
     to.write_all(object.strip_suffix('}').unwrap_or(&object).as_bytes())?;
     for &(name, job, stream) in texts {
@@ -70,12 +71,14 @@ struct StringWriter<'a> {
 }
 
 impl StringWriter<'_> {
+    /// Writes text with the escapes of JSON, but without the quotes around it.
     fn put(&mut self, text: &str) -> io::Result<()> {
         let quoted = serde_json::to_string(text)?;
         self.to
             .write_all(quoted.as_bytes().get(1..quoted.len() - 1).unwrap_or_default())
     }
 
+    /// Ends the string. A character that is still incomplete is invalid.
     fn end(mut self) -> io::Result<()> {
         if self.partial.is_empty() {
             Ok(())

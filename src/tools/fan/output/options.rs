@@ -1,4 +1,6 @@
 //! Output options, and the headers and prefixes that name the hosts.
+//!
+//! Output is *gathered* (`--gather`) if it is held back until the end, and equal outputs are then shown once, under all their hosts.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -25,9 +27,10 @@ pub struct OutputOptions {
     /// Also shows the output that is written to files.
     pub show_saved: bool,
     pub errors: ErrorOutput,
-    /// Outputs of equally many hosts are sorted by the host names, as text.
+    /// If two gathered outputs come from the same number of hosts, the names of their hosts decide the order, compared as text.
     pub by_name: bool,
-    /// With gathered output without headers: line by line, each prefixed with all hosts that have it at this place.
+    /// With gathered output without headers: compares the first lines of all hosts, then the second lines, and so on. Each line is
+    /// prefixed with the hosts that have it.
     pub by_line: bool,
     /// The number of failed hosts that stops the run.
     pub halt_after: Option<usize>,
@@ -207,12 +210,12 @@ enum When {
 impl ColorOption {
     /// The value for [`Headers::color`]. `auto` heeds NO_COLOR, then CLICOLOR_FORCE, then CLICOLOR=0.
     pub fn colors(&self) -> [bool; 2] {
-        let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
+        let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
         match self.color {
             Some(When::Always) => [true; 2],
-            Some(When::Auto) if set("NO_COLOR").is_some() => [false; 2],
-            Some(When::Auto) if set("CLICOLOR_FORCE").is_some_and(|value| value != "0") => [true; 2],
-            Some(When::Auto) if set("CLICOLOR").is_some_and(|value| value == "0") => [false; 2],
+            Some(When::Auto) if variable("NO_COLOR").is_some() => [false; 2],
+            Some(When::Auto) if variable("CLICOLOR_FORCE").is_some_and(|value| value != "0") => [true; 2],
+            Some(When::Auto) if variable("CLICOLOR").is_some_and(|value| value == "0") => [false; 2],
             Some(When::Auto) => [io::stdout().is_terminal(), io::stderr().is_terminal()],
             _ => [false; 2],
         }
@@ -234,20 +237,21 @@ pub fn with_mark(line: &[u8], name: &str, mark: &[u8]) -> Vec<u8> {
     line
 }
 
+/// Replaces `name` by `mark` where it is a whole word: `web1` is not replaced in `web10` or `web1-old`.
 fn replace_word(line: &[u8], name: &[u8], mark: &[u8]) -> Vec<u8> {
     let is_word_byte = |byte: Option<&u8>| byte.is_some_and(|b| b.is_ascii_alphanumeric() || b"-_".contains(b));
     let mut out = Vec::with_capacity(line.len());
-    let mut from = 0;
+    let mut copied_to = 0;
     for at in line.find_iter(name) {
         let end = at + name.len();
         let before = at.checked_sub(1).and_then(|at| line.get(at));
         if !is_word_byte(before) && !is_word_byte(line.get(end)) {
-            out.extend_from_slice(&line[from..at]);
+            out.extend_from_slice(&line[copied_to..at]);
             out.extend_from_slice(mark);
-            from = end;
+            copied_to = end;
         }
     }
-    out.extend_from_slice(&line[from..]);
+    out.extend_from_slice(&line[copied_to..]);
     out
 }
 

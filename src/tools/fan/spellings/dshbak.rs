@@ -84,7 +84,8 @@ fn dshbak(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
         command.push("--coalesce");
     }
     command.push("--separator=:");
-    ccollate::run(&command.into_args(), &profile(spelling, 16, false))
+    let shows_count = false;
+    ccollate::run(&command.into_args(), &profile(spelling, 16, shows_count))
 }
 
 fn clubak(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
@@ -93,7 +94,7 @@ fn clubak(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
     command.push_value("--color", command.value("--color").unwrap_or_else(|| "auto".into()));
     if command.contains("--dir") {
         command.push("--force");
-        // --dir writes one file per host anyway.
+        // --dir writes one file per host, so the options for the form of the output are dropped.
         command.ours.retain(|arg| *arg != *"--coalesce" && *arg != *"--lines");
     }
     if command.contains("--regroup") && !command.contains("--coalesce") && !command.contains("--dir") {
@@ -103,7 +104,8 @@ fn clubak(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
         return Err(Fail::usage("input is read only from standard input").hint("'clubak <FILE'"));
     }
 
-    let mut profile = profile(spelling, 15, !command.has("-q"));
+    let shows_count = !command.has("-q");
+    let mut profile = profile(spelling, 15, shows_count);
     profile.headers.hidden = command.has("-N");
     profile.headers.bright = true;
     profile.groups = GroupsOf::ClusterShell(command.value("--groupsconf").map(PathBuf::from));
@@ -114,14 +116,14 @@ fn clubak(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
     ccollate::run(&command.into_args(), &profile)
 }
 
-/// `dashes` is the length of the rules around a header. `count`: a header has the number of its hosts.
-fn profile(spelling: &Spelling, dashes: usize, count: bool) -> CompatProfile {
+/// `dashes` is the length of the rules around a header. `shows_count`: a header has the number of its hosts.
+fn profile(spelling: &Spelling, dashes: usize, shows_count: bool) -> CompatProfile {
     CompatProfile {
         prog: spelling.name,
         status_rule: StatusRule::Ignore,
         headers: Headers {
             dashes,
-            count,
+            count: shows_count,
             state: false,
             bare_diff: true,
             ..Headers::default()

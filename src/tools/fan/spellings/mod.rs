@@ -93,12 +93,14 @@ fn run(spelling: &Spelling, args: &[OsString]) -> Result<Exit, Fail> {
     Ok(Exit::Done)
 }
 
-/// A command line of ours while it is translated.
+/// A command line of ours while it is translated. `has`, `value` and `values` ask about the foreign options in `custom`, such as `-w`.
+/// `push`, `push_value` and `contains` work on our options in `ours`, such as `--hosts`.
 struct CommandLine {
     /// Program name and options of ours.
     ours: Vec<OsString>,
-    /// Options with [`Mapping::Custom`], by their first name.
+    /// The foreign options that the table leaves to code ([`Mapping::Custom`]): the first name of each in the table, and its value.
     custom: Vec<(&'static str, OsString)>,
+    /// The arguments that are not options: the command, or the files.
     words: Vec<OsString>,
 }
 

@@ -54,7 +54,8 @@ impl ParsedArg {
     }
 }
 
-/// Parses arguments as getopt does. After a word only words follow, unless `options_after_words` allows options.
+/// Parses arguments as getopt does. A word is an argument that is not an option. The first word ends the options, unless
+/// `options_after_words` returns true for the arguments so far.
 pub fn read(
     prog: &str,
     table: &'static [ForeignOption],
@@ -70,7 +71,9 @@ pub fn read(
     let missing = |name: &str| Fail::usage(format!("{name} needs a value"));
     while let Some(arg) = args.next() {
         let bytes = arg.as_bytes();
-        if only_words || bytes.len() < 2 || bytes[0] != b'-' {
+        // `-` alone is a word.
+        let looks_like_option = bytes.len() >= 2 && bytes[0] == b'-';
+        if only_words || !looks_like_option {
             items.push(ParsedArg::Word(arg.clone()));
             only_words = only_words || !options_after_words(&items);
         } else if bytes == b"--" {

@@ -86,7 +86,7 @@ static TABLE: &[ForeignOption] = &[
     value(&["--remote"], Mapping::Ignored),
 ];
 
-/// Output options; ignored for copies.
+/// The output options of clush, each with its equivalent in cexec. They are ignored for copies.
 const OUTPUT_OPTIONS: &[(&str, &str)] = &[
     ("-L", "--lines"),
     ("-b", "--gather"),
@@ -159,7 +159,8 @@ fn run(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
             .collect::<Result<_, Fail>>()?;
     }
 
-    // Without a command clush shows a prompt. With one, it passes a pipe on to the hosts.
+    // Without a command clush shows a prompt. With a command, it passes standard input on to the hosts, unless that is a terminal, or
+    // `-n` or sudo is in use.
     if command.words.is_empty() {
         command.push(super::interactive_option()?);
     } else if !command.has("-n") && !sudo && !std::io::stdin().is_terminal() {
@@ -227,6 +228,7 @@ fn translate_limits(command: &mut CommandLine, settings: &Settings) -> Result<()
 /// The form of the output, and where it goes.
 /// `hidden`: the names of hosts are not shown (`-N`).
 fn translate_output(command: &mut CommandLine, settings: &Settings, hidden: bool) -> Result<(), Fail> {
+    // `--no-prefix` is only for plain output. In the other forms, `Headers::hidden` removes the names.
     if hidden && !OUTPUT_OPTIONS.iter().any(|(theirs, _)| command.has(theirs)) {
         command.push("--no-prefix");
     }
@@ -258,8 +260,9 @@ fn translate_output(command: &mut CommandLine, settings: &Settings, hidden: bool
 fn translate_targets(command: &mut CommandLine, groups: &GroupsOf) -> Result<(), Fail> {
     let source = command.value("-s");
     if let Some(source) = &source {
-        let known = SystemSources::new(groups).groups.prefer(source);
-        known.map_err(|e| unusable_list(Some("-s"), &e))?;
+        // This only checks that the source exists. Below, its name is written into each group.
+        let checked = SystemSources::new(groups).groups.prefer(source);
+        checked.map_err(|e| unusable_list(Some("-s"), &e))?;
     }
 
     let group = |names: &str| match &source {
@@ -275,9 +278,9 @@ fn translate_targets(command: &mut CommandLine, groups: &GroupsOf) -> Result<(),
             .join(",")
     };
 
-    let named = command.values("-w");
+    let host_lists = command.values("-w");
     let with_source = |list: &String| add_source(list, source.as_deref());
-    let mut lists: Vec<String> = named.iter().map(with_source).collect();
+    let mut lists: Vec<String> = host_lists.iter().map(with_source).collect();
     lists.extend(command.values("--hostfile").iter().map(|file| format!("^{file}")));
     lists.extend(command.values("-g").iter().map(|names| group_list(names)));
     if command.has("-a") {
@@ -296,7 +299,7 @@ fn translate_targets(command: &mut CommandLine, groups: &GroupsOf) -> Result<(),
     // The lists are joined as lines, so that an operator in one of them, such as `!`, does not affect the others.
     command.push_value("--hosts", lists.join("\n"));
     if !command.has("-q") {
-        for list in named
+        for list in host_lists
             .iter()
             .filter(|list| split_list::is_file_here(OsStr::new(list.as_str())))
         {
@@ -319,13 +322,15 @@ fn add_source(list: &str, source: Option<&str>) -> String {
     let mut rest = list;
     while let Some(at) = rest.find('@') {
         // An `@` names a group only at the start of the list or after an operator, and not in `user@host`.
-        let begins_word = rest[..at]
-            .chars()
-            .next_back()
-            .map_or(out.is_empty(), |c| c.is_whitespace() || ",!&^".contains(c));
+        let begins_word = match rest[..at].chars().next_back() {
+            Some(previous) => previous.is_whitespace() || ",!&^".contains(previous),
+            // This is the start of the list, or the second `@` of `@@`.
+            None => out.is_empty(),
+        };
         out.push_str(&rest[..=at]);
         rest = &rest[at + 1..];
         let name = rest.split([',', '!', '&', '^', ' ']).next().unwrap_or_default();
+        // `@SOURCE:a` has a source already, and in `@@SOURCE` the name is that of a source.
         if begins_word && !name.contains(':') && !name.starts_with('@') {
             out.push_str(source);
             out.push(':');
@@ -357,6 +362,7 @@ fn translate_placeholders(word: &OsString) -> Result<OsString, Fail> {
             continue;
         }
 
+        // clush's name after the `%`, and our placeholder. Longer names come first, because the first that matches is taken.
         let known: [(&[u8], &[u8]); 6] = [
             (b"hosts", b"%H"),
             (b"host", b"%h"),
@@ -381,7 +387,8 @@ fn translate_placeholders(word: &OsString) -> Result<OsString, Fail> {
     Ok(OsString::from_vec(out))
 }
 
-/// Reports that standard input is read: with a pipe that nobody closes clush would seem to hang.
+/// Waits a few seconds for standard input. If nothing arrives, says what clush is waiting for: with a pipe that nobody closes, it would
+/// otherwise seem to hang.
 fn wait_for_input(prog: &str) {
     let input = std::io::stdin();
     let mut watched = [PollFd::new(input.as_fd(), PollFlags::POLLIN)];
@@ -409,7 +416,8 @@ fn copy(mut command: CommandLine, sudo: bool, groups: &GroupsOf) -> Result<Exit,
         );
     }
 
-    // Without --dest each file goes to its own path, and copies from hosts to the directory of the first file.
+    // Without --dest, --copy puts each file at the same path on the hosts (`None`), and --rcopy stores all files in the local
+    // directory of the first one.
     let dest = match command.value("--dest") {
         Some(dest) => Some(dest.into()),
         None if !is_rcopy => None,

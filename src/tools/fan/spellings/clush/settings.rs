@@ -1,4 +1,6 @@
 //! The settings of clush: clush.conf(5), its modes, and `-O`.
+//!
+//! A mode is a named set of settings, `[mode:NAME]`, which `-m NAME` selects. The setting `confdir` lists the directories with modes.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -41,9 +43,11 @@ const KNOWN: &[&str] = &[
 pub struct Settings(BTreeMap<String, String>);
 
 impl Settings {
-    /// Reads `-O KEY=VALUE`, the mode, and the files of the user and the machine. `file`: read instead of these files.
+    /// Reads the settings in their order of precedence: `options` (`-O KEY=VALUE`), the mode, and clush.conf of the user and of the
+    /// machine. `file` (`--conf`) replaces both clush.conf files.
     pub fn read(prog: &str, options: &[String], mode: Option<&str>, file: Option<&str>) -> Result<Self, Fail> {
         let mut settings = Settings::default();
+        // The last `-O` for a key must win, so it is set first.
         for option in options.iter().rev() {
             let Some((key, value)) = option.split_once('=') else {
                 return Err(Fail::usage(format!("-O {option}: expected KEY=VALUE")));
@@ -112,7 +116,7 @@ impl Settings {
         files.retain(|file| file.extension().is_some_and(|ending| ending == "conf"));
         files.sort();
 
-        // Files that this user cannot read define modes for other users.
+        // Files that cannot be read are skipped: their modes are meant for other users.
         let sections = files.iter().filter_map(|file| sections(file).ok()).flatten();
         let wanted = format!("mode:{name}");
         match (sections.into_iter().find(|section| section.name == wanted), name) {

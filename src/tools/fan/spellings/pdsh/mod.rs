@@ -114,7 +114,7 @@ const JOBS: Mapping = Mapping::Unsupported(
     "define a group source for jobs and select one with -g; see hostlist(7)",
 );
 
-/// The rcmd modules of pdsh, which may stand before a host: `ssh:host`.
+/// The rcmd modules of pdsh: its ways to run a command on a host. `-R` selects one, or it stands before a host: `ssh:host`.
 const RCMD_MODULES: &[&str] = &["ssh", "rsh", "exec", "mrsh", "mqshell", "krb4", "qsh", "xcpu"];
 
 fn pdsh(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
@@ -130,7 +130,7 @@ fn pdsh(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
     }
     command.push("--short");
     if local {
-        // `-R exec` runs the command without a shell, so no word may be expanded.
+        // pdsh runs the command of `-R exec` without a shell, but cexec uses one. So each word is quoted, to keep it from expansion.
         command.push("--local");
         command.push("--subst");
         let quoted = |word: &OsString| OsString::from_vec(ssh::quote(word.as_bytes()));
@@ -189,7 +189,8 @@ fn copy(spelling: &Spelling, items: Vec<ParsedArg>, extra_options: &[&str]) -> R
     ccp::run(&command.into_args(), &GroupsOf::Pdsh)
 }
 
-/// Translates the options and variables that pdsh and pdcp share. Returns true if commands run on this machine.
+/// Translates the options and variables that pdsh and pdcp share. `is_pdsh` is false for pdcp and rpdcp. Returns true if
+/// commands run on this machine (`-R exec`).
 fn common_options(command: &mut CommandLine, is_pdsh: bool) -> Result<bool, Fail> {
     for (name, ours, variable_name) in [
         ("-f", "--fanout", "FANOUT"),
@@ -298,6 +299,7 @@ fn group_list(list: &str) -> Result<String, Fail> {
 fn without_rcmd_module(list: &str) -> Result<String, Fail> {
     let mut words = Vec::new();
     for word in list.split(',') {
+        // A leading `-` excludes the host, and stands before the module: `-ssh:n1`.
         let (sign, rest) = match word.strip_prefix('-') {
             Some(rest) => ("-", rest),
             None => ("", word),
@@ -316,6 +318,7 @@ fn without_rcmd_module(list: &str) -> Result<String, Fail> {
     Ok(words.join(","))
 }
 
+/// Answers `-L`, which lists the rcmd modules.
 fn modules() -> Result<Exit, Fail> {
     print(&["rcmd modules: ssh,exec (default: ssh)".to_string()])
 }

@@ -31,10 +31,10 @@ pub fn print(prog: &str, command: CommandLine, local: bool) -> Result<Exit, Fail
     let options: TargetOptions = crate::tools::options(&cexec::TOOL, &line)?;
     let targets = Targets::from_args(&options, &GroupsOf::Pdsh)?;
     let user = nix::unistd::User::from_uid(nix::unistd::geteuid()).ok().flatten();
-    let here = user.as_ref().map_or("?", |user| &user.name);
+    let local_user = user.as_ref().map_or("?", |user| &user.name);
     let program = std::env::current_exe().unwrap_or_default();
     let program = program.display();
-    let limit = targets.options.command_timeout.map_or(0, |limit| limit.as_secs());
+    let command_timeout = targets.options.command_timeout.map_or(0, |limit| limit.as_secs());
     let mut lines = match (prog, words.as_slice()) {
         ("pdsh", words) => vec![
             "-- DSH-specific options --".to_string(),
@@ -68,13 +68,16 @@ pub fn print(prog: &str, command: CommandLine, local: bool) -> Result<Exit, Fail
         format!("Remote program path\t{program}"),
         String::new(),
         "-- Generic options --".into(),
-        format!("Local username\t\t{here}"),
+        format!("Local username\t\t{local_user}"),
         format!("Local uid     \t\t{}", nix::unistd::getuid()),
-        format!("Remote username\t\t{}", targets.ssh.user.as_deref().unwrap_or(here)),
+        format!(
+            "Remote username\t\t{}",
+            targets.ssh.user.as_deref().unwrap_or(local_user)
+        ),
         format!("Rcmd type\t\t{}", if local { "exec" } else { "ssh" }),
         "one ^C will kill pdsh   Yes".into(),
         format!("Connect timeout (secs)\t{}", targets.ssh.connect_seconds),
-        format!("Command timeout (secs)\t{limit}"),
+        format!("Command timeout (secs)\t{command_timeout}"),
         format!("Fanout\t\t\t{}", targets.options.window),
         format!("Display hostname labels\t{}", yes(labels)),
         "Debugging       \tNo".into(),
@@ -114,6 +117,8 @@ fn folded(names: &[String]) -> String {
         let is_continued = |range: &NumberRange| {
             range.last + 1 == number && format!("{number:0width$}", width = range.width) == digits
         };
+        // If the previous name has the same text and a number too, this number extends its last range or adds a range.
+        // Otherwise a new part begins.
         match parts.last_mut() {
             Some((last_text, ranges)) if *last_text == text && !ranges.is_empty() => match ranges.last_mut() {
                 Some(range) if is_continued(range) => range.last = number,
