@@ -22,7 +22,7 @@ impl Operation<'_> {
         Ok(Some(object))
     }
 
-    /// Refuses the operation if a journal that it depends on lacks one of its entries.
+    /// Refuses the operation if a journal that is needed for a revert could not record one of the `entries`.
     pub(crate) fn admit(&self, undo: &Undo, entries: &[PendingChange]) -> io::Result<()> {
         let result = entries.iter().try_for_each(|entry| undo.admit(entry));
         match *self {
@@ -34,7 +34,8 @@ impl Operation<'_> {
         }
     }
 
-    /// Logs the old state of each object that it changes, that of its own path last.
+    /// Logs the old state of each object that the operation changes. The last entry is that of the operation's own path; a rename may
+    /// have one for its destination before it.
     pub(crate) fn record(&self, undo: &Undo) -> Vec<PendingChange> {
         let replacement = |at: At<'_>| undo.record_replacement(at.dir, at.name, at.path);
         let mut entries = Vec::new();
@@ -105,7 +106,8 @@ impl Operation<'_> {
         }
     }
 
-    /// Returns the backup of a file that was written. `renamed` is the result of [`Operation::open_renamed`].
+    /// Carries the operation out. For a `Write`, returns the backup that it has made. `renamed` is the result of
+    /// [`Operation::open_renamed`].
     pub(crate) fn apply(&self, renamed: Option<&Object>) -> io::Result<Option<Saved>> {
         match *self {
             Self::Write {
@@ -201,7 +203,7 @@ fn set_permissions(object: &Object, old: &Meta, new: Perms) -> io::Result<()> {
     if has_new_owner {
         object.chown(uid, gid)?;
     }
-    // chown(2) clears the set-id bits, even if the mode was right.
+    // chown(2) clears the set-id bits of a file, so after it the mode is set again even if it was right before.
     if new.mode != old.mode() || (has_new_owner && old.is_file() && new.mode & SET_ID_BITS != 0) {
         object.chmod(new.mode).map_err(mode_error)?;
     }

@@ -78,7 +78,7 @@ pub enum Operation<'a> {
         at: At<'a>,
         is_dir: bool,
     },
-    /// Removes an object to make room, so only a small file is saved.
+    /// As `Remove`, for an object that is removed to free disk space. The logs save its content only if it is small.
     Discard {
         at: At<'a>,
         is_dir: bool,
@@ -178,7 +178,7 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// The directory in which it uses temporary names.
+    /// The directory in which the operation creates a temporary name, if it needs one.
     pub fn staging_directory(&self) -> Option<&'a Dir> {
         match self {
             Self::Directory { .. } | Self::Special { .. } | Self::Rotate { copies: 0, .. } => None,

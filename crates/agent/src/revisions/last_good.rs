@@ -84,7 +84,7 @@ impl PolicySnapshot {
         hasher.finalize().to_hex()[..CurrentPolicy::ID].to_string()
     }
 
-    /// Records this policy as the one that the machine runs.
+    /// Records in the store that this is the policy that the machine runs, and returns that record.
     pub fn stand(&self, store: &Store, program: &Program) -> io::Result<CurrentPolicy> {
         let version = program.context.get("cfinputs_version").unwrap_or_default();
         let standing = CurrentPolicy {
@@ -244,8 +244,9 @@ impl World for Reader<'_> {
             Ok(names.map(|name| (name.clone(), is_dir(&name))).collect())
         })?;
         if let Some(kept) = &self.replay {
-            // A snapshot has the values and roles that belong to its policy, so its names replace those on the disk. It has no secrets,
-            // which lie in subdirectories of the values; these names are kept from the disk.
+            // A snapshot has the values and roles that belong to its policy, so its names replace those on the disk. The exception is the
+            // secrets, which no snapshot has. They lie in subdirectories of the values, so a name from the disk is kept if it has a slash
+            // and `dir` is not the directory of the roles.
             names.retain(|name| name.contains(&b'/') && !dir.ends_with(ROLES));
             let paths = kept.paths();
             names.extend(

@@ -39,7 +39,7 @@ const WAITING: &str = "#waiting";
 /// The runs of one push begin at most this far apart.
 const SAME_PUSH: Duration = Duration::from_secs(15);
 const ASK_TIMEOUT: Duration = Duration::from_secs(60);
-/// The checks have time limits of their own.
+/// The limit for [`await_health`]. It is only a last resort, because each check has a time limit of its own.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(3600);
 const PROGRAM: &str = "sbin/cmserviced";
 const MAX_ANSWER: usize = 64 << 10;
@@ -59,7 +59,7 @@ pub fn claim(manager: &mut dyn Manager, paths: &Paths) -> Option<Vec<LockGuard>>
 
     let take = |path: &PathBuf| {
         let permit = File::open(path).ok()?;
-        // The package itself holds it for a moment.
+        // The package itself locks the permit for a moment at times, so this waits briefly.
         let is_locked = lock::exclusive_within(&permit, Duration::from_secs(2)).ok()?;
         is_locked.then_some(LockGuard(permit))
     };
@@ -124,7 +124,8 @@ fn identity(revision: &Revision) -> (u64, String) {
     (revision.number, revision.id.clone())
 }
 
-/// Records a complete run. Without the record, standbys accept only files that equal those of this node.
+/// Records a complete run, if this node has units of packages. An error is ignored: without the record, standbys accept only files that
+/// equal those of this node.
 pub fn note_run(paths: &Paths, revision: Option<&Revision>, watches: &Watches) {
     if package_services(paths).next().is_some() {
         let ended = monotonic_now();
@@ -189,7 +190,8 @@ pub(super) fn package_of(permit: &Path) -> &OsStr {
     permit.iter().nth_back(2).unwrap_or_default()
 }
 
-/// Has the readiness check of this node warn until [`unmark`]. Without the mark, only the master knows of the change.
+/// Marks the change of a service as provisional, so that the readiness check of this node warns until [`unmark`]. If the mark cannot be
+/// written, only the master knows of the change.
 pub fn mark(watch: &Watch, permit: &Path) {
     let mark = watch.journal.dir().join(PROVISIONAL);
     if !mark.exists() {
@@ -266,7 +268,8 @@ pub fn answer_standby(paths: &Paths, node: &str, question: &Question) -> Verdict
         return Verdict::Accepted;
     }
 
-    // An agent that starts after this look has its journal before it changes a file.
+    // The lock is read before the files, and the journal after them. If an agent starts in between and changes a file, its journal shows
+    // that, because it is written first.
     let is_running = AgentLock::holder(&state).is_ok_and(|holder| holder.is_some());
     let has_same_files = question.files.iter().all(|(path, theirs)| state_of(path) == *theirs);
     let watch = Watch::open(&state, key, Scope::Below(Vec::new()));

@@ -10,7 +10,8 @@ use crate::changes::undo::{Pattern, Scope, expand, is_wildcard};
 /// As in Linux.
 const MAX_LINKS: usize = 40;
 
-/// Where a path leads, and through which links. In each of its paths, only the last component can be a link.
+/// Where a path leads (`end`), and through which `links`. The directories in all these paths are resolved, so only a last component can
+/// be a link.
 #[derive(Default)]
 pub struct Route {
     pub links: Vec<PathBuf>,
@@ -147,8 +148,9 @@ fn leads_to_file(route: &Route) -> bool {
     !fs::metadata(&route.end).is_ok_and(|meta| !meta.is_file())
 }
 
-/// The routes of the paths that match, and of the links to files below them, each with whether its end is watched. Links to
-/// directories are left out: some lead to logs or modules, such as those in `/etc/httpd`.
+/// The routes of the paths that match the patterns, and of the links to files below these paths. The flag says whether the end of the
+/// route is watched too. The target of a link to a directory is not watched, because some such links lead to logs or modules, as in
+/// `/etc/httpd`.
 fn routes(patterns: &[PathBuf]) -> Vec<(Route, bool)> {
     let mut pending: Vec<PathBuf> = patterns.iter().flat_map(|pattern| expand(pattern)).collect();
     // First the matches themselves. Their links are cached, because the possible unit files of a service are dozens of paths in the same
@@ -187,7 +189,7 @@ fn routes(patterns: &[PathBuf]) -> Vec<(Route, bool)> {
 /// Whether a changed path concerns one of the patterns.
 pub(super) fn has_any(tops: impl IntoIterator<Item = Pattern>, changed: &BTreeSet<PathBuf>) -> bool {
     let scope = Scope::below(tops);
-    // A directory above them may have been renamed.
+    // A changed path above a pattern counts too, unless it is a link: a directory may have been renamed with the watched files in it.
     changed
         .iter()
         .any(|path| scope.contains(path) || (scope.is_inside(path) && !path.is_symlink()))

@@ -213,7 +213,7 @@ impl Listing {
         self.revision.is_some() && self.revision < other.revision
     }
 
-    /// Whether the two nodes are as the policy wants them in this path, which at least one of them has.
+    /// Whether both nodes have this path as the policy wants it. At least one of them has a file there.
     fn agrees(&self, other: &Listing, path: &str) -> bool {
         match (self.files.get(path), other.files.get(path)) {
             // The contents may differ if one policy has provided both, as with a template.
@@ -239,7 +239,8 @@ impl Listing {
         // No run has provided the file on either node.
         find(Cause::Unmanaged, &|node, other| !is_managed(node) && !is_managed(other))
             .or_else(|| {
-                // The node is paused and not ahead, and the other one has the file from a run, or does not have it at all.
+                // The agent of `node` is paused and its revision is not the later one. On the `other` node, a run has provided the file,
+                // or the file does not exist.
                 find(Cause::Paused, &|node, other| {
                     node.is_paused && !other.is_behind(node) && (other.origin(path).is_some() || !other.has(path))
                 })
@@ -257,7 +258,8 @@ impl Listing {
                     other.origin(path) == Some(Origin::Group) && matches!(node.origin(path), None | Some(Origin::All))
                 })
             })
-            // The revisions do not tell. So the node is behind that has never got the file, or else the one with the older change.
+            // The revisions do not show which node is behind. It is taken to be the node that has never got the file from a run, or else
+            // the node whose file is older.
             .or_else(|| find(Cause::Behind, &|node, _| !is_managed(node)))
             .or_else(|| find(Cause::Behind, &|node, other| node.changed(path) < other.changed(path)))
             .unwrap_or((Side::Standby, Cause::Behind))

@@ -62,8 +62,9 @@ impl Sources {
 
         // systemd generates a unit from a start script. A service that does not exist yet may come from one, or from a file of Podman's
         // Quadlet.
-        let is_generated = systemd::is_booted(paths) && (!family.main.exists() || family.main.script().is_some());
-        if is_generated {
+        let may_come_from_script =
+            systemd::is_booted(paths) && (!family.main.exists() || family.main.script().is_some());
+        if may_come_from_script {
             units.extend(spec.names().into_iter().map(|name| paths.at("/etc/init.d").join(name)));
         }
         if systemd::is_booted(paths) && !family.main.exists() {
@@ -100,8 +101,8 @@ impl Spec {
         has_any(Sources::of(self, paths).units, changed)
     }
 
-    /// Whether `onchange=restart` applies to one of the changed files. If a rule of the service has it, it applies to all files except
-    /// those that a rule with `onchange=reload` watches and no rule with `onchange=restart` does.
+    /// Whether `onchange=restart` applies to one of the changed files. Once any rule of the service has `onchange=restart`, every file
+    /// needs a restart, with one exception: a file that a rule with `onchange=reload` watches, and no rule with `onchange=restart`.
     pub fn restarts_for(&self, changed: &BTreeSet<PathBuf>) -> bool {
         let [reload, restart] =
             [&self.onchange.reload, &self.onchange.restart].map(|tops| Scope::below(with_future_links(tops)));

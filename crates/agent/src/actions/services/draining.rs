@@ -35,21 +35,23 @@ pub(super) fn check(run: &Run<'_>, spec: Spec) -> Result<Spec, BadAttr> {
     Ok(spec)
 }
 
-/// Sets the services that this phase drains before it interrupts them: by the present rules, and by those of the last run.
+/// Sets the services that this phase drains before it interrupts them. These are the services whose present rule has `drain=`, and in two
+/// cases those whose rule had it in an earlier run.
 pub(super) fn watch(run: &mut Run<'_>) {
     let paths = run.query.paths;
     let mut specs = rules::with_earlier_paths(&run.query, rules::applying(run));
-    // An error is reported at the end of the phase.
+    // If the record cannot be read, `finish` reports that at the end of the phase.
     for (key, last_rule) in Record::read(&paths.state()).unwrap_or_default().rules {
         let present_rule = specs.get(&key);
         if present_rule.is_some_and(Spec::drains) {
             continue;
         }
         if run.effects.called.is_some() {
-            // A method may change the files of its caller's service.
+            // This agent runs a method, a policy that another one has called. It lacks the rules of its caller, but may change the files
+            // of the caller's service, so the recorded rule stands in.
             specs.insert(key, last_rule);
         } else if is_main(run) && present_rule.is_none_or(|spec| !spec.running) {
-            // A service that is being retired is drained by its last rule with `drain=`.
+            // The rule is gone or stops the service, so the service is being retired. Its last rule with `drain=` supplies the commands.
             let stopping = Spec {
                 running: false,
                 ..last_rule
@@ -131,7 +133,7 @@ fn undrain(run: &mut Run<'_>) -> io::Result<()> {
         Record::set_rules(&state, &specs)?;
     }
 
-    // An unfinished revert may have left a mixture of old and new files.
+    // An unfinished revert may have left a mixture of old and new files, so the services stay drained until it is complete.
     if !drain::states(&state).is_empty() && trial::is_due(&state, &[]) {
         return Ok(());
     }

@@ -8,7 +8,8 @@ use crate::services::machine::{Event, Report, Turn};
 use crate::services::{PromiseId, Spec, commit, manager_of, monotonic_now, still_holds};
 use crate::{Outcome, Run};
 
-/// Accepts the changes of all services that have waited for each other, and whose files are still those that they have loaded.
+/// Makes the changes of the services final, by clearing their journals. This waits for the end of the round, because the failure of one
+/// service may revert a file that it shares with another. A service is left out if its files have changed again since it loaded them.
 pub(super) fn commit_all(run: &mut Run<'_>) {
     let mut watches = std::mem::take(&mut run.effects.state.services.by_key);
     let loaded: Vec<_> = watches
@@ -17,8 +18,8 @@ pub(super) fn commit_all(run: &mut Run<'_>) {
         .collect();
     let state = run.query.paths.state();
     let keys: BTreeSet<_> = loaded.iter().map(|(key, _)| key.to_string()).collect();
-    // Several services are first listed as accepted (see `commit`). If a full disk prevents that, the journals are still cleared, which
-    // frees space.
+    // The keys of several services are first written to one list, so that a crash cannot leave only some of them accepted (see `commit`).
+    // If a full disk prevents that, the journals are still cleared, which frees space.
     let is_listed = keys.len() > 1 && commit::begin(&state, &keys).is_ok();
     for (key, watch) in loaded {
         let spec = Spec::named(key);
@@ -36,8 +37,9 @@ pub(super) fn commit_all(run: &mut Run<'_>) {
     run.effects.state.services.by_key = watches;
 }
 
-/// Counts a failure for each service that holds a rejected change back, but has had no promise to report that: the class of its rule
-/// may depend on that very change. `settled` has the services for which the rules of methods were carried out instead.
+/// Reports and counts a failure for each service that holds a rejected change back, but has had no promise in this run. That happens if
+/// the rule of the service depends on a class that only the held change would define. `settled` has the keys that [`settle_for_methods`]
+/// has dealt with; these are skipped.
 pub(super) fn report_silent_holds(run: &mut Run<'_>, settled: &BTreeSet<String>) {
     let watches = std::mem::take(&mut run.effects.state.services.by_key);
     for (key, watch) in watches.iter().filter(|(key, _)| !settled.contains(*key)) {
@@ -64,13 +66,14 @@ pub(super) fn unload_obsolete_units(run: &mut Run<'_>) {
     }
 }
 
-/// The promises that must be carried out again: the files of their service have changed since, or a later action has left it in
-/// another state or unhealthy.
+/// The promises that must be carried out again: the files of their service have changed since its turn, or a later action has left the
+/// service in another state or unhealthy.
 pub fn unsettled(run: &mut Run<'_>) -> Vec<PromiseId> {
     let watches = &mut run.effects.state.services;
     let mut promises = Vec::new();
     for watch in watches.by_key.values_mut() {
-        // If something has acted since the service was last observed, it is observed again. With changed files it is due anyway.
+        // If an action has run since the service was last observed, the service is observed again. That is needless if its files have
+        // changed (`is_outdated`), because its promises are then repeated anyway.
         if !watch.is_outdated()
             && let Some(observed) = watch
                 .observed
@@ -87,7 +90,8 @@ pub fn unsettled(run: &mut Run<'_>) -> Vec<PromiseId> {
     promises
 }
 
-/// Carries out the rules that methods have left to this agent, if none of its own has applied. Returns the keys of their services.
+/// A method is a policy that this one calls, in an agent of its own; it may leave the reload of a service to its caller. If no rule of
+/// this agent has applied to such a service, this carries out the rules of the methods instead. Returns the keys of these services.
 pub(super) fn settle_for_methods(run: &mut Run<'_>) -> BTreeSet<String> {
     let mut settled = BTreeSet::new();
     if !run.has_other_agents() || run.effects.stop.is_some() {

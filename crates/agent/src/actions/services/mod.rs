@@ -63,7 +63,8 @@ pub fn watch(run: &mut Run<'_>) {
             }
         }
 
-        // An earlier run has left work for the service. Its rule may depend on a class that only the changes of that run have defined.
+        // If an earlier run has left work for the service, its rule must apply again. The rule may depend on a class that only the
+        // changes of that run have defined, so such classes are noted for the rule.
         if watch.inherited != Inherited::Nothing {
             for (rule, classes) in rules::triggers(&run.query, &spec) {
                 run.effects.state.services.resumed.insert(rule, classes);
@@ -141,8 +142,9 @@ fn open(run: &Run<'_>, spec: &Spec) -> Watch {
     }
 }
 
-/// A digest of what a rejection depends on, besides the files. When it changes, the rejected change gets another try. It includes the
-/// watched files with login keys, because a change of those must not be held back.
+/// A digest of what a rejection depends on, besides the content of the files: the rules that write the files, and the rules of methods.
+/// When the digest changes, the rejected change gets another try. It also covers the names of the watched files with login keys, because
+/// a change of such a file must not be held back.
 fn digest_of_causes(run: &Run<'_>, spec: &Spec, others: &OtherRules) -> String {
     let mut digest = rules::digest_of_changers(&run.query, spec);
     let scope = spec.scope(run.query.paths);
@@ -164,7 +166,8 @@ pub fn unwatch(run: &mut Run<'_>) {
     finish::commit_all(run);
     finish::report_silent_holds(run, &settled);
     finish::unload_obsolete_units(run);
-    // The run has ended before the promises of these services.
+    // These services were stopped early, before their files were removed. Their promises would have reported that, but the run has ended
+    // before them.
     for (key, stop) in std::mem::take(&mut run.effects.state.services.early_stops) {
         report::steps(run, &key, &stop.steps);
     }
@@ -197,8 +200,8 @@ fn record_end(run: &mut Run<'_>) {
     }
 }
 
-/// Drops the state that no rule needs. If the class of a service has turned out false, the changes of this run owe it no reload. What
-/// earlier runs owe stays as long as a rule names the service, because its class may hold again.
+/// Drops the state that no rule needs: the rules of methods that are gone, the journals of services whose rules did not apply, and the
+/// state of services that no rule names.
 fn forget_unused(run: &Run<'_>) -> io::Result<()> {
     let jobs = rules::all_jobs(&run.query);
     let jobs_of = |key: &str| -> Vec<&Job> {
@@ -218,7 +221,8 @@ fn forget_unused(run: &Run<'_>) -> io::Result<()> {
     forget_calls(run, &|call| !named_calls.iter().any(|named| named.is_same_method(call)))?;
 
     for (key, watch) in &run.effects.state.services.by_key {
-        // The journal is cleared only if no rule applies, its changes are from this run alone, and no other agent has a use for them.
+        // If the class of a service has turned out false, the changes of this run owe it no reload, so its journal is cleared. The
+        // journal stays if it has changes of earlier runs, because the class may hold again, or if another agent has a use for it.
         let applies = jobs_of(key).iter().any(|job| run.applies(job.id.0));
         let is_shared = || watch.journal.is_borrowed() || !other_rules(run, watch).all().is_empty();
         if !applies && watch.journal.is_touched() && watch.inherited != Inherited::Journal && !is_shared() {
@@ -239,7 +243,7 @@ struct Service {
     /// The rules have `action=warn`.
     warns: bool,
     jobs: Vec<Job>,
-    /// Its first job is parked until its next turn.
+    /// The service has failed with its new files and waits for another turn. Its first job is parked until then.
     is_postponed: bool,
 }
 
@@ -265,8 +269,8 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
     }
 }
 
-/// Looks at the services before the first step of a round: the restart of one can stop another, or restart its parts, which then
-/// load their new files out of turn.
+/// Finds out which services have work in this round, and notes which of their parts are stopped. This must precede the first step,
+/// because the restart of one service can stop another, or make it load its new files before its turn.
 fn survey(run: &Run<'_>, services: &mut [Service]) -> Vec<Member> {
     let watches = &run.effects.state.services.by_key;
     let has_changes =
@@ -379,7 +383,7 @@ fn keep_promises(
         run.effects.state.trial.note_service(spec);
     }
 
-    // `None` until a promise has done the work. `Some(None)` means that it was skipped.
+    // The outcome of the promise that has done the work: `None` until one has, and `Some(None)` if that promise was skipped.
     let mut earlier_outcome = None;
     let mut postponed = None;
     for (index, job) in jobs.iter().enumerate() {

@@ -67,11 +67,12 @@ pub fn record(run: &Run<'_>) -> io::Result<()> {
             return None;
         }
         let has_only_copies = rules.iter().all(|writer| writer.section == Section::Copy);
-        // The file must equal what a copy has installed if only copies of a revision provide it, or if somebody has edited it.
+        // In two cases the file counts only if it equals what a copy has installed: if nothing but copies from a revision write it, and
+        // if somebody has edited it.
         if (revision.is_some() && has_only_copies) || earlier.is_edited(path, begun) {
             origin_of_copy(run, path)
         } else {
-            // Nothing records which files below its destination such a rule provides.
+            // The rules are taken at their word, because nothing records which files below their destinations they provide.
             Some(Origin::Other)
         }
     };
@@ -95,6 +96,7 @@ pub fn record(run: &Run<'_>) -> io::Result<()> {
             Some(Provision {
                 origin,
                 revisions: Vec::from_iter(revision.map(|revision| revision.id.clone())),
+                // The period is that of this run, in seconds since the epoch. Its length is rounded up.
                 period: revision
                     .is_none()
                     .then(|| (now.saturating_sub(took.as_secs() + 1), now)),
@@ -104,9 +106,9 @@ pub fn record(run: &Run<'_>) -> io::Result<()> {
     Ok(())
 }
 
-/// `None` unless the file is exactly what a copy has last installed.
+/// The kind of class directory from which a copy has installed the file. `None` unless the file is exactly what that copy installed.
 fn origin_of_copy(run: &Run<'_>, path: &Path) -> Option<Origin> {
-    // The members of a download are the same on all hosts, and many.
+    // Files that come out of a download are not recorded: they are the same on all hosts, and there are many of them.
     let copied = run.effects.ledger.get(path).ok()?.filter(|copied| !copied.is_member)?;
     if !copied.is_newest(&digest_of(path).ok()?) {
         return None;
@@ -114,6 +116,7 @@ fn origin_of_copy(run: &Run<'_>, path: &Path) -> Option<Origin> {
     let label = |name: &str| canonify(HostName::new(name).short());
     Some(match copied.from.as_str() {
         "all" => Origin::All,
+        // The copy has recorded no class directory.
         "" => Origin::Other,
         class if label(class) == label(&kernel_host_name()) => Origin::Host,
         _ => Origin::Group,

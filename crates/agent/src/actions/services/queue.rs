@@ -32,12 +32,12 @@ pub(super) fn order(run: &Run<'_>, services: &mut [Service]) {
         let watch = run.effects.state.services.by_key.get(key);
         watch.is_some_and(|watch| watch.journal.has_touched(|path| !path.is_file() && !path.is_dir()))
     };
-    let stays = |Service { spec, .. }: &Service| spec.running || !has_removals(spec.key());
+    let can_wait = |Service { spec, .. }: &Service| spec.running || !has_removals(spec.key());
     // The sort is stable, and `false` comes first.
-    services.sort_by_cached_key(stays);
+    services.sort_by_cached_key(can_wait);
 
     // Of the services that are stopped and lose files, only the last one does the daemon-reload.
-    let retired = services.iter().take_while(|service| !stays(service)).count();
+    let retired = services.iter().take_while(|service| !can_wait(service)).count();
     for service in &mut services[..retired.saturating_sub(1)] {
         service.spec.leaves_daemon_reload = true;
     }
@@ -53,7 +53,8 @@ pub(super) fn order(run: &Run<'_>, services: &mut [Service]) {
     }
 }
 
-/// The services that this run is sure to stop, whichever classes it goes on to define. The last rule of a service counts.
+/// The services that this run is sure to stop, whichever classes it goes on to define. If a service has several rules, the last one
+/// counts.
 pub(super) fn retiring(run: &Run<'_>) -> Vec<Retiring> {
     let query = &run.query;
     let mut specs = rules::applying(run);
@@ -62,6 +63,7 @@ pub(super) fn retiring(run: &Run<'_>) -> Vec<Retiring> {
         return Vec::new();
     }
 
+    // The installable classes are those that rules may still define later in this run.
     let installable = query.current_context().installable();
     let mut keys = Vec::new();
     let may_be_defined = |name: &BStr| installable.iter().any(|class| class == name);

@@ -26,13 +26,15 @@ pub fn spec(query: &Query<'_>, job: &Job) -> Result<Spec, BadAttr> {
         .filter(|name| key_of_name(name).is_some())
         .ok_or_else(|| BadAttr(format!("invalid service name '{}'", job.object)))?;
 
-    // The checks of all rules of a service run together, so it is not enough that this one is skipped.
+    // An error in a value makes the rule invalid here. Skipping only its promise would not be enough, because the checks of all rules of
+    // a service are merged and run together.
     if let Some(error) = query.value_error(&job.rule) {
         return Err(BadAttr(error));
     }
 
     let invalid = |attribute: &str, value: &BString| BadAttr(format!("invalid value {attribute}={value}"));
-    // Whether the attribute has the second of two words.
+    // For an attribute that takes one of two words: false for the first word, which is the default, and true for the second. Any other
+    // value is an error.
     let is_second_word = |attribute, words: [&str; 2]| {
         let Some(value) = query.value(job, attribute) else {
             return Ok(false);
@@ -135,13 +137,14 @@ pub fn all_jobs(query: &Query<'_>) -> Vec<Job> {
     jobs
 }
 
-/// The services that this run may have to reload, by their keys. A class may still be defined after the files have changed.
+/// The services that this run may have to reload, by their keys. This includes rules whose class does not hold yet, because it may be
+/// defined after the files have changed.
 pub fn candidates(query: &Query<'_>) -> BTreeMap<String, Spec> {
     with_earlier_paths(query, merged(query, |job| query.could_hold(&job.rule.class)))
 }
 
-/// Adds the paths that only the last accepted rule of each service has watched. The service still runs with these files, so a
-/// rejection must restore them.
+/// Adds to each running service the paths that its last accepted rule watched and its present rule does not. The service still runs with
+/// these files, so a rejection must restore them.
 pub fn with_earlier_paths(query: &Query<'_>, mut specs: BTreeMap<String, Spec>) -> BTreeMap<String, Spec> {
     for (key, spec) in specs.iter_mut().filter(|(_, spec)| spec.running) {
         let mut earlier = AcceptedChecks::of_service(&query.paths.state(), key)
@@ -175,8 +178,8 @@ fn merged(query: &Query<'_>, is_wanted: impl Fn(&Job) -> bool) -> BTreeMap<Strin
     specs
 }
 
-/// A digest of the rules that may change the watched files of a service. While a change is held, a run cannot see what such a
-/// rule would do to its result.
+/// A digest of the rules that may change the watched files of a service. While a rejected change is held back, a run cannot see whether
+/// an edit of such a rule would give other files. So any edit changes this digest, which gives the change another try.
 pub fn digest_of_changers(query: &Query<'_>, spec: &Spec) -> String {
     let mut hasher = blake3::Hasher::new();
     for rule in changers(query, spec) {
@@ -218,6 +221,7 @@ fn changers<'q>(query: &'q Query<'_>, spec: &Spec) -> Vec<&'q Rule> {
 
 /// The names and values of a rule, without their positions.
 fn expanded<'r>(query: &Query<'_>, rule: &'r Rule) -> Vec<(&'r str, BString)> {
+    // The promiser is not an attribute, so its name is empty.
     let mut parts = vec![("", &rule.promiser)];
     parts.extend(rule.attrs.0.iter().map(|attr| (attr.name, &attr.value)));
     match &rule.body {

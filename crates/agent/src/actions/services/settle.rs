@@ -20,12 +20,12 @@ use crate::{Level, Outcome, Run};
 pub enum Settled {
     /// `None`: the promise is skipped.
     Done(Option<Outcome>),
-    /// It has failed with its new files, which stay until the other services have loaded theirs.
+    /// The service has failed with its new files. They are not reverted until the other services have loaded theirs.
     Postponed(Failure),
 }
 
-/// Gives a service one turn. `spec` has the rules that apply. `watched` has all rules that may apply: it is the spec that
-/// [`Watch::hold_rejected`] gets in the next run, so the baseline of a rejection is made from it.
+/// Gives a service one turn. `spec` is merged from the rules that apply now, and `watched` from all rules that may apply in this run. A
+/// rejection is recorded with `watched`, because the next run compares it with that spec (see [`Watch::hold_rejected`]).
 pub fn settle(run: &mut Run<'_>, spec: &Spec, watched: &Spec, watch: &mut Watch, mut turn: Turn) -> Settled {
     if run.effects.state.services.is_exhausted {
         let cause = "other rules keep changing its state or its files";
@@ -91,7 +91,8 @@ pub(super) fn drive(run: &mut Run<'_>, spec: &Spec, watched: &Spec, watch: &mut 
     }
 
     match (&watch.state, error) {
-        // An error can wait: the journal still shows that a reload is owed, and the files may yet have to be reverted.
+        // A postponed service reports no error of its state yet: the journal still shows that a reload is owed, and the files may yet
+        // have to be reverted.
         (State::Postponed(_, failure), _) => Settled::Postponed(failure.clone()),
         (_, Some(error)) => Settled::Done(Some(report::state_error(run, &spec.name, watch, &error))),
         (_, None) => Settled::Done(outcome),
@@ -127,7 +128,7 @@ struct Promise<'p, 'r> {
 }
 
 impl Promise<'_, '_> {
-    /// Keeps the first error for the end of the turn.
+    /// Returns the value of a result. An error is stored instead, if it is the first, and is reported at the end of the turn.
     fn attempt<T>(&mut self, result: io::Result<T>) -> Option<T> {
         result.map_err(|error| self.error.get_or_insert(error)).ok()
     }
@@ -208,7 +209,8 @@ impl Promise<'_, '_> {
             changed: self.to_load.clone(),
             ..self.spec.clone()
         };
-        // Without known checks, the previous files only have to run.
+        // The previous files are judged by the checks that they once passed, not by those of the present rule. If none are recorded, the
+        // service only has to run.
         if files == Files::Previous {
             spec = AcceptedChecks::read(self.watch.journal.dir())
                 .unwrap_or_default()
@@ -216,7 +218,7 @@ impl Promise<'_, '_> {
             self.keep_off(&mut spec);
         }
 
-        // The files of a service that is stopped may be removed.
+        // The files of a service that is to be stopped may have been removed on purpose, so they are not validated.
         if !spec.running && spec.has_removals() {
             spec.validate.clear();
         }

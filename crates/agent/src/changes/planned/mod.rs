@@ -29,7 +29,8 @@ pub use source::PlannedSource;
 const MAX_LINKS: usize = 40;
 /// The most bytes of planned content that are kept in memory. Of further files only the size and the digest are kept.
 const MAX_CONTENT: usize = 256 << 20;
-/// The directory that is opened in place of one that does not exist yet. Nothing can be created in it, and its names are only numbers.
+/// Callers need an open directory even for one that a dry run has only planned, so this one is opened in its place. It is harmless:
+/// nothing can be created in it, and its only entries are numbers.
 const STAND_IN: &str = "/proc/self/fdinfo";
 
 /// An object on the disk, or one that a dry run would have made.
@@ -44,7 +45,7 @@ pub struct Node {
     digest: Option<[u8; 32]>,
 }
 
-/// Clones share their state.
+/// What a dry run would have done to the file system so far. It is empty in a real run. Clones share their state.
 #[derive(Clone, Default)]
 pub struct Planned(Rc<RefCell<Overlay>>);
 
@@ -58,6 +59,7 @@ struct Overlay {
     last: Option<ResolvedDir>,
     /// See [`Planned::back_up`].
     backups: BTreeSet<PathBuf>,
+    /// How many inode numbers have been made up for new objects.
     inodes: u64,
     content_size: usize,
 }
@@ -100,7 +102,7 @@ impl Node {
 
     fn on_disk(path: PathBuf) -> io::Result<Option<Node>> {
         let meta = match nix::sys::stat::lstat(&path) {
-            // A `Meta` cannot be made from a `stat`, so that of the root is overwritten with it.
+            // `Meta` has no constructor that takes a `stat`. So this gets any `Meta`, here that of `/`, and replaces all its content.
             Ok(stat) => Meta::following(Path::new("/"))?.edited(|own| *own = stat),
             Err(nix::Error::ENOENT) => return Ok(None),
             Err(errno) => return Err(errno.into()),
@@ -231,8 +233,8 @@ impl Overlay {
 
     /// Sets or removes the object at a path without links. Takes out and returns what was planned below the old object.
     fn put(&mut self, key: PathBuf, node: Option<Node>) -> Vec<(PathBuf, Option<Node>)> {
-        // The cached directory stays valid only if the new object is a regular file that is not on the way to it. If that way has links,
-        // any file may be on it.
+        // The cached directory is dropped unless this change cannot affect it: the new object is a regular file, and is not on the path
+        // to that directory. If that path leads through links (`path != key`), any object may be on it.
         let is_file = node.as_ref().is_some_and(|node| node.meta.is_file());
         let may_affect_last = |last: &ResolvedDir| last.path != last.key || last.key.starts_with(&key);
         if !is_file || self.last.as_ref().is_some_and(may_affect_last) {
@@ -541,6 +543,7 @@ impl Planned {
         };
 
         let is_planned = |path: &Path| overlay.nodes.contains_key(path);
+        // Changed attributes are known only by inode, not by path, so any of them may concern this path.
         !overlay.attributes.is_empty()
             || key.ancestors().chain(path.ancestors()).any(is_planned)
             || overlay.below(&key).next().is_some()

@@ -31,6 +31,8 @@ impl Read for Reader {
 impl ContentReader for Reader {}
 
 impl PlannedSource {
+    /// The object at the relative path `below` in the tree `root`. An empty `below` means `root` itself, which is followed if it is a
+    /// link and ends in `/` or `/.`.
     fn node(&self, root: &Path, below: &BStr) -> io::Result<Option<Node>> {
         let bytes = root.as_os_str().as_encoded_bytes();
         if !below.is_empty() {
@@ -42,7 +44,8 @@ impl PlannedSource {
         }
     }
 
-    /// Lists an object and what is in it, by the rules of [`dsau_transfer::fsx::scan`].
+    /// Appends an object and what is in it to `all`, by the rules of [`dsau_transfer::fsx::scan`]. `path` is relative to `root`, and is
+    /// empty for the top of the tree.
     fn add(&self, root: &Path, path: BString, depth: u32, select: &Select, all: &mut Vec<Entry>) -> io::Result<()> {
         let Some(node) = self.node(root, path.as_bstr())? else {
             return Ok(());
@@ -122,7 +125,7 @@ impl Source for PlannedSource {
         for entry in wanted {
             let node = self.node(root, entry.path.as_bstr());
             match node.and_then(|node| node.map(|node| node.open()).transpose()) {
-                // Content that was too large to keep is not shown either.
+                // A planned file whose content was too large to keep is delivered as empty.
                 Ok(Some(content)) => deliver(entry, Ok(&mut Reader(content.unwrap_or_else(|| Box::new(io::empty())))))?,
                 Ok(None) => deliver(entry, Err(SourceError::Missing))?,
                 Err(error) => deliver(entry, Err(error.into()))?,

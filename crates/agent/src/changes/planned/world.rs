@@ -8,7 +8,7 @@ use dsau_policy::facts::Identity;
 use dsau_policy::{FileFacts, FileKind};
 
 impl Planned {
-    /// As [`dsau_policy::World::lstat`].
+    /// As [`dsau_policy::World::lstat`]. `None` if nothing is planned, and `Some(None)` if the object would not exist.
     pub fn facts(&self, path: &Path) -> Option<Option<FileFacts>> {
         if self.is_empty() {
             return None;

@@ -70,7 +70,7 @@ pub(super) fn digest_ahead(entries: &[BatchEntry<'_>], digests: &Digests) {
                 && let Ok(Some(meta)) = place.look()
                 && meta.is_file()
             {
-                // The comparison reports an error.
+                // An error is ignored here, because the comparison meets it again and reports it.
                 let _ = digests.of(&place.dir, place.name(), &meta, &mut || Ok(()));
             }
         }
@@ -81,8 +81,8 @@ pub(super) fn digest_ahead(entries: &[BatchEntry<'_>], digests: &Digests) {
 /// The files that are restored together. The default is no batch: each object is then synced by itself.
 #[derive(Default)]
 pub struct RestoreBatch {
-    /// The old contents that are written and synced, by the descriptor of their log and their number. The path of a log is no key,
-    /// because several logs may have the same one.
+    /// The old contents that are written and synced. The key is the file descriptor of the log's directory, and the number of the content
+    /// in it. The path of the directory would not do, because several logs may have the same path.
     ready: HashMap<(RawFd, u32), ReadyFile>,
     /// The directories that [`RestoreBatch::finish`] syncs; `None` without a batch.
     unsynced: Option<BTreeMap<PathBuf, Arc<Dir>>>,
@@ -91,7 +91,7 @@ pub struct RestoreBatch {
 impl RestoreBatch {
     /// Prepares a batch for the first of the `changes` that are left. Also returns how many of them to restore with it, at least one.
     pub fn begin<'a>(changes: impl Iterator<Item = Option<BatchEntry<'a>>> + Clone) -> (RestoreBatch, usize) {
-        // A batch ends before the first change that cannot be part of one, which is `None`.
+        // A change that cannot be part of a batch is `None`, and the batch ends before the first such change.
         let entries = changes.map_while(|entry| entry);
         let count = batch_len(
             entries

@@ -58,10 +58,10 @@ pub fn judge_rights(change: &ObjectChange, now: Option<&Meta>) -> Verdict {
     }
 }
 
-/// The log has no entry from after the change.
+/// The reason that is given if the log has no entry from after the change.
 pub const UNFINISHED: &str = "the run was interrupted while changing it";
 
-/// How an object differs from what the run left; none where it does not.
+/// How an object differs from what the run left, in words for a message. `None` if it does not differ.
 pub fn differs(after: &After, place: &Place, meta: &Meta, digests: &Digests) -> io::Result<Option<String>> {
     let digest =
         || -> io::Result<String> { Ok(hex(&digests.of(&place.dir, place.name(), meta, &mut || Ok(()))?.digest)) };

@@ -106,8 +106,8 @@ fn is_link_of(linked: &Meta, was: &Meta) -> bool {
     linked.inode() == was.inode() || (linked.is_file() && attributes(linked) == attributes(was))
 }
 
-/// Whether a hard link does no harm. In a directory where others may put files, a file with two names may have been planted,
-/// so the agent would never change it again.
+/// Whether a file in `dir` may get a second name: only if nobody but root or the file's owner can write to `dir`. In other directories
+/// the agent distrusts a file with two names, as a hard link that an attacker may have planted, and would never change it again.
 fn is_safe_to_link(dir: &Dir, meta: &Meta) -> io::Result<bool> {
     let here = dir.self_meta()?;
     Ok(here.mode() & 0o022 == 0 && (here.uid() == 0 || here.uid() == meta.uid()))
@@ -121,8 +121,8 @@ pub fn digest(run: &Dir, number: u32, digests: &Digests) -> Option<[u8; 32]> {
     Some(digests.of(run, saved_name, &meta, &mut || Ok(())).ok()?.digest)
 }
 
-/// Gives saved content its old name, and this time. The content is copied, so that later writes do not reach the logs. If there is no
-/// room for a copy, it is linked.
+/// Restores the saved content with this `number` at `to`, with `time` as its modification time. The content is copied, so that later
+/// writes to the file do not alter the saved version. If there is no room for a copy, it is linked.
 pub fn restore(run: &Dir, number: u32, was: &FileState, time: i128, to: &Place) -> io::Result<()> {
     use io::ErrorKind::{QuotaExceeded, StorageFull};
     match stage(run, number, was, &to.dir).and_then(|staged| staged.commit(to.name(), &wanted(was, time), None)) {
@@ -175,7 +175,8 @@ pub(super) fn stage<'d>(run: &Dir, number: u32, was: &FileState, to: &'d Dir) ->
         at::file_chown(staged.file(), Some(was.rights.uid), Some(was.rights.gid))?;
     }
 
-    // It may have inherited an access list from its directory. Most files have none to remove.
+    // The new file may have inherited an access list from its directory, which the old file did not have. An error is ignored, because
+    // most files have no list to remove.
     let _ = staged.file().remove_xattr("system.posix_acl_access");
     copy_xattrs(&from, staged.file())?;
     Ok(staged)

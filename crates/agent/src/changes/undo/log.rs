@@ -1,4 +1,5 @@
-//! Writes the log of one run, and saves old content beside it.
+//! Writes the log of one run, and saves old content beside it. The same code writes the *undo log*, which has size limits and is not
+//! synced, and the logs of *journals*, which are durable because the revert of a service or a revision depends on them.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -39,9 +40,9 @@ pub(super) struct OpenLog {
     pub content_error: Option<io::Error>,
     /// Saved contents that are not synced yet.
     unsynced: Vec<BString>,
-    /// Its directory has names that are not synced yet.
+    /// The directory of the run has entries that are not synced yet.
     has_new_names: bool,
-    /// The directories above its own, until the first sync.
+    /// The directories above that of the run. They are synced once, at the first flush.
     unsynced_parents: Vec<Dir>,
 }
 
@@ -160,8 +161,8 @@ impl OpenLog {
         self.contents >= MAX_CONTENTS || size > self.max_bytes.saturating_sub(self.bytes)
     }
 
-    /// Has `keep` save content of this size, as far as the limits of the run allow. It gets a number and the directory of the run, and
-    /// returns false if the content is too large.
+    /// Saves content of this size by calling `keep`, unless the limits of the run forbid it. `keep` gets the number under which to save
+    /// it and the directory of the run, and returns false if the content is too large.
     pub fn keep_with(&mut self, size: u64, keep: impl FnOnce(u32, &Dir) -> io::Result<bool>) -> io::Result<OldContent> {
         if !self.is_durable && self.is_full(size) {
             return Ok(OldContent::Lost("the size limit of the undo log was reached".into()));
@@ -211,7 +212,7 @@ impl OpenLog {
             self.dir.sync()?;
         }
 
-        // These come last, because the syncs before have usually committed them too.
+        // The parent directories come last, when their sync is cheap: the syncs above have usually committed them too.
         self.unsynced_parents.drain(..).try_for_each(|parent| parent.sync())?;
         self.log.write_all(&lines)?;
         self.log.sync_data()

@@ -73,7 +73,7 @@ pub struct Undo(Rc<RefCell<Inner>>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// The state directory; `None`: nothing is logged.
+    /// The state directory. `None` if nothing is logged: in a dry run, or after a failure.
     state: Option<PathBuf>,
     header: RunHeader,
     limits: Limits,
@@ -89,7 +89,7 @@ struct Inner {
     is_sole_record: bool,
     /// This is the log of a [`Journal`].
     is_durable: bool,
-    /// It is the journal of a revision.
+    /// This is the log of the journal of a revision, not of a service.
     is_for_revision: bool,
     /// A change is made even if this log cannot record it.
     is_optional: bool,
@@ -104,8 +104,9 @@ struct Inner {
     renewal: Renewal,
     /// The digests of files that the agent keeps from run to run.
     digests: Rc<Digests>,
-    /// The digests of the files that this run has read to restore them; each is compared several times. No file is overwritten because of
-    /// a digest from an earlier run, since a write through mmap(2) may leave its stamp as it was.
+    /// A cache for the digests of the files that this run compares in order to restore them; each is compared several times. Unlike
+    /// `digests`, it has nothing from earlier runs. Such a digest may be stale, since a write through mmap(2) may leave the times of a
+    /// file unchanged, and a revert must not overwrite that write.
     compared: Rc<Digests>,
 }
 
@@ -221,7 +222,7 @@ impl Undo {
         self.0.borrow_mut().trouble.take().map(|error| error.to_string())
     }
 
-    /// The number of this run; none where it changed nothing.
+    /// The number of this run, or `None` if it has logged nothing.
     pub fn run(&self) -> Option<u32> {
         self.0.borrow().open.as_ref().map(|open| open.run)
     }
@@ -230,6 +231,7 @@ impl Undo {
     pub(crate) fn record_restore(&self, path: &BStr) {
         self.write(true, |open| {
             open.line(&LogLine::Back { path: key_of(path) });
+            // This line is no numbered entry, and the number is not used.
             Ok(0)
         });
     }

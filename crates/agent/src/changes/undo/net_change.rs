@@ -75,8 +75,8 @@ impl NetChange {
         }
     }
 
-    /// Whether the journal ends with the state in which it began. Unlike [`Verdict::Already`], this does not depend on the disk, and so
-    /// is not true of what an interrupted revert has restored.
+    /// Whether the changes cancel out: the journal ends with the state in which it began. Unlike [`Verdict::Already`], this compares only
+    /// the entries of the journal and not the disk. So it is false for an object that an interrupted revert has restored.
     pub fn is_void(&self) -> bool {
         let After::Is(left) = &self.change.after else {
             return false;
@@ -93,6 +93,7 @@ impl NetChange {
 
     /// Whether the object is a backup that the agent has made, such as `motd.cfsaved`.
     pub fn is_backup(&self) -> bool {
+        // The agent logs no result for a backup that it makes, which tells it from other files with such a name.
         self.has_backup_name() && self.change.after == After::Unknown
     }
 
@@ -156,8 +157,9 @@ impl NetChange {
         let After::Is(ObjectState::File(left)) = &self.change.after else {
             return self.change.after == After::Unknown;
         };
-        // The journal has changed only mode or owner, and the revert of a later revision has since put the same file there anew, with
-        // another inode. It is recognized by its rights and its digest. That is not enough to give it a set-id bit back.
+        // There is one more case. This journal has changed only mode or owner of the file. A later revision has replaced the file, and
+        // its revert has put the same content back under a new inode. Such a file is recognized by its mode, owner and digest. That is
+        // too little proof to give it a set-id bit back, so a file that had one is excluded.
         let now = || Place::of(&self.path()).and_then(|place| place.look()).ok().flatten();
         self.change.rights
             && self.change.was.rights().is_some_and(|was| was.mode & SET_ID_BITS == 0)
@@ -166,8 +168,8 @@ impl NetChange {
             && left.digest == self.digest_now()
     }
 
-    /// Whether [`NetChange::revert`] refuses by itself what [`NetChange::verdict`] would. If not, the caller must ask for the verdict
-    /// first.
+    /// Whether [`NetChange::revert`] itself checks that the object may be reverted. If false, the caller must first ask
+    /// [`NetChange::verdict`], which knows of further obstacles.
     pub fn judges_itself(&self) -> bool {
         self.adoption.is_none() && !self.has_foreign_content
     }
@@ -204,8 +206,9 @@ impl NetChange {
             // So far only mode and owner have changed, so the later log is the first that has the old content.
             self.log = Rc::clone(log);
         } else if !later.rights && !self.is_backup() && matches!(later.was, ObjectState::File(_)) {
-            // Somebody has written to the file between the runs if the later one has found other content than the earlier one left. That
-            // may still be in the file, unless the later run has brought back what the earlier one left.
+            // If the later run has `found` other content than the earlier run `left`, somebody has edited the file in between. That edit
+            // may still be in the file, and a revert must not destroy it. It is certainly gone only if the later run has written exactly
+            // what the earlier run left.
             let left = self.change.after.digest();
             let found = || Some(hex(&digest_of(log.old_content(&later)?).ok()?));
             self.has_foreign_content |= left.is_some() && left != later.after.digest() && left != found().as_deref();
@@ -244,9 +247,9 @@ impl Journal {
         Ok(all)
     }
 
-    /// At the end of a run: records the digests that its log lacks, by which a file is recognized after a later revision was
-    /// reverted. With `ran_programs` it also records what programs have done to the files. An error says why changes are missing in
-    /// the log.
+    /// At the end of a run: records the digests that the log of this run lacks. By its digest a file is still recognized after a later
+    /// revision has replaced it and was reverted. With `ran_programs` this also records what programs have done to the files. An error
+    /// says why changes are missing in the log.
     pub fn finish(&self, ran_programs: bool) -> io::Result<()> {
         let Some(log) = self.own_log() else { return Ok(()) };
         log.flush();

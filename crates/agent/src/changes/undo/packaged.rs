@@ -21,10 +21,13 @@ use dsau_transfer::fsx::{FileAttributes, Place, StagedFile};
 const DEFAULT_SUFFIXES: [&str; 3] = [".dpkg-dist", ".ucf-dist", ".rpmnew"];
 const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// What a revert does with an object that a package has adopted.
 pub(super) enum Adoption {
+    /// The object is a directory. It stays, and is not reported.
     Directory,
-    /// The package with this name has left no other version of the object.
+    /// The object stays, because the package with this name has left no other version of it.
     Kept(String),
+    /// The file is replaced by the package's own version.
     Replaced(DefaultFile),
 }
 
@@ -112,7 +115,9 @@ impl PackagedFiles {
         }
     }
 
-    /// Returns `None` if the change is reverted as usual. That includes a file of an older package that somebody had deleted.
+    /// How a package that was installed after the start of this log has adopted the object that `change` created. `None` if no such
+    /// package has it, so that the change is reverted as usual. That includes a file of an older package, which somebody had deleted
+    /// before the agent created it anew.
     pub fn adoption(&self, log: &Restore, change: &ObjectChange) -> Option<Adoption> {
         if change.was != ObjectState::Nothing {
             return None;
@@ -142,6 +147,7 @@ impl PackageOwners {
             files.read_dpkg(0);
             Some(files)
         };
+        // Without dpkg there is no list of all files, and rpm is asked for each path.
         let Some(files) = self.0.get_or_init(read) else {
             let lines = rpm(&["-qf", "--queryformat", "owner %{NAME}\\n", "--", path.to_str()?]);
             return lines
@@ -188,7 +194,8 @@ impl DefaultFile {
         place.dir.read(place.name())
     }
 
-    /// Copies it over the adopted file. It is not renamed, so that an interrupted revert can be repeated.
+    /// Copies the package's version, such as `app.conf.dpkg-dist`, over the adopted file `app.conf`. It is not renamed, so that an
+    /// interrupted revert can be repeated.
     pub fn restore(&self, undo: &Undo) -> io::Result<Restored> {
         let place = Place::of(&self.path.with_extension(""))?;
         let mut source = self.open()?;

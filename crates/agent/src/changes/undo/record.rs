@@ -45,7 +45,7 @@ pub struct FileState {
     /// blake3 of the content, where it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<String>,
-    /// It has other names.
+    /// The file has other hard links.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_linked: bool,
 }
@@ -79,7 +79,7 @@ pub struct ExpectedFile {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum OldContent {
-    /// There was none, or [`ObjectState`] has it all.
+    /// Nothing needs saving: there was no content, or the [`ObjectState`] describes the object completely.
     Whole,
     /// In the directory of the run, in a file of this number.
     Content(u32),
@@ -386,7 +386,8 @@ impl ObjectChange {
         }
     }
 
-    /// Sets the state after the change. A change of mode or owner leaves the known digest valid.
+    /// Sets the state after the change. If `is` lacks a digest, it takes over the one that is known: that of the expected file, or that
+    /// of the previous state if size and mtime show that only mode or owner have changed.
     fn became(&mut self, mut is: ObjectState) {
         if let ObjectState::File(file) = &mut is
             && file.digest.is_none()

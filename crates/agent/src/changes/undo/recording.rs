@@ -25,7 +25,7 @@ pub struct PendingChange {
     /// Its number in the log; `None`: it is not logged.
     number: Option<u32>,
     was: Option<Box<Meta>>,
-    /// The logs of the journals that have it, with its number in each.
+    /// The logs of the journals that the change concerns, each with the number of its entry; `None` if that log could not record it.
     journaled: Vec<(Undo, Option<u32>)>,
     /// Why the undo log lacks the old state, although logging goes on.
     error: Option<io::Error>,
@@ -34,14 +34,15 @@ pub struct PendingChange {
 /// The journal of a revision that could not be opened.
 #[derive(Debug)]
 pub enum MissingJournal {
-    /// Changes are made without it. This file then marks the generation as incomplete.
+    /// Changes are made without the journal. The file `marker` is then created, to show that the revision cannot be reverted completely.
     Optional { marker: PathBuf },
     /// It is the journal of a trial, so changes are refused for this reason.
     Required(io::Error),
 }
 
-/// The error for a change that a journal cannot record. A lack of space keeps its kind, because an action may have a way that needs
-/// none. Other kinds, such as `NotFound`, would be mistaken for the state of the object.
+/// The error for a change that a journal cannot record. A lack of space keeps its `ErrorKind`, because the action may then try a way that
+/// needs no space. Any other kind becomes `Other`: the action would take `NotFound`, for example, to mean that the managed file is
+/// missing.
 fn refusal(cause: &io::Error) -> io::Error {
     let kind = match cause.kind() {
         kind @ (io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => kind,
@@ -134,9 +135,9 @@ impl Undo {
         }
     }
 
-    /// To be called after a change was made. Returns whether it can be taken back: all journals that should have its old state have it.
-    /// If no journal is concerned, the undo log must have it, unless that is switched off. A journal that lacks it is marked as
-    /// incomplete.
+    /// To be called after a change was made. Returns whether the change can be taken back. That requires that the run does not lack the
+    /// journal of its revision, and that each journal concerned has the old state; a journal without it is marked as incomplete. If no
+    /// journal is concerned, the undo log must have the old state, unless the undo log is switched off (`days` is 0).
     pub fn note_applied(&self, change: &PendingChange) -> bool {
         let mut inner = self.0.borrow_mut();
         let mut is_recorded = inner.missing.is_none();
@@ -174,8 +175,8 @@ impl Undo {
 }
 
 impl Undo {
-    /// Before a file gets a backup beside it. Only the journal of a revision takes backups away again. The entry is written with
-    /// that of the file.
+    /// Before a file gets a backup beside it, such as `motd.cfsaved`. Only the journal of a revision records the backup, because only its
+    /// revert removes backups again. The entry is not flushed here, but together with that of the file itself.
     pub fn record_backup(&self, dir: &Dir, backup: &Backup) {
         let Some(path) = backup.path_beside() else { return };
         let Some(name) = path.file_name().map(|name| BStr::new(name.as_encoded_bytes())) else {

@@ -29,8 +29,8 @@ fn set_time(path: &Path, time: i128) -> io::Result<()> {
 }
 
 impl Renewal {
-    /// `built` is the end of the last build, in nanoseconds since the epoch. Some programs and file systems compare only seconds, so
-    /// this waits for the next one if necessary.
+    /// A renewal that gives `paths` a time after `built`, the end of the last build in nanoseconds since the epoch. Some programs and
+    /// file systems compare only whole seconds, so this waits for the next second if necessary.
     pub fn after(built: i128, paths: BTreeSet<PathBuf>) -> Renewal {
         let next_second = (built / SECOND + 1) * SECOND;
         let rest = next_second - clock::now();
@@ -45,8 +45,8 @@ impl Renewal {
         Renewal { paths, time }
     }
 
-    /// Gives its time to files that the revert leaves as they are. A source that the revert removes has no time to show that the build
-    /// is out of date, so the other sources have to.
+    /// Gives the new time also to `paths`, sources of a build that the revert does not restore. This is for a revert that removes a
+    /// source: a missing file has no time that shows make(1) that the build is out of date, so the remaining sources must show it.
     pub fn touch(&self, paths: &[PathBuf]) {
         for path in paths.iter().filter(|path| !self.paths.contains(*path)) {
             // An error must not hold up the revert.

@@ -1,6 +1,6 @@
-//! Undoes a run. Each object is compared with what the run left, first all of them, then each again right before it is
-//! restored, through the descriptor that is used. Where somebody changed it since, only `force` overwrites it. An undo has a
-//! log of its own, so it can be undone, too; after a kill the next one recognises what was restored already.
+//! Undoes a run. An object is restored only if it is still as the run left it; if somebody has changed it since, only `force` overwrites
+//! it. Callers first compare all objects ([`Restore::look`]). Each is compared again right before it is restored, through the same open
+//! directory. An undo has a log of its own, so it can be undone too, and after a kill the next undo recognizes what was restored already.
 //!
 //! `was` is the state before the run, and `left` is what the run left. *Rights* are mode and owner; `change.rights` means that only they
 //! changed.
@@ -37,7 +37,7 @@ pub struct Restore {
     undo: Undo,
     /// Objects at which an earlier undo of this run was killed.
     interrupted: HashSet<BString>,
-    /// Directories that this undo renamed: nothing is expected at their other name.
+    /// The paths from which this undo has renamed a directory back to its old name. Nothing is expected at these paths any more.
     moved: RefCell<HashSet<BString>>,
 }
 
@@ -95,7 +95,7 @@ impl Restore {
                 let now = place.look()?;
                 self.judge(change, &place, now.as_ref())
             }
-            // Its directory was removed, too, and is restored first.
+            // The directory of the object is missing. If the run has removed it, it is restored before the object.
             None => self.judge_missing(change),
         }
     }
@@ -301,8 +301,8 @@ impl Restore {
         })
     }
 
-    /// Whether a killed undo can have left the object so: as a new directory without its mode, or as the file that the run left with
-    /// another mode, owner or link count.
+    /// Whether an earlier undo was killed while restoring this object, and can have left it as it is now. Such an undo may have created a
+    /// directory without setting its mode, or have changed only mode, owner or link count of the file that the run left.
     fn is_left_by_killed_undo(&self, change: &ObjectChange, meta: &Meta) -> bool {
         self.interrupted.contains(&change.path)
             && match (&change.was, &change.after) {

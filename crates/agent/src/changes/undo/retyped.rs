@@ -11,13 +11,14 @@ use bstr::{BStr, BString, ByteSlice};
 
 use crate::rules::promise::BytesPath;
 
-/// Times are counted in changed objects: each has the position of its first change in the log.
+/// Finds such paths while a log is read. A *time* here is a position in the log's list of changed objects, which are in the order of
+/// their first change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Retyped {
     links: HashSet<BString>,
     /// For each directory: the time from its creation to its removal.
     directories: HashMap<BString, Range<usize>>,
-    /// By the path of an object: the directory above it that is also a link.
+    /// The result. For each object that was changed in a directory that is a link at another time: the path of that directory.
     parents: HashMap<BString, BString>,
 }
 
@@ -27,7 +28,7 @@ impl Retyped {
     }
 
     pub fn note_new_directory(&mut self, path: &BString, now: usize) {
-        // Its time begins now, unless it has existed before, and has no end yet.
+        // The range starts now, unless the log has seen the directory before. In either case it stays open until a removal is noted.
         self.directories.entry(path.clone()).or_insert(now..now).end = usize::MAX;
     }
 

@@ -1,4 +1,4 @@
-//! The paths whose changes a journal records.
+//! The paths whose changes a journal records: all paths for a revision, and the watched paths for a service.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -56,7 +56,7 @@ impl Pattern {
 }
 
 impl Scope {
-    /// These patterns, and what their trees resolve to.
+    /// The scope of these patterns. A tree whose path leads through links is added a second time, with the links resolved.
     pub fn below(patterns: impl IntoIterator<Item = impl Into<Pattern>>) -> Scope {
         let mut all = BTreeSet::new();
         for mut pattern in patterns.into_iter().map(Into::into) {
@@ -86,12 +86,12 @@ impl Scope {
             Pattern::FutureLink { rest, .. } => Some(path.join(rest)),
             Pattern::Tree(_) | Pattern::Link(_) => None,
         };
-        // One pattern of another kind makes the whole result `None`.
+        // Collecting into an `Option` gives `None` as soon as one covering pattern is no `FutureLink`: the path is then watched itself.
         let rests: Option<Vec<PathBuf>> = covering.map(awaited).collect();
         rests.filter(|rests| !rests.is_empty())
     }
 
-    /// The paths and patterns that lie behind a link.
+    /// The watched trees at or below the target of `link`. Empty if `link` is no symbolic link.
     pub fn behind(&self, link: &Path) -> Vec<PathBuf> {
         let is_link = link.is_symlink();
         let (Scope::Below(tops), Ok(target)) = (self, link.canonicalize()) else {

@@ -118,7 +118,7 @@ impl UndoStore {
         }
     }
 
-    /// The objects of a run at which later undos of it were killed.
+    /// The objects of a run that an earlier attempt to undo it has begun to restore and not finished, because it was killed.
     pub(super) fn interrupted_restores(&self, run: u32) -> io::Result<HashSet<BString>> {
         let mut interrupted = HashSet::new();
         for later in self.runs()?.into_iter().filter(|later| *later > run) {

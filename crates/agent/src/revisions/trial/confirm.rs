@@ -1,5 +1,8 @@
-//! The end of a trial. `cfagent --confirm` keeps a revision once the host has proved it; without that in time the watchdog,
-//! `cfagent --await-confirm`, reverts it. A run starts the watchdog before its first change, and cfservd again after a reboot.
+//! The end of a trial. `cfagent --confirm` keeps a revision if the host works with it. If that does not happen in time, the *watchdog*
+//! `cfagent --await-confirm` reverts the revision. A run starts the watchdog before its first change, and cfservd starts it again after a
+//! reboot.
+//!
+//! A *generation* is one revision as one push gave it to this host. The generations form a stack, with the present one on top.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -82,7 +85,8 @@ fn check_fetch(paths: &Paths, record: &Record, fetch: &Fetch) -> Result<(), Conf
         .flatten()
         .flat_map(|policy| policy.paths())
         .find(|path| record.fetched.contains(path) && !fetch.covered.contains(path));
-    // A promise that has failed before is no objection, unless a file is not fetched: then any failure may be the reason.
+    // A promise that failed already before this revision is not held against it. But if a policy file is not fetched, any failure may be
+    // the reason, so the first one is reported.
     let is_new = |promise: &u64| !record.failing.contains(promise);
     let failure = fetch
         .failures
@@ -148,7 +152,8 @@ pub fn await_confirmation(paths: &Paths) -> Result<Option<Withdrawal>, ConfirmEr
         // This process holds the lock of the stack, so no run is applying the generation.
         top.state = old_state.after(Event::Idle(time));
         if top.state == State::Reverting {
-            // An agent that has not reached its server yet must not change files meanwhile.
+            // The revert needs the lock of the agent, so that no run changes files meanwhile. If a run holds it, the next poll tries
+            // again.
             if let Ok(_agent_lock) = AgentLock::take(&state, clock::seconds())? {
                 let undo = Undo::below(&state, clock::seconds());
                 let mut withdrawal = revert_marked(paths, &undo, &generations, stack);

@@ -18,7 +18,7 @@ pub(super) struct RevertedFiles {
     pub remains: Vec<Remnant>,
     /// The paths that are not as before.
     pub staying: BTreeSet<PathBuf>,
-    /// Those of them whose disk is full or read-only. A later run tries again.
+    /// The paths that could not be reverted because their disk is full or read-only. A later run tries again.
     pub postponed: BTreeMap<PathBuf, io::Error>,
     /// The paths that this attempt has restored.
     pub restored: BTreeSet<PathBuf>,
@@ -26,8 +26,9 @@ pub(super) struct RevertedFiles {
     pub lacks_policy: bool,
 }
 
-/// A change that is not reverted yet, and the reason. There is no reason if the object seems reverted only because its directory is
-/// missing: the revert of another change may bring the directory back, and the object with it.
+/// A change that is not reverted yet, and the reason to report. The reason is `None` before the first attempt, and for an object that
+/// seems reverted only because its directory is missing: the revert of another change may bring the directory back, and the object with
+/// it.
 type Pending = (NetChange, Option<String>);
 
 /// Whether a change appears in reports. Backups do not, nor do the policy, its values and its roles, which the next update phase
@@ -70,7 +71,8 @@ impl RevertedFiles {
     pub fn of(paths: &Paths, changes: Vec<NetChange>) -> RevertedFiles {
         let mut reverted = RevertedFiles::default();
 
-        // First everything but the keepers of the changes that look blocked.
+        // First revert everything except the keepers (see `split_off_keepers`) of the changes that look blocked. The blocked changes are
+        // tried too, but last, because the revert of others may unblock them.
         let (blocked, mut free): (Vec<_>, Vec<_>) = changes.into_iter().partition(|change| obstacle(change).is_some());
         let mut keepers = split_off_keepers(&mut free, blocked.iter());
         free.extend(blocked);

@@ -1,7 +1,8 @@
 //! The services that withdrawn generations concern, and the state to which each returns.
 //!
-//! A *generation* is one revision as one push gave it to this host. A [`Goal`] has up to two rules for its service: that of the latest
-//! withdrawn generation, and the *earlier* one of the generation that the host returns to.
+//! A *generation* is one revision as one push gave it to this host; to *withdraw* it is to revert its files and services. A [`Goal`] has
+//! up to two rules for its service: that of the latest withdrawn generation, and the *earlier* rule, of the generation that the host
+//! returns to.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -27,7 +28,7 @@ pub(super) fn goals<'a>(withdrawn: impl Iterator<Item = &'a Record>, earlier: &R
             service: service.clone(),
             earlier: None,
         });
-        // The records get older, so the state before the earliest step is written last.
+        // The loop goes back in time, so what remains is the status before the earliest generation that has acted on the service.
         if service.was_acted_on() {
             goal.service.before = service.before;
             goal.service.was_on_demand = service.was_on_demand;
@@ -46,10 +47,12 @@ pub(super) fn goals<'a>(withdrawn: impl Iterator<Item = &'a Record>, earlier: &R
     goals
 }
 
-/// The earliest state of each unit that a step on another one has changed. `withdrawn` has the latest first.
+/// The earliest state of each *neighbour*: a unit that was started or stopped as a side effect of a step on a service. `withdrawn` has
+/// the latest record first.
 pub(super) fn neighbours<'a>(withdrawn: impl Iterator<Item = &'a Record>) -> Neighbours {
     withdrawn.fold(Neighbours::default(), |mut later, record| {
-        // If this generation has acted on a unit as a service, its goal has an earlier state than later generations have seen.
+        // If this generation has acted on a unit as a service, the unit's goal restores an earlier state than the later generations have
+        // seen. So what they have noted about the unit as a neighbour is dropped.
         later.forget(|key| record.has_acted_on(key));
         let mut neighbours = record.neighbours.clone();
         neighbours.add_later(later);
@@ -63,7 +66,7 @@ impl Goal {
         self.service.spec.drains() || self.earlier.as_ref().is_some_and(Spec::drains)
     }
 
-    /// Whether the earlier policy keeps it running.
+    /// Whether the earlier rule keeps the service running.
     pub fn has_earlier_rule(&self) -> bool {
         self.earlier.as_ref().is_some_and(|earlier| earlier.running)
     }
@@ -77,7 +80,8 @@ impl Goal {
 
         // `before` is whether it was running and whether it was enabled. In the result, `None` stands for unknown.
         let (running, enabled) = match (self.service.before, &self.earlier) {
-            // It was stopped and disabled in spite of any earlier rule, whose files it may have rejected. Only a run can tell.
+            // The service was stopped and disabled, and returns to that even if an earlier rule runs it. It may have been off because it
+            // rejected the files of that rule; the next run finds that out.
             (Some((false, Some(false))), _) => (Some(false), Some(false)),
             // The earlier rule decides. The exception is an optional rule whose service was not running: it may have been skipped because
             // the service was not installed.
@@ -118,7 +122,7 @@ impl Goal {
         let scope = spec.scope(paths);
         spec.changed = reverted.iter().filter(|path| scope.contains(path)).cloned().collect();
         let mut rules = self.earlier.iter().chain([&self.service.spec]);
-        // If none of its files was reverted, no path can say that a reload is enough.
+        // A restart becomes a reload if files of the service were reverted and neither rule asks for a restart for any of them.
         spec.restart &= spec.changed.is_empty() || rules.any(|rule| rule.restarts_for(&spec.changed));
         spec
     }

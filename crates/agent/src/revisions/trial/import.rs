@@ -1,4 +1,5 @@
-//! Takes over what version 0.3 kept: the revision of the last run, and the journal of a trial.
+//! Converts the state that version 0.3 kept, the revision of the last run and the journal of a trial, into *generations*. A generation is
+//! one revision as one push gave it to this host; see `stack`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,6 +15,7 @@ use crate::services::Spec;
 use dsau_transfer::fsx::Dir;
 use dsau_transfer::state::Store;
 
+/// The old record of the revision that the last run applied.
 #[derive(Deserialize)]
 struct Applied {
     number: u64,
@@ -21,25 +23,28 @@ struct Applied {
     is_reverted: bool,
 }
 
+/// The old record of a trial that awaits its confirmation.
 #[derive(Deserialize)]
 struct Pending {
     number: u64,
     id: String,
     timeout: Duration,
     deadline: Option<i64>,
+    /// For each service: its rule, and its status before the trial in the form of [`Service::before`].
     services: BTreeMap<String, (Spec, Option<(bool, Option<bool>)>)>,
     commands: Vec<SavedCommand>,
 }
 
 impl Generations {
-    /// Whether version 0.3 has left state that is not imported yet. Its runs have made any journals of the generations useless.
+    /// Whether version 0.3 has left state that is not imported yet. If so, the existing generations are discarded: that version has
+    /// changed files without recording them in their journals.
     pub fn has_old_state(&self) -> bool {
         [OLD_APPLIED, OLD_PENDING]
             .iter()
             .any(|name| self.state.join(name).exists())
     }
 
-    /// As [`Generations::lock`], after the import. An interrupted import is repeated.
+    /// Locks and reads the stack as [`Generations::lock`] does, and imports any old state into it. An interrupted import is repeated.
     pub fn open(&self) -> io::Result<Stack> {
         let mut stack = self.lock()?;
         if !self.has_old_state() {
@@ -88,6 +93,7 @@ impl Generations {
         pending: Pending,
         old: &Journal,
     ) -> io::Result<()> {
+        // An interrupted import may have put the generation on the stack already.
         let is_begun = |top: &&Generation| top.id == generation.id && top.state.is_on_trial();
         let generation = match stack.generations.last().filter(is_begun) {
             Some(begun) => begun.clone(),

@@ -1,5 +1,7 @@
-//! What the revert of one generation asks of its services and commands. A service that has rejected the generation has restored its own
-//! files, has had their commands repeated, and has loaded them. None of that is done a second time.
+//! What the revert of one generation asks of its services and commands. A *generation* is one revision as one push gave it to this host.
+//!
+//! A service may have rejected the generation before it is withdrawn. The agent has then restored the files of that service, repeated the
+//! commands that they trigger, and reloaded the service, which has thus *recovered*. None of that is done a second time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -14,8 +16,8 @@ use dsau_base::sys::Paths;
 pub(super) struct Loads {
     /// What each service has to load, by its key.
     pub services: BTreeMap<String, ConfigChange>,
-    /// What the services have loaded that have reverted their files by themselves. They must load it again if a command of the earlier
-    /// policy changes what they depend on.
+    /// The recovered services, each with what it has loaded already. It must load that again if a command of the earlier policy changes
+    /// something that it depends on.
     pub recovered: BTreeMap<String, ConfigChange>,
     /// The lines of the commands that have run with the restored files.
     pub repeated: BTreeSet<Vec<u8>>,

@@ -131,7 +131,7 @@ impl Reverted {
         file_remnants: Vec<Remnant>,
     ) -> Reverted {
         let classes = record.classes_restored(unrestored_paths);
-        // A command is undone by running it again with the restored files. If none of these triggers it, its effect stays.
+        // A command is undone by running it again with the restored files. If no restored file triggers a command, its effect stays.
         let unrepeated = record.commands.iter().filter(|command| !command.is_triggered(&classes));
         let mut not_undone = record.irreversible.clone();
         not_undone.extend(unrepeated.map(|command| format!("shellcommands {}", command.program())));

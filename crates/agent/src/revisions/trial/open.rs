@@ -39,11 +39,12 @@ pub(super) struct Open {
     pub follow_up: Option<FollowUp>,
     /// The run holds the lock of the stack.
     is_locked: bool,
-    /// The master has changed its own settings in the revision. A revert must not bring the old ones back.
+    /// The revision has another ID than in the last run, because the master has amended its own settings in it. A revert must not bring
+    /// the old settings back, so the update phase of this run is not recorded.
     pub is_amended: bool,
     /// The changes of the current promise belong to the revision.
     pub is_recording: bool,
-    /// The digests of the parts of the current promise; they settle with it.
+    /// The digests of the parts of the current promise that depend on a class. They are recorded as succeeded when the promise is.
     pub parts: Vec<u64>,
     /// A command or a service may have changed the files in the journal.
     pub ran_programs: bool,
@@ -198,7 +199,8 @@ impl Open {
     /// Writes the record if it has changed. If that fails and a revert would need the difference, the generation is marked as incomplete.
     fn save_as(&mut self, durability: Durability) -> io::Result<()> {
         if self.record != self.saved {
-            // A stored record must no longer claim to be missing. Until the end of the run, it says that the run is unfinished.
+            // An implied record is one that was derived because none was stored, and its objection says so. Now that it is stored, it
+            // gets the objection of an unfinished run instead, until the run ends.
             if self.record.is_implied() {
                 self.record.objection = Some(INTERRUPTED.into());
             }
@@ -256,9 +258,10 @@ impl Open {
             self.generations.set_incomplete(Some(&self.generation));
         }
 
-        // A file that changes in every run must not fill the disk, so the journal is closed after too many runs (the first part of its
-        // size). A run without the lock is a routine one, on a generation that is kept.
-        if self.journal.is_touched() && !self.is_locked && self.journal.size()?.0 > MAX_RUNS {
+        // A file that changes in every run must not fill the disk, so the journal is closed once it has too many runs (`size()` returns
+        // runs and bytes). Only a routine run does that: one that has found its generation kept, and so has taken no lock.
+        let is_routine_run = !self.is_locked;
+        if self.journal.is_touched() && is_routine_run && self.journal.size()?.0 > MAX_RUNS {
             self.generations.set_incomplete(Some(&self.generation));
             self.record.is_closed = true;
         }

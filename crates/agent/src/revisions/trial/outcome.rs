@@ -37,7 +37,7 @@ const MAX_REMAINS: usize = 20;
 pub struct Withdrawal {
     /// The numbers of the revisions, the latest first.
     pub revisions: Vec<u64>,
-    /// Paths outside the inputs directory, programs and services.
+    /// What the revert has changed: paths outside the inputs directory, commands that it has run, and steps on services.
     pub changes: Vec<(String, ChangeKind)>,
     /// What was not undone.
     pub remains: Vec<Remnant>,
@@ -46,7 +46,8 @@ pub struct Withdrawal {
     /// Drain commands that have failed.
     pub warnings: Vec<String>,
     pub(crate) drains: Drains,
-    /// By their keys: the services whose journals have the changes of a shortcut. They accept or reject these in the run.
+    /// The services whose files a shortcut has changed, by their keys. The run that follows takes these watches over, and each service
+    /// then accepts or rejects its changes.
     pub(crate) begun_services: BTreeMap<String, Watch>,
     /// A run of the earlier policy must follow: for its `processes` rules or its commands, or to undrain.
     pub needs_run: bool,
@@ -56,8 +57,8 @@ pub struct Withdrawal {
     pub(crate) has_earlier_policy: bool,
 }
 
-/// Saves the ledgers, which say what copies have installed, before a generation. They are replaced and never written to, so a hard
-/// link is as good as a copy.
+/// Saves the ledgers, which say what copies have installed, in the directory of a new generation. A ledger file is only ever replaced,
+/// never written in place, so a hard link is as good as a copy.
 pub(super) fn save_ledgers(state: &Path, generation: &Path) -> io::Result<()> {
     fs::create_dir(generation.join(LEDGERS))?;
     for entry in fs::read_dir(state.join(LEDGERS)).into_iter().flatten() {
@@ -109,10 +110,10 @@ pub(super) fn revert_changes(
     let restored = changes.iter().filter(|change| !change.is_void()).map(NetChange::path);
     if !record.triggers.is_empty() || !record.commands.is_empty() {
         let renewal = Renewal::after(built, record.sources_of_commands(restored.collect()));
-        let lost = record.triggers_of(&NetChange::new_files(&changes));
-        // The revert removes the files that the generation has added. The other sources of their commands get a new time, so that those
-        // build again.
-        renewal.touch(&Ledger::of(&generations.dir_of(generation)).sources_of(&lost));
+        let triggers_of_removed = record.triggers_of(&NetChange::new_files(&changes));
+        // The revert removes the files that the generation has added. A command such as make(1) would not notice that a source is gone,
+        // so its remaining sources get a new time, which makes it build again.
+        renewal.touch(&Ledger::of(&generations.dir_of(generation)).sources_of(&triggers_of_removed));
         undo.set_renewal(renewal);
     }
 
@@ -203,8 +204,8 @@ impl Withdrawal {
             self.changes.append(&mut files.changes);
             has_policy &= !files.lacks_policy && !generations.is_incomplete(generation);
             if !files.postponed.is_empty() {
-                // Only the oldest generation restores files that the services should load. Those that a later one restores still belong
-                // to a withdrawn revision.
+                // Services may load what has been restored so far only if this is the oldest marked generation. Otherwise the restored
+                // files are those of another withdrawn revision, so they are not returned as restored.
                 if Some(generation.slot) == oldest {
                     self.has_earlier_policy = has_policy;
                     record.reverted = Some(Reverted {
@@ -224,7 +225,7 @@ impl Withdrawal {
                 watched,
                 ..reverted.with(loads)
             });
-            // Without room for this, the services are still restored.
+            // An error, such as a full disk, is ignored, because the services must be restored all the same.
             let _ = generations.save_record(generation, record);
         }
         self.has_earlier_policy = has_policy;

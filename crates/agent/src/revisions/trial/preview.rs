@@ -1,4 +1,5 @@
-//! What a revert or a shortcut would do.
+//! The dry run of a withdrawal. A *generation* is one revision as one push gave it to this host. A *revert* takes back all changes of the
+//! withdrawn generations; a *shortcut* only those that the next revision would not make again.
 
 use std::collections::BTreeSet;
 
@@ -48,7 +49,8 @@ pub fn preview(
         let mut staying = BTreeSet::new();
         let mut remains = Vec::new();
         for change in changes.into_iter().filter(|change| is_shown(paths, change)) {
-            // If a later generation has changed the path too, the disk says nothing: the revert of that generation comes first.
+            // If a later generation has changed the path too, its revert comes first. The present file then does not show what this
+            // revert would find, so the change is assumed to be revertible.
             let is_restored_above = restored.contains(&change.path());
             if !is_restored_above && let Some(why) = obstacle(&change) {
                 remains.push(Remnant::file(&change.path(), why));

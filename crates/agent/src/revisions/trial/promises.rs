@@ -55,6 +55,7 @@ pub struct PromiseEnd<'a> {
     pub durability: Durability,
 }
 
+/// The first 64 bits of the BLAKE3 hash.
 fn digest(key: &[u8]) -> u64 {
     let hash = blake3::hash(key);
     hash.as_bytes().first_chunk().copied().map_or(0, u64::from_le_bytes)
@@ -63,9 +64,10 @@ fn digest(key: &[u8]) -> u64 {
 /// Whether a path or command line mentions this path, or a path below it.
 fn names_path(text: &BStr, path: &Path) -> bool {
     let path = path.as_os_str().as_encoded_bytes();
-    let is_of_name = |byte: &u8| byte.is_ascii_alphanumeric() || b"._-".contains(byte);
+    let continues_name = |byte: &u8| byte.is_ascii_alphanumeric() || b"._-".contains(byte);
+    // `/etc/app` is not mentioned by `/etc/apple`, so a match counts only if the file name ends with it.
     text.find_iter(path)
-        .any(|at| !text.get(at + path.len()).is_some_and(is_of_name))
+        .any(|at| !text.get(at + path.len()).is_some_and(continues_name))
 }
 
 impl Open {
@@ -116,7 +118,8 @@ impl Open {
             .map(|text| digest(stable_words(text).as_bytes()))
             .collect();
 
-        // Version 0.4 has recorded the digests of whole texts.
+        // An error is new only if neither its stable words nor its whole text are known. Version 0.4 has recorded the digests of whole
+        // texts.
         let is_new = |text: &String| {
             [&stable_words(text), text]
                 .iter()
@@ -179,7 +182,8 @@ impl Trial {
         open.journal.set_only_known(!open.is_recording);
     }
 
-    /// The policy has a command that no change has triggered, by its lock key.
+    /// Notes a command of the policy that has not run, because no change has triggered it. `key` is its lock key. Later generations then
+    /// do not take the command for a new one.
     pub fn note_step(&mut self, key: &str) {
         if let Some(open) = self.open.as_mut().filter(|open| !open.record.is_applied) {
             open.record.idle_steps.insert(digest(key.as_bytes()));
@@ -205,8 +209,8 @@ impl Trial {
         let belongs_to_revision = open.records(promise, end.is_routine);
         open.durability = open.durability.max(end.durability);
         open.note_sources(end);
-        // A change shows that the revision was tested on this host. That of an old routine promise, such as `tidy`, does so only if the
-        // run has changed a file that the promise names.
+        // A change shows that the revision was tested on this host. But a routine promise that earlier revisions had too, such as `tidy`,
+        // makes changes on any day. Its change counts only if the run has changed a file that the promise names.
         if end.has_changed && belongs_to_revision && !open.record.has_effect {
             open.record.has_effect = is_new || !end.is_routine || open.has_changed_input(end);
         }
@@ -249,7 +253,8 @@ impl Trial {
         }
     }
 
-    /// A validator has refused the content with this digest. That it refused other content before is no excuse.
+    /// A validator has refused the content with this digest for `path`. That is an objection unless the generation before had the very
+    /// same content refused.
     pub fn note_refusal(&mut self, path: &Path, content: &[u8; 32]) {
         let Some(open) = &mut self.open else { return };
         let refusal = digest(&[path.as_os_str().as_encoded_bytes(), content].concat());
@@ -292,7 +297,8 @@ impl Trial {
         let is_first_call = open.record.settled.insert(module);
         let is_new = is_first_call && !open.record.inherited.contains(&module);
         let title = format!("module {name}");
-        // It counts if it is new, if an earlier call has counted, or if this run has changed its program.
+        // The module counts as an effect of the revision, which no revert takes back, if it is new, if an earlier call of it has counted,
+        // or if this run has changed its program.
         if is_new
             || open.record.irreversible.contains(&title)
             || open.journal.has_touched(|path| program.contains(path))

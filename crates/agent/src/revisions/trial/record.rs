@@ -36,7 +36,7 @@ pub(super) struct Record {
     pub neighbours: Neighbours,
     /// Commands that changed files triggered. They load the old files after a revert.
     pub commands: Vec<SavedCommand>,
-    /// The lines of those commands that the revert of a service has repeated since they last ran.
+    /// The command lines of those `commands` that the revert of a service has repeated since they last ran.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub repeated: BTreeSet<Vec<u8>>,
     /// The escaped classes that have triggered a command, also one that is not saved.
@@ -62,7 +62,7 @@ pub(super) struct Record {
     pub has_effect: bool,
     /// Digests of the promises that have succeeded. What they change from now on is drift.
     pub settled: BTreeSet<u64>,
-    /// Digests of the commands that a changed golden file would have triggered in its first run.
+    /// Digests of the commands that did not run in the first run of the generation, but that a changed golden file would have triggered.
     pub idle_steps: BTreeSet<u64>,
     /// `settled` and `idle_steps` of the earlier generations.
     pub inherited: BTreeSet<u64>,
@@ -100,6 +100,7 @@ pub(super) struct Reverted {
     pub classes: BTreeSet<String>,
 }
 
+/// What a generation has recorded about one service.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Service {
     pub spec: Spec,
@@ -114,11 +115,13 @@ pub(super) struct Service {
     /// The effects of its steps are in [`Record::neighbours`]. False in the records of version 0.3.0 and of killed runs.
     #[serde(default)]
     pub has_neighbours: bool,
-    /// It had rejected a change when the generation began, so its files were not those of the ledger.
+    /// The service had rejected a change before the generation began. So its files differed from what the ledger says that copies have
+    /// installed, and that difference is no drift.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub had_rejection: bool,
 }
 
+/// A command of `shellcommands:`, with all that a revert needs to run it again without the policy.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct SavedCommand {
     pub line: Vec<u8>,
@@ -217,7 +220,7 @@ impl Record {
     }
 
     fn all_triggers(&self) -> BTreeSet<&String> {
-        // Version 0.6 has recorded only those of the saved commands.
+        // Records of version 0.6 lack `triggers`, and have only the triggers within their saved commands.
         let saved = self.commands.iter().flat_map(|command| &command.triggers);
         self.triggers.iter().chain(saved).collect()
     }
@@ -293,7 +296,7 @@ impl Record {
 
     /// The record with which the next generation begins.
     pub fn successor(&self) -> Record {
-        /// Older digests are dropped beyond that.
+        /// The digests of older generations are taken over only up to this total.
         const MAX_INHERITED: usize = 50_000;
         let mut inherited = &self.settled | &self.idle_steps;
         let room = MAX_INHERITED.saturating_sub(inherited.len());

@@ -17,11 +17,13 @@ use dsau_base::sys::Paths;
 
 pub(super) struct Restorer<'a> {
     paths: &'a Paths,
-    /// The earlier state of the units that the generations have changed as a side effect. Its own steps add those that they stop.
+    /// The earlier state of the units that the generations have changed as a side effect. The units that the steps of this restorer stop
+    /// as a side effect are added, so that they are started again too.
     neighbours: Neighbours,
     /// The keys of the services that return to a recorded state of their own, and so do not count as neighbours.
     restored_services: BTreeSet<String>,
-    /// Why an owed reload is not recorded. The other services are restored all the same.
+    /// The error that has kept an owed reload from being recorded. It is returned at the end, so that the other services are restored all
+    /// the same.
     unrecorded: Option<io::Error>,
 }
 
@@ -56,9 +58,11 @@ impl<'a> Restorer<'a> {
             return;
         }
 
-        // A service that is to stay enabled gets its links from the earlier unit file.
+        // The links that the withdrawn steps have created for their services are removed. A service that is to stay enabled gets its
+        // links again later, from its earlier unit file.
         withdrawal.remains.extend(self.neighbours.remove_links());
-        // The services that this stops as well are started again with their earlier files.
+        // Stopping the neighbours may stop further units. The survey finds these, so that they are started again with their earlier
+        // files.
         let survey = Survey::take(self.paths);
         report(
             self.neighbours.take_down(self.paths, &self.restored_services),
@@ -74,7 +78,7 @@ impl<'a> Restorer<'a> {
     }
 
     /// Brings the services and their neighbours to their earlier state, after the files in `reverted` are restored. Fails only if an owed
-    /// reload cannot be recorded; other failures go to `out`.
+    /// reload cannot be recorded; other failures go to `withdrawal`.
     pub fn restore_all<'g>(
         &mut self,
         services: impl Iterator<Item = (&'g Goal, Option<ConfigChange>)>,
@@ -167,9 +171,9 @@ impl<'a> Restorer<'a> {
         let mut failure = None;
         let mut recorded = Ok(());
 
-        // The survey finds the units that this step stops by accident, so that they are started again. It is left out when a service is
-        // stopped and the record does not say which units the revision has started with it: their stop is wanted, but would look like an
-        // accident.
+        // A survey finds the units that this step stops as a side effect, so that they are started again. It is left out in one case: the
+        // step stops a service that the revision has acted on, and the record does not list the neighbours of that service. Units that
+        // the revision has started along with it are then meant to stop, but cannot be told from the others.
         let needs_survey = spec.running || goal.service.has_neighbours || !goal.service.was_acted_on();
         let mut begin = |_| {
             if needs_survey && survey.is_none() {
@@ -192,7 +196,7 @@ impl<'a> Restorer<'a> {
                 Action::Write(Write::Owe(load)) => {
                     recorded = Watch::open(&paths.state(), spec.key(), spec.scope(paths)).add_owed(load.change)
                 }
-                // The others concern the journal of the service, which a withdrawal does not use.
+                // The other actions concern the journal of the service, which a withdrawal does not use.
                 _ => {}
             }
             None

@@ -85,7 +85,8 @@ fn revert(
         return files.check().and(restored);
     }
 
-    // As long as the stack cannot be saved, each run gets this far again. Only the first may repeat commands and restart services.
+    // If the stack cannot be saved, as on a full disk, every later run comes here again. Only the first of them may repeat commands and
+    // restart services; it leaves a marker, which `is_restored` finds.
     let is_done_already = withdrawal.changes.is_empty() && generations.is_restored(&oldest);
     rewrites::following(&paths.state(), || {
         withdrawal.repeat_commands(&marked, &mut stack, |_| !is_done_already)
@@ -94,14 +95,15 @@ fn revert(
         // Some services may work only after the commands of the earlier policy have run, so a run of that policy must follow.
         let mut reloads = marked.awaiting_commands();
         withdrawal.needs_run |= !reloads.is_empty();
-        // Only a drained service waits for the commands of the earlier policy. The host may need any other one to fetch and run
-        // that policy.
+        // A drained service takes no requests, so its restart is deferred to that run. Any other service is restored now, because the
+        // host may need it to fetch and run that policy.
         let deferred = owe_drained(paths, &mut reloads, withdrawal);
         let services = marked
             .services()
             .filter(|(goal, _)| !deferred.contains(goal.service.spec.key()));
         rewrites::following(&paths.state(), || restorer.restore_all(services, &watched, withdrawal))?;
-        // The run that follows tries these again, and reports the result.
+        // The services that are still in `reloads` are tried again by the run that follows, which reports the result. So their failures
+        // are dropped here.
         withdrawal
             .failures
             .retain(|(name, _)| key_of_name(name).is_none_or(|key| !reloads.contains_key(key)));
@@ -130,7 +132,7 @@ fn owe_drained(
 ) -> BTreeSet<String> {
     let mut deferred = BTreeSet::new();
     for (key, change) in reloads.iter().filter(|(key, _)| withdrawal.drains.has_drained(key)) {
-        // Without room for the record, it is restarted at once.
+        // If the owed restart cannot be recorded, the service is not deferred, and so is restarted at once.
         if Watch::open(&paths.state(), key, Scope::Below(Vec::new()))
             .add_owed(Some(*change))
             .is_ok()

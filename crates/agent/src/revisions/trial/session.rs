@@ -1,5 +1,11 @@
-//! A run's part in its generation. The journal gets all changes until a run has gone through the whole policy. After that it
-//! gets those of promises that have never succeeded, and further changes of its own paths, but no repairs of drift.
+//! What one run records in its generation.
+//!
+//! A *generation* is one revision as one push gave it to this host. Its *journal* has the old files, and its *record* all else that it
+//! has done. *Drift* is a difference that arose on the host, not from the revision.
+//!
+//! The journal gets all changes until a run has gone through the whole policy. After that it gets only the changes of promises that have
+//! never succeeded, and further changes of paths that it has already. Repairs of drift are left out, so that a revert does not bring the
+//! drift back.
 //!
 //! A *generation* is one revision as one push gave it to this host. Its *journal* has the old files, and its *record* all else that it
 //! has done. *Drift* is a difference that arose on the host, not from the revision.
@@ -104,8 +110,8 @@ impl Trial {
             return Ok(Entered::Apply);
         }
 
-        // The server may name another generation than the one that the run has continued, so that one is closed first. If this fails,
-        // the generation has been marked as incomplete.
+        // The run may have opened the last generation already (`continue_last`), and the server may now name another one. So the open
+        // generation is closed first. An error is ignored, because it has marked that generation as incomplete.
         let _ = self.finish(paths, undo, false);
         let has_continued = self.open.take().is_some();
         let state = &paths.state();
@@ -115,7 +121,7 @@ impl Trial {
                 Entered::Apply
             }
             Ok(None) => Entered::WithdrawFirst,
-            // Only a trial depends on the journal.
+            // The generation cannot be opened. Without a timeout the revision is not on trial, so it is applied without a journal.
             Err(error) if revision.confirm_timeout.is_none() => {
                 let generations = Generations::of(state);
                 // The generation may have begun before the error, or in an earlier run.
@@ -185,7 +191,7 @@ impl Trial {
     pub fn ahead_of(&mut self, state: &Path, served: &Revision, options: &RunOptions) -> Option<u64> {
         if self.revision.is_none() && (!options.pushed || options.keeps_newer) {
             let stack = Generations::of(state).peek();
-            // A real run reverts what is withdrawn, and then comes here again.
+            // If generations must be withdrawn, a real run does that first and then asks again, so it does not count as ahead yet.
             let is_due = !options.dry_run && stack.clone().mark(&[], Some(served)) > 0;
             self.ahead_with = if is_due { None } else { stack.later_than(served) };
         }
@@ -304,7 +310,7 @@ impl Trial {
         let Some(open) = &mut self.open else { return Ok(()) };
         for spec in absent {
             if let Some(status) = manager_of(&spec, paths).status().ok().filter(|status| status.installed) {
-                // It counts as stopped before, and as disabled if it can be enabled at all.
+                // The service is recorded as having been stopped, and as disabled if it can be enabled at all.
                 let was_enabled = status.enabled.map(|_| false);
                 open.watch(spec).before = Some((false, was_enabled));
                 open.save()?;
@@ -346,8 +352,8 @@ impl Trial {
         let service = open.watch(spec.clone());
         service.has_neighbours = true;
 
-        // An empty list matters only to a revert that stops the service. If the service was running before, it can wait for the next
-        // write.
+        // The fact that the service has no neighbours matters only to a revert that stops it. If the service was running before, no
+        // revert stops it, so this fact can wait for the next write of the record.
         if has_none && service.before.is_some_and(|(was_running, _)| was_running) {
             return Ok(());
         }

@@ -3,9 +3,12 @@
 //! A plain revert may pass through a state that nobody wants. If the host went from revision 6 to 8, and must now go to 7, it would first
 //! load 6. If 8 has repaired a file that somebody had edited on the host (*drift*), the revert would bring that edit back.
 //!
-//! A dry run shows the result of the revert and the next revision together. Only what would then differ from now is reverted, and the
-//! run of that revision loads it with its own changes. The journals of the services record both, so that a rejection
-//! restores everything. If the revision is new to the host, it takes over the journals of the withdrawn generations.
+//! The *shortcut* avoids that. A dry run first computes what the revert followed by a run of the next revision would leave. A change is
+//! reverted only if that result differs from what is on the disk now. The run of the next revision then has the services load the
+//! reverted files together with its own changes. The journals of the services record both kinds of change, so that a rejection restores
+//! everything.
+//!
+//! The withdrawn generations are also called *marked*. If the next revision is new to the host, it takes over their journals.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
@@ -95,16 +98,17 @@ pub fn way(paths: &Paths, undo: &Undo, withdrawn: &[u64], served: Option<&Revisi
     let generations = Generations::of(&paths.state());
     let before = generations.peek();
     let count = before.clone().mark(withdrawn, served);
+    // The marked generations are the top `count` ones of the stack.
     let (below, marked) = before.generations.split_at(before.generations.len() - count);
     let Some(top) = marked.last().filter(|top| !top.is_reverting()) else {
         return Way::Revert;
     };
 
-    let named = target.map(|generation| Revision {
+    let target_revision = target.map(|generation| Revision {
         generation,
         ..Revision::default()
     });
-    let next = served.or(named.as_ref());
+    let next = served.or(target_revision.as_ref());
     match below.last() {
         // The generation below is later than the next revision, as after a restore of the master.
         Some(below) if next.is_some_and(|next| !below.is(next) && next.precedes(below.name)) => Way::Revert,
@@ -115,6 +119,7 @@ pub fn way(paths: &Paths, undo: &Undo, withdrawn: &[u64], served: Option<&Revisi
                 .any(|generation| has_repaired_drift(paths, &generations, generation, undo));
             if has_drift { Way::PreferShortcut } else { Way::Revert }
         }
+        // No generation is left below, or the next revision is later than the one below.
         _ => Way::Shortcut {
             number: top.number,
             is_on_trial: top.state.is_on_trial(),
@@ -136,7 +141,7 @@ pub fn revert_update_conf(paths: &Paths, undo: &Undo, withdrawn: &[u64]) {
     {
         let mut changes = net_changes(&generations, generation, undo);
         changes.retain(|change| change.path() == path && matches!(change.was(), ObjectState::File(_)));
-        // The attempt to fetch shows whether it has helped.
+        // The result is ignored, because the next attempt to fetch shows whether the revert has helped.
         RevertedFiles::of(paths, changes);
     }
 }
@@ -147,6 +152,7 @@ impl std::fmt::Debug for Shortcut {
     }
 }
 
+/// A planned shortcut to `revision`, with the results of its dry run.
 pub struct Shortcut {
     pub revision: Revision,
     pub promised: Promised,
@@ -268,7 +274,8 @@ impl Shortcut {
         }
     }
 
-    /// Whether a triggered command must run now, because the run of the revision does not have it.
+    /// Whether the shortcut itself must repeat a command: some restored file defines a class, and the next revision has no such command,
+    /// so its run will not execute it.
     pub(super) fn must_repeat(&self, marked: &Marked, command: &SavedCommand) -> bool {
         marked.reverted().any(|(_, reverted)| !reverted.classes.is_empty())
             && !self.has_promise(&format!("shellcommands {}", command.program()))

@@ -20,10 +20,11 @@ use dsau_transfer::state::{Durability, Store};
 const DIR: &str = "revisions";
 const STACK: &str = "stack";
 const RECORD: &str = "record";
-/// An empty file, which even a full disk takes. In the directory of a generation: its journal lacks changes. Beside the stack: a
-/// run could not begin a generation.
+/// The name of a marker file. It is empty, so that it can be created even on a full disk. In the directory of a generation it means that
+/// the journal lacks changes. Beside the stack it means that a run has changed files without being able to begin a generation.
 const INCOMPLETE: &str = "incomplete";
-/// An empty file in the directory of a generation: it is reverted with all above it, but the stack could not be saved.
+/// An empty file in the directory of a generation. This generation and all above it have been reverted, but the stack could not be saved
+/// and still lists them.
 const RESTORED: &str = "restored";
 /// An empty file in the directory of a generation: the run that its record shows as interrupted has ended.
 const ENDED: &str = "ended";
@@ -86,8 +87,8 @@ pub(super) struct FollowUp {
     pub reloads: BTreeMap<String, ConfigChange>,
 }
 
-/// The name of the generation that serves a revision. A master of version 0.3 names no generations, and a later one uses the number
-/// of the revision for those that it took over.
+/// The name of the generation in which a revision is served. A master of version 0.3 names no generations and sends 0; the number of the
+/// revision then serves as the name. A master that was upgraded from 0.3 gives the same names to its existing generations.
 pub(super) fn generation_of(revision: &Revision) -> u64 {
     match revision.generation {
         0 => revision.number,
@@ -121,8 +122,11 @@ impl Generation {
 }
 
 impl Stack {
-    /// Marks the generations to revert: the withdrawn ones, one on trial that is no longer served, and all above these. Returns
-    /// how many there are. An older revision alone withdraws nothing: a host that the master fails to recognize is served one.
+    /// Marks the generations to revert: the `withdrawn` ones, a generation on trial that is no longer served, and all above these.
+    /// Returns how many are marked.
+    ///
+    /// Being served an older revision does not by itself mark a kept generation, because that also happens when the master fails to
+    /// recognize the host.
     pub fn mark(&mut self, withdrawn: &[u64], served: Option<&Revision>) -> usize {
         let withdrawn = [withdrawn, served.map_or(&[], |served| &served.withdrawn)].concat();
         let mut is_above_marked = false;

@@ -94,7 +94,9 @@ impl Activation<'_> {
         self.change == Some(ConfigChange::Unit) && self.files == Files::New
     }
 
-    /// Whether a daemon-reload is needed. Generators run only in a daemon-reload, and may read any file.
+    /// Whether a daemon-reload is needed. Besides a changed unit file, that is so if a generator of systemd may make other units than
+    /// before: generators may read any file, and run only in a daemon-reload. A generator may be behind the parts of a group, a generated
+    /// unit, or a service that is still missing.
     fn may_have_new_units(&self, status: Status) -> bool {
         let is_missing = !status.installed && self.spec.running;
         match self.change {
@@ -109,7 +111,8 @@ impl Activation<'_> {
         let status = self.status()?;
         let steps = plan(self.spec, status, self.change);
         if self.is_retired() && self.manager.obstacle(Step::Stop).is_none() {
-            // With the reload, systemd would forget the stop command of a removed or masked unit.
+            // The service is stopped before the daemon-reload, in which systemd would forget the stop command of a removed or masked
+            // unit.
             if steps.contains(&Step::Stop) {
                 (self.begin)(status);
                 self.perform(Step::Stop, status, Duration::ZERO)?;
@@ -179,7 +182,7 @@ impl Activation<'_> {
         for &step in &steps {
             self.check_obstacle(step, status)?;
             let (step, result) = self.take_step(step, status, steps.contains(&Step::Enable));
-            // After a failed health check it has loaded its files all the same.
+            // A step whose health check has failed counts as taken, because the service has loaded its files all the same.
             if matches!(result, Ok(()) | Err(Failure::Health(_))) {
                 self.result.steps.push(step);
                 if step.loads() {
@@ -231,7 +234,8 @@ impl Activation<'_> {
     /// else restarts it.
     fn check_obstacle(&mut self, step: Step, status: Status) -> Result<(), Failure> {
         let obstacle = match self.manager.obstacle(step) {
-            // An empty unit file masks its unit: that is a bad change, and the step shows it.
+            // systemd treats an empty unit file as a mask. If a new unit file has masked a running service, the change is at fault. So
+            // the step goes ahead and fails, which gets the file reverted.
             Some(Obstacle::Masked) if self.has_new_unit() && !status.stopped => return Ok(()),
             Some(obstacle) => obstacle,
             None => return Ok(()),
@@ -254,7 +258,8 @@ impl Activation<'_> {
 
     /// Returns the step that was actually made, since a reload may turn into a restart, and its result.
     fn take_step(&mut self, step: Step, status: Status, will_enable: bool) -> (Step, Result<(), Failure>) {
-        // After a revert, an early end was the fault of the reverted files.
+        // When the service loads its previous files again, it needs no probation: if it has ended early, the rejected files were at
+        // fault.
         let probation = if self.change.is_some() && self.files != Files::New {
             Duration::ZERO
         } else {
@@ -262,7 +267,9 @@ impl Activation<'_> {
         };
         match step {
             Step::Reload => self.reload(status, probation),
-            // The socket of Debian's rsyslog refers to it by its alias. The step `Enable` reports a failure to create that.
+            // A service with an alias is enabled before its start, because enabling creates the alias and the start may need it: the
+            // socket of Debian's rsyslog refers to the service by its alias. An error is ignored here, since the later step `Enable`
+            // reports it. If the start fails, the service is disabled again.
             Step::Start if will_enable && self.manager.has_alias() => {
                 let _ = self.call(Step::Enable);
                 let result = self.perform(step, status, probation);
@@ -317,7 +324,7 @@ impl Activation<'_> {
         match verify::after_step(spec, manager, step, before, probation) {
             Err(Failure::Died(step, log)) => Err(match manager.unmet_conditions() {
                 Some(conditions) if before.stopped => Failure::Skipped(step, conditions),
-                // It ran before, so the changed files are to blame.
+                // A condition of the unit is unmet although the service ran before, so the changed files are to blame.
                 Some(conditions) => Failure::Died(step, [log, conditions].concat()),
                 None => Failure::Died(step, log),
             }),
@@ -326,7 +333,7 @@ impl Activation<'_> {
     }
 
     fn finish_enabling(&mut self, before: Status, has_enabled: bool) -> Result<(), Failure> {
-        // The new file may name another target.
+        // A new unit file may name another target in `WantedBy=`, so an enabled service is enabled again.
         let enables_again = self.has_new_unit() && self.spec.enabled && before.enabled == Some(true);
         if enables_again {
             self.call(Step::Enable)?;

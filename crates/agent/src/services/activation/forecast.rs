@@ -30,7 +30,8 @@ pub fn forecast(spec: &Spec, real: &mut dyn Manager, change: Option<ConfigChange
 struct DryManager<'a> {
     real: &'a mut dyn Manager,
     spec: &'a Spec,
-    /// The new file is not on the disk. It is assumed to define the service, and to allow every step.
+    /// The run would have changed a unit file of the service. The new file is not on the disk, so it is assumed to define the service,
+    /// and to allow every step.
     has_new_unit: bool,
     /// As the steps would have left it; `None` if the real manager has to be asked.
     status: Option<Status>,

@@ -61,7 +61,7 @@ pub fn after_step(
 
     let deadline = manager.now() + spec.health_timeout;
     loop {
-        // The last probe begins at the deadline, also after one that hung until then.
+        // The time left is taken before the probe. So even if a probe hangs until the deadline, one more follows it.
         let left = deadline.saturating_sub(manager.now());
         let is_late_enough = manager.now() >= stable_at;
         let fault = match probe(spec, manager, &mut counter) {
@@ -82,7 +82,7 @@ pub fn after_step(
                 stable_at = stable_at.max(now + outliving(now - up_since));
                 up_since = now;
             }
-            // A service that keeps crashing and being restarted is up for moments.
+            // A service that keeps crashing and being restarted is up for moments, so it must now stay up for more than one probe.
             Fault::Down => stable_at = stable_at.max(now + INTERVAL * 2),
             Fault::Status(_) | Fault::Check(_) => {}
         }
@@ -173,7 +173,7 @@ impl Fault {
     }
 }
 
-/// The status is asked last, because the service may die during a health check. Updates the restart counter.
+/// Runs the health checks once, and then asks for the status, because the service may die during a check. Updates the restart counter.
 fn probe(spec: &Spec, manager: &mut dyn Manager, counter: &mut u64) -> Result<(), Fault> {
     let timeout = spec.health_timeout.max(Duration::from_secs(1));
     let health = spec

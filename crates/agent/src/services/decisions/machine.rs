@@ -119,12 +119,13 @@ pub struct Recovery {
 pub enum State {
     #[default]
     Idle,
-    /// With the paths and the failure of a postponed try.
+    /// The facts are being collected. If the last turn was postponed, this keeps its changed paths and its failure.
     Inspecting(Turn, Option<(BTreeSet<PathBuf>, Failure)>),
     Loading(Turn, Facts),
     /// It has failed with these paths, which are still in place.
     Postponed(BTreeSet<PathBuf>, Failure),
-    /// Its journal stays until [`Event::Commit`]. No checks have passed after a failure for which the files are not to blame.
+    /// The service has loaded its files, but its journal stays until [`Event::Commit`]. `None` instead of the passed checks means that
+    /// the service has failed for a reason other than its files.
     Loaded(Load, Option<Passed>),
     Consulting(Turn, Facts, Activated),
     Assessing(Facts, Failure),
@@ -254,7 +255,8 @@ pub fn step(state: State, event: Event) -> Next {
         (State::Recovering(recovery, reverted), Event::Activated(result)) => {
             recovered(recovery, reverted, result.failure)
         }
-        // The revision stays on its stack until this is done, so only a failure has to be recorded.
+        // A withdrawn revision stays on the stack of revisions until this is done, so a killed run is repeated anyway. The reload is
+        // therefore recorded as owed only if it fails.
         (_, Event::Withdrawn(load)) => (State::Withdrawing(load), vec![Action::Activate(load, Files::Previous)]),
         (State::Withdrawing(load), Event::Activated(result)) => {
             let actions = |failure| vec![Action::Report(Report::FailureWithPreviousFiles(failure)), owe(load)];
@@ -282,7 +284,8 @@ impl Facts {
         self.load(self.change.max(self.backlog()))
     }
 
-    /// Whether a method has had the service load its present files, by the step that they need.
+    /// Whether a method has already had the service load its present files. A reload by the method does not count if the files need a
+    /// restart.
     fn is_loaded(&self) -> bool {
         self.early_load.is_some_and(|load| load.restart || !self.restart)
     }
@@ -290,7 +293,8 @@ impl Facts {
     fn activation(&self) -> Action {
         let files = match (self.change, self.rejected) {
             (Some(_), _) => Files::New,
-            // The rejected files are withdrawn, but the checks that came with them may still be in the rule.
+            // The rejected files are no longer wanted, but the rule may still have the checks that came with them. `Previous` has the old
+            // files judged by the checks that they once passed.
             (None, Some(_)) => Files::Previous,
             (None, None) => Files::Unchanged,
         };
@@ -399,8 +403,9 @@ fn loaded_for_caller(facts: &Facts, result: Activated) -> Next {
     (State::Idle, actions)
 }
 
-/// On a standby whose change the owner has not tried yet. A change that a scheduled run has brought is put back, and left to a later
-/// run. Any other stays in the journal, because the administrator may want it on the standby first.
+/// On a standby whose change the owner has not tried yet. The previous files are put back, and the change is left to a later run, unless
+/// one of three things holds. The administrator has sent the change, and may want it on the standby first. Another service watches the
+/// files too. Or an interrupted run has left changes. The new files then stay, and so does the journal.
 fn await_owner(facts: &Facts, result: Activated, why: String) -> Next {
     let puts_back = !facts.is_assigned && !facts.is_shared && facts.interrupted.is_none();
     let mut actions = vec![
@@ -440,7 +445,8 @@ fn loaded(turn: Turn, facts: Facts, mut result: Activated) -> Next {
             return (State::Postponed(facts.paths, failure), vec![owe(load)]);
         }
         Some(failure) if failure.blames_files() => return failed(facts, failure),
-        // The files wait in the journal until the service is installed.
+        // The service is not installed yet, so its files wait in the journal until it is. That does not apply if the service is optional,
+        // or if its unit file is among the changes; the next arm accepts those files.
         Some(failure @ Failure::NotInstalled) if !facts.is_optional && load.change != Some(ConfigChange::Unit) => {
             return (State::Idle, vec![Action::Report(Report::Failure(failure))]);
         }
@@ -543,7 +549,8 @@ fn recovered(recovery: Recovery, reverted: Reverted, failure: Option<Failure>) -
         }
     }
     actions.push(Action::Write(Write::Doubtful(is_doubtful)));
-    // The previous files work again, so the cause lay elsewhere.
+    // The service has failed with its previous files before, and now works with them. So the cause lay elsewhere, and the rejected change
+    // deserves another try.
     if was_failing && !is_doubtful {
         actions.push(Action::Write(Write::RetryOnce));
     }

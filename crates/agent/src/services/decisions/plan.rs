@@ -33,7 +33,8 @@ pub fn plan(spec: &Spec, status: Status, change: Option<ConfigChange>) -> Vec<St
         None if !status.is_outdated => None,
         _ => Some(Step::Restart),
     };
-    // The cluster decides where the unit of a package runs.
+    // The cluster decides where the unit of a package runs, so the agent never starts, stops or enables it. It only has the unit load its
+    // files where it runs.
     if status.is_clustered {
         let runs_here = (status.is_up && !status.stopped) || spec.is_claimed;
         return match load {

@@ -46,7 +46,8 @@ impl Entry {
     fn turn(&self, others: &VecDeque<Entry>, settled: usize) -> Option<Turn> {
         let mut working = others.iter().filter(|other| other.member.has_work);
         if !self.member.has_work {
-            // It is judged when no other service is down with files that may yet be reverted.
+            // A service without work only has its health checked. That waits while another service is postponed, because this one may
+            // fail merely because the other is down.
             working.all(|other| other.postponed.is_none()).then_some(Turn::Alone)
         } else if self.is_stuck(settled) {
             // Another try would fail again. It gives up if all others are stuck too, and none of them is more likely at fault.
@@ -61,7 +62,7 @@ impl Entry {
     }
 }
 
-/// `take_turn` gets the index of a member, and returns its failure if it is postponed.
+/// Gives the members turns until none is postponed. `take_turn` gets the index of a member, and returns its failure if it is postponed.
 pub fn run_round(members: &[Member], mut take_turn: impl FnMut(usize, Turn) -> Option<Failure>) {
     let entry = |(index, &member)| Entry {
         index,

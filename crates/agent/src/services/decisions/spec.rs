@@ -20,6 +20,8 @@ const ALIASES: &[[&str; 2]] = &[
 /// The types of unit that a name may end in, besides `.service`.
 pub const UNIT_TYPES: &[&str] = &["socket", "timer", "path", "mount", "automount", "swap", "target"];
 
+/// The merged rules of one service, which is the "it" of the comments below. The fields with `serde(skip)` come from no rule: the run
+/// fills them in.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spec {
     /// The name as the rule spells it.
@@ -37,14 +39,15 @@ pub struct Spec {
     pub undrain: Vec<String>,
     /// One of its rules has `onchange=restart`.
     pub restart: bool,
-    /// Empty in the records of version 0.4.0, so that `restart` applies to all files.
+    /// Which watched paths need a restart, and which only a reload. Records of version 0.4.0 lack this, so that `restart` applies to all
+    /// their files.
     #[serde(default)]
     pub onchange: PathRules,
     /// The watched paths that have changed since it loaded its files.
     #[serde(skip)]
     pub changed: BTreeSet<PathBuf>,
-    /// If a run changes several services: those units of this group that were down before the first step of the round. If another unit is
-    /// down later, the changes are to blame.
+    /// For a service that is a group of units, such as a target: its units that were down before the first step on any service. If a
+    /// further unit is down later, the changes are to blame. `None` unless the steps of several services may interfere.
     #[serde(skip)]
     pub stopped_before: Option<BTreeSet<String>>,
     /// The daemon-reload is left to a later service of this round, whose unit file may be removed too.
@@ -146,7 +149,8 @@ impl Spec {
         key_of_name(self.name.strip_suffix(".socket")?)
     }
 
-    /// The same state for each socket that may start it on demand, without checks.
+    /// A spec for each socket that may start the service on demand. Each asks for the same state as this spec, but has no checks and no
+    /// drain.
     pub fn sockets(&self) -> Vec<Spec> {
         let socket = |name| Spec {
             name: format!("{name}.socket"),

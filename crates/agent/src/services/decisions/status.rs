@@ -7,10 +7,13 @@ use crate::reporting::event::ChangeKind;
 /// A process that lives longer may end by design, as a worker with a time limit does.
 pub const SHORT_LIFETIME: Duration = Duration::from_secs(300);
 
+/// The present state of one service, which is the "it" of the comments below. A service may consist of several units, so `is_up` and
+/// `stopped` can both be false.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     pub installed: bool,
-    /// It is up, or is starting, crashing or partly dead. A withdrawal must not stop it.
+    /// It is up, or is starting, crashing or partly dead. If this held before a revision, the withdrawal of that revision does not stop
+    /// the service.
     pub running: bool,
     /// All that belongs to it is running. A oneshot is up once it has succeeded.
     pub is_up: bool,
@@ -43,7 +46,7 @@ pub struct Status {
     pub has_crashed: bool,
     /// A socket or path has started a daemon, which may run on without it.
     pub has_triggered: bool,
-    /// No run has found it running since one started or reloaded it.
+    /// A run has started or reloaded it, and no later run has found it still running.
     pub is_unproven: bool,
     /// When one of its units has last started, reloaded or ended, on the monotonic clock. Only systemd knows.
     pub changed_at: Option<Duration>,

@@ -25,8 +25,8 @@ pub fn hold(paths: &Paths) -> io::Result<Results> {
     Ok(results)
 }
 
-/// `cfagent --undrain`. A later run undrains the services that are not ready. Retired services are undrained only if no other
-/// one is drained, so the end of a maintenance leaves them alone.
+/// `cfagent --undrain`. A service that is not ready stays drained until a later run. Retired services are undrained only if no other
+/// service is drained. So the call that ends a maintenance leaves them alone, and a second call undrains them.
 pub fn release(paths: &Paths) -> io::Result<Results> {
     let drained = Record::read(&paths.state())?.drained;
     if drained.values().all(|drained| drained.is_retired) {

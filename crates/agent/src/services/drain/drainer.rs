@@ -23,7 +23,8 @@ pub(crate) struct Drainer {
     scope: OnceCell<Option<RestartScope>>,
 }
 
-/// The drains of this process. A drain by an earlier process is repeated: it may have been cut off, or undone by a reboot or by hand.
+/// The drains that this process has tried, so that it drains each service only once. Drains by earlier processes are not listed, and so
+/// are repeated: they may have been cut off, or undone by a reboot or by hand.
 #[derive(Debug, Default)]
 pub(crate) struct Drains {
     /// The result of each drain, by the key of the service.

@@ -1,5 +1,5 @@
-//! The file `drains` in the state directory, which says which services are drained. Unlike the rest of the state of a service, an entry
-//! here outlasts the rule of the service.
+//! The file `drains` in the state directory, which says which services are *drained*: taken out of their load balancer. Unlike the rest
+//! of the state of a service, an entry here outlasts the rule of the service. A drained service is *retired* if it is stopped for good.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -76,13 +76,14 @@ impl Record {
         })
     }
 
-    /// Owes an undrain to a service that has been started. It may be unknown to its balancer, or may replace a service that was drained
-    /// for its stop.
+    /// Records a service that has been started as drained, so that its undrain commands run at the end of the run. Its balancer may not
+    /// know it yet, or it may replace a retired service, whose drain is still in effect.
     pub fn note_start(state: &Path, spec: &Spec) -> io::Result<()> {
         Record::update(state, |record| record.add(spec))
     }
 
-    /// The drain of a retired service may have taken the whole host out, so each remaining service owes its own undrain.
+    /// Sets whether a drained service is retired. Its drain may have taken the whole host out, and it will never be undrained. So each
+    /// service that is meant to run is recorded as drained too, and its undrain brings the host back.
     pub(super) fn set_retired(&mut self, key: &str, is_retired: bool) {
         self.drained
             .entry(key.into())
@@ -94,7 +95,8 @@ impl Record {
         }
     }
 
-    /// Removes a service after its undrain, and with it the retired services that owe only commands of the same rule.
+    /// Removes a service after the undrain commands of its `rule` have run. A retired service is removed too if these commands include
+    /// all that it owes.
     pub(super) fn remove(&mut self, rule: &Spec) {
         let is_covered =
             |other: &Drained| other.is_retired && other.owed.iter().all(|command| rule.undrain.contains(command));

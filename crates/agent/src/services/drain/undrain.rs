@@ -97,10 +97,10 @@ fn note_retired(paths: &Paths) -> io::Result<()> {
 }
 
 fn check_readiness(drained: &Drained, rule: Option<&Spec>, watch: &mut Watch, paths: &Paths) -> Result<(), DrainError> {
-    // Another agent holds this lock from its drain to the end of its run.
+    // If another agent has drained the service, it holds this lock until the end of its run, so its drain is not undone too early.
     watch.lock()?;
-    // After a rejection the service runs with its previous files, which the checks of the present rule may not fit. So the checks that
-    // have accepted those files are used, as they are without a rule.
+    // After a rejection the service runs with its previous files, which the checks of the present rule may not fit. So in that case, and
+    // if the service has no rule any more, the checks that those files once passed are used.
     let spec = match rule {
         Some(rule) if watch.record.rejection.is_none() => rule.clone(),
         _ => watch.with_accepted_checks(&drained.spec),

@@ -174,13 +174,14 @@ impl Family {
             return None;
         }
 
-        // If the service starts the socket, an active socket proves nothing.
+        // An active socket suggests a start on demand. It proves nothing if it is only a dependency that a disabled service has started.
         let is_dependency = service.pulls_in(socket) && service.text("UnitFileState") == "disabled";
         let is_listening = socket.state() != State::Inactive && !is_dependency;
         // A stopped service that cannot be enabled needs its socket.
         let is_only_way = service.text("UnitFileState") == "static"
             && service.is_stopped()
             && socket.text("UnitFileState") == "disabled";
+        // A socket without a service of its name starts instances of a template, so it also counts.
         (socket.is_enabled() || !service.exists() || is_only_way || is_listening).then_some(socket)
     }
 

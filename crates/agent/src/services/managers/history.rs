@@ -15,15 +15,17 @@ use dsau_transfer::state::{Durability, Store};
 
 const DIR: &str = "/run/dsau-services";
 
+/// The history of one service, which is the "it" of the comments below.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct History {
     /// The restart counters, by the names of the units.
     pub counters: BTreeMap<String, Counter>,
-    /// No run has found it running since one started or reloaded it.
+    /// A run has started or reloaded it, and no later run has found it still running.
     pub is_unproven: bool,
     /// Whether a oneshot has run with the current files; `None` if only systemd knows.
     pub has_run: Option<bool>,
-    /// The invocation that runs with old files, because it could not be restarted, or with the descriptors of a stopped socket.
+    /// The invocation ID of a process that needs a restart: it runs with old files because it could not be restarted, or it still has the
+    /// descriptors of a stopped socket. After any restart the ID no longer matches.
     pub outdated: Option<String>,
     /// The parts of a group that ran before a step which has not succeeded.
     pub parts: BTreeSet<String>,

@@ -20,7 +20,8 @@ pub enum ServiceCondition {
     Failed,
 }
 
-/// The manager of one service.
+/// The manager of one service, which is the "it" of the comments below. A *group* is a unit such as a target that stands for other units,
+/// its *parts*. A *permit* is the file whose existence lets the unit of a cluster package run on this node.
 pub trait Manager {
     fn status(&mut self) -> Result<Status, Failed>;
 

@@ -35,6 +35,7 @@ fn split_instance(stem: &str) -> (&str, &str) {
 /// The system service that a file defines, unless the file has `ServiceName=`.
 pub fn service_of(path: &Path) -> Option<String> {
     let top = path.ancestors().find(|dir| dir.ends_with("containers/systemd"))?;
+    // Files in these directories define services of users, not of the system.
     if top.ends_with(".config/containers/systemd") || path.starts_with(top.join("users")) {
         return None;
     }

@@ -173,7 +173,8 @@ fn prints_usage(failed: &Failed) -> bool {
 
 /// Whether the script of a generated unit has the action `status`, and says that its daemon is not running.
 pub fn reports_dead(script: &Path, timeout: Duration) -> bool {
-    // Otherwise the function libraries of the distributions pass the action on to systemctl.
+    // These variables make the script answer by itself. Without them, the function libraries of the distributions pass the action on to
+    // systemctl.
     let direct: [&[u8]; 3] = [b"env", b"SYSTEMCTL_SKIP_REDIRECT=1", b"_SYSTEMCTL_SKIP_REDIRECT=1"];
     let words = [&direct[..], &[script.as_os_str().as_bytes(), b"status"]].concat();
     quiet_command::program(&words, timeout)

@@ -96,7 +96,8 @@ impl Systemd {
     fn start(&self, verb: &str, unit: &Unit) -> Result<(), Failed> {
         // Fails for a unit that is not loaded, which has no limit to reset.
         let _ = self.systemctl("reset-failed", [unit]);
-        // A start does nothing for a defunct unit, and may sit out the delay of an automatic restart.
+        // Two states need a restart instead. A start does nothing for a unit that is still active although its daemon has ended
+        // (`Defunct`), and may wait out the delay of an automatic restart (`Restarting`).
         let needs_restart = matches!(unit.state(), State::Defunct | State::Restarting);
         self.systemctl(if needs_restart { "restart" } else { verb }, [unit])
     }
@@ -140,8 +141,8 @@ impl Systemd {
     /// The units whose processes are the service.
     fn workers(&self) -> impl Iterator<Item = &Unit> {
         let main = &self.family.main;
-        // A unit that the main unit has triggered counts if that is a socket, or if this run has restarted both. What a path unit starts
-        // may be a job, whose result is not that of the rule.
+        // A daemon that the main unit has triggered counts if the main unit is a socket, or if this run has restarted the daemon with its
+        // trigger. Otherwise it may be a mere job of a path unit, whose failure is not that of the service.
         let is_worker = |unit: &&Unit| main.is_socket() || self.restarted.contains(unit.id());
         let triggered = self.family.triggered_daemons().filter(is_worker);
         std::iter::once(main).chain(self.needed_parts()).chain(triggered)
@@ -227,7 +228,7 @@ impl Manager for Systemd {
             is_on_demand: family.activating_socket().is_some(),
             is_clustered: main.is_clustered() || family.leader().is_clustered(),
             restart_counter: daemons().map(Unit::restarts).sum(),
-            // Those of the daemon that is worst off.
+            // Of several daemons, the one whose restarts look most like a loop is reported.
             restarts: restarts.max_by_key(|restarts| (restarts.is_loop(), restarts.may_continue())),
             last_lifetime: daemons().filter_map(Unit::last_lifetime).min(),
             has_crashed: daemons().any(Unit::has_crashed),
@@ -245,7 +246,7 @@ impl Manager for Systemd {
     fn obstacle(&self, step: Step) -> Option<Obstacle> {
         let main = &self.family.main;
         let leader = self.family.leader();
-        // An idle service behind a socket is not touched.
+        // If the service is inactive behind its socket, the step acts on the socket, so the settings of the socket count.
         let unit = if main.state() == State::Inactive { leader } else { main };
         let (starts, stops) = match step {
             Step::Start => (true, false),
@@ -272,7 +273,7 @@ impl Manager for Systemd {
                 .filter(|part| self.family.needs(part) && self.counts(part))
                 .map(|part| part.id().into())
                 .collect();
-            // New unit files may have removed a part.
+            // The unit files have been read again. They may have removed a part, so the parts that earlier runs have noted are forgotten.
             if self.sockets_before_reload.is_some() {
                 self.history.parts.clear();
             }
@@ -299,7 +300,7 @@ impl Manager for Systemd {
             (Step::Stop, _) => self.stop(),
             (Step::Disable, _) => self.disable(),
         };
-        // Also after a failure: a second try no longer knows which parts were retired.
+        // This is done even if the step has failed, because a second try would no longer know which parts were retired.
         let tended = self.tend_other_parts();
         result.and(tended)
     }
@@ -341,7 +342,8 @@ impl Manager for Systemd {
             failed
         })?;
 
-        // A unit that has crashed early before may do so again, and this start must not hide that.
+        // A unit that has crashed soon after an earlier start may do so again. So this waits longer than that unit lived, and then checks
+        // all units once more.
         let Some(lifetime) = lifetime else { return Ok(()) };
 
         std::thread::sleep(outliving(lifetime));
@@ -447,7 +449,8 @@ impl Manager for Systemd {
                 };
             }
             ServiceCondition::Outdated => history.outdated = Some(self.invocation().into()),
-            // A part that only the history names has had its one attempt, and is dropped: it may have been removed since.
+            // After a failure, only the parts that the group really needed are kept. A part that only the history named has had its one
+            // attempt, and may have been removed since.
             ServiceCondition::Failed => history.parts.clone_from(&self.parts_before_step),
         }
         self.history = history;

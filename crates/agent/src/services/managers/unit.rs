@@ -136,8 +136,9 @@ impl Unit {
         }
     }
 
-    /// With `RemainAfterExit=`, a forking unit may be a mere script, or its daemon may have left it through su(1). Only a process
-    /// shows otherwise.
+    /// Whether a unit with `Type=forking` is known to have a daemon that systemd tracks. With `RemainAfterExit=`, such a unit may be a
+    /// mere script, or its daemon may have left the unit through su(1). So it counts as a daemon only once systemd has seen a process in
+    /// it.
     pub fn has_forked_daemon(&self) -> bool {
         let has_process = self.had_process || self.text("SubState") == "running" || self.has_exited();
         self.text("Type") == "forking" && self.flag("GuessMainPID") && has_process

@@ -35,7 +35,8 @@ impl Wrapper {
         }
 
         let mut family = Family::load(&spec.units(), spec.timeout).ok()?;
-        // What it starts need not be a part of it. Targets and slices are left out, because nearly every unit needs some.
+        // A wrapper may start units that have no `PartOf=` it, so these are added to its parts. Targets and slices are left out, because
+        // nearly every unit needs some.
         let mut wanted = family.main.names(&["Wants", "Requires", "BindsTo"]);
         wanted.retain(|name| WRAPPED_TYPES.iter().any(|suffix| name.ends_with(suffix)));
         family.parts.extend(family::show(&wanted, spec.timeout).ok()?);
@@ -103,7 +104,7 @@ fn wrapped_units(family: &Family) -> BTreeSet<&str> {
 
     let clustered = || family.parts.iter().filter(|part| part.is_clustered());
     clustered()
-        // A step on a unit reaches its own parts and sockets.
+        // A unit that is a part or a socket of another wrapped unit is left out, because a step on that other unit reaches it.
         .filter(|part| !clustered().any(|other| is_part_of(part, other) || is_socket_of(part, other)))
         .map(Unit::id)
         .collect()
@@ -156,7 +157,8 @@ impl Manager for Wrapper {
         self.here().any(Systemd::has_failed)
     }
 
-    /// A node that runs one of the units can try a change, so it is not a standby.
+    /// Prefers the permit of a unit that runs here. A node that runs any of the units can try a change, and so must not look like a
+    /// standby.
     fn permit(&self) -> Option<PathBuf> {
         self.here().chain(&self.units).find_map(Systemd::permit)
     }

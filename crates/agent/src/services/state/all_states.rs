@@ -1,4 +1,5 @@
-//! The states of all services of a host, for those who do not go by the rules of one policy.
+//! Operations on the stored state of all services of a host, for callers that do not go by the rules of one policy, such as `cfagent
+//! --undo` and `--dismiss`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

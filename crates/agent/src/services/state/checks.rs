@@ -1,5 +1,10 @@
-//! The checks that have accepted the files which a service runs with. A new check may be meant for new files only, so after a
-//! revert these judge the old ones.
+//! Remembers the `validate=` and `health=` commands, or *checks*, that the files of a service have last passed.
+//!
+//! A push may change a service's files and its checks together: it adds a page `/status` to nginx, and a health check that fetches this
+//! page. If the new files fail and are reverted, the old files would fail the new check too. So the old files are judged by the checks
+//! that are recorded here.
+//!
+//! A *withdrawal* takes a whole revision back, with its files and its rules. The *key* of a service names its state directory.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,15 +17,17 @@ use crate::services::decisions::outcome::Passed;
 use crate::services::decisions::spec::Spec;
 use dsau_transfer::state::Store;
 
-/// In the directory of the service.
+/// The name of the record in the state directory of the service.
 const FILE: &str = "checks";
 
+/// What the rule of one service said when its promise last succeeded.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct AcceptedChecks {
-    /// The paths of the files that it runs with. A new rule may name others, and `cfagent --undo` reads no policy.
+    /// The paths that the rule watched. They are recorded because a new rule may watch other paths, and because `cfagent --undo` reads no
+    /// policy.
     #[serde(default)]
     pub watch: Vec<PathBuf>,
-    /// The rule has kept it stopped, or was withdrawn together with its files.
+    /// No rule has run the service with its present files: the rule keeps it stopped, or a withdrawal has stopped it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_stopped: bool,
     validate: Vec<String>,
@@ -31,17 +38,19 @@ pub struct AcceptedChecks {
 }
 
 impl AcceptedChecks {
-    /// `None` if they are unknown: the file is missing or damaged.
+    /// Reads the record from the state directory of a service. `None` if the file is missing or damaged.
     pub fn read(dir: &Path) -> Option<AcceptedChecks> {
         Store::peek(&dir.join(FILE)).ok().flatten()
     }
 
-    /// Those of the service with this key.
+    /// As [`AcceptedChecks::read`], for the service with this key. `state` is the state directory of the agent.
     pub fn of_service(state: &Path, key: &str) -> Option<AcceptedChecks> {
         AcceptedChecks::read(&state.join(DIR).join(key))
     }
 
-    /// Records that a withdrawal has stopped the service with this key. No rule has run it with the files that the withdrawal restores.
+    /// Records that a withdrawal has stopped the service with this key. The withdrawal restores files with which no rule has run the
+    /// service, such as the defaults of its package. So the next start counts as a first start: if it fails, the service stays off, and
+    /// is not started with those files.
     pub fn note_stop(state: &Path, key: &str) -> io::Result<()> {
         if AcceptedChecks::of_service(state, key).is_none_or(|checks| checks.is_stopped) {
             return Ok(());
@@ -51,7 +60,8 @@ impl AcceptedChecks {
         updated.map(drop)
     }
 
-    /// The spec for the old files: with these checks, and the longer of each time limit.
+    /// Returns `spec` as it applies to the old files after a revert: with the recorded checks in place of its own, and with the longer of
+    /// each time limit.
     pub fn apply_to(self, spec: &Spec) -> Spec {
         Spec {
             validate: self.validate,
@@ -63,8 +73,7 @@ impl AcceptedChecks {
         }
     }
 
-    /// Records a successful promise. A check that did not run counts only if it has passed before, or is in the first rule
-    /// that is seen for the service.
+    /// Records the rule `spec` after its promise has succeeded. `passed` says which kinds of checks have run and passed in this promise.
     pub fn record(dir: &Path, spec: &Spec, passed: Passed) -> io::Result<()> {
         let old = AcceptedChecks::read(dir);
         let mut new = AcceptedChecks {
@@ -77,6 +86,8 @@ impl AcceptedChecks {
             settle: spec.settle,
         };
 
+        // A check that did not run has proved nothing, so it is kept only if the old record has it too. New time limits likewise wait
+        // until the health checks have passed. Without an old record, the rule is taken as it is.
         if let Some(old) = &old {
             new.validate
                 .retain(|check| passed.validate || old.validate.contains(check));

@@ -23,7 +23,8 @@ impl Watch {
         self.hold.methods = Some(digest);
     }
 
-    /// Tells methods whether their changes may be rejected ones.
+    /// Tells the methods that this policy calls, through the shared journal, whether a rejection is in effect. If so, their changes may
+    /// be the rejected ones.
     pub fn warn_methods(&self) {
         if !self.belongs_to_caller() {
             self.journal.set_contested(self.hold.is_active);
@@ -81,7 +82,8 @@ impl Watch {
         };
         // If a promise behind the rejected changes was skipped or has failed, this run cannot tell whether it wants them.
         let is_incomplete = rejection.causes.iter().any(|cause| unchecked.contains(cause));
-        // The rules or the files have changed, so any change gets a try. Only a run that can tell nothing leaves the rejection as it is.
+        // The hold is inactive, because the rules or the files have changed, so any change gets a try. The rejection stands only if this
+        // run has changed nothing and has not checked all the promises behind it.
         if !self.hold.is_active {
             return changed.is_empty() && is_incomplete;
         }
@@ -108,15 +110,17 @@ impl Watches {
         self.rejections().any(|rejection| !rejection.files.is_empty())
     }
 
-    /// Whether a reverted file is at or below a path. Its times say nothing about its content.
+    /// Whether a file that a service has rejected and reverted is at or below `top`. The times of such a file say nothing about its
+    /// content, so callers must not go by them.
     pub fn has_reverted_below(&self, top: &Path) -> bool {
         let top = key_of_path(top);
         self.rejections()
             .any(|Rejection { files, .. }| files.contains_key(&top) || has_below(files, top.trim_end_matches('/')))
     }
 
-    /// Whether promises must leave a path alone, because a service has rejected this change or one that it depends on. Without
-    /// an intent only the latter counts.
+    /// Whether `promises` must leave a path alone, because a service has rejected this change or a change that it depends on. `intent` is
+    /// `None` for a promise that only needs the object; it is held only in the second case. The intent of a change that goes ahead is
+    /// noted, for a rejection later in this run.
     pub fn hold(&mut self, path: &Path, intent: Option<Intent<'_>>, promises: &[PromiseId]) -> bool {
         let path = key_of_path(path);
         let mut is_held = false;

@@ -49,7 +49,8 @@ impl OtherRules {
         Store::open(&self.dir)?.update(&file_name(&self.own), write).map(drop)
     }
 
-    /// Removes the rules of those of the agent's calls that `is_obsolete`, and of the methods that these call.
+    /// Removes the rules of each call of this agent for which `is_obsolete` returns true, and of the methods that such a call has called
+    /// in turn.
     pub fn forget_calls(&self, is_obsolete: &dyn Fn(&AgentId) -> bool) -> io::Result<()> {
         let is_obsolete = |id: &&AgentId| self.own.call_towards(id).is_some_and(|call| is_obsolete(&call));
         self.agents()

@@ -1,5 +1,5 @@
-//! The watched files that are as the policy provides them for this host. Only a node of a cluster records this: it tells a template
-//! that rightly differs between the nodes from a file that is out of date, or was edited.
+//! Records which watched files are as the policy provides them for this host. Only a node of a cluster does that. When the nodes compare
+//! their files, the record distinguishes a template that rightly differs between them from a file that is out of date or was edited.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Metadata;
@@ -73,7 +73,8 @@ pub struct Provision {
 impl Provision {
     /// Whether one policy has asked for both versions of a file, so that they rightly differ between two nodes.
     pub fn matches(&self, other: &Provision) -> bool {
-        // A node that has the file of all hosts, while the other has that of a group, is missing from that group.
+        // If one node has the version for all hosts and the other that for a group, the first node is probably missing from the group.
+        // That difference is a mistake, even under one policy.
         let origins = [self.origin, other.origin];
         if origins.contains(&Origin::All) && origins.contains(&Origin::Group) {
             return false;

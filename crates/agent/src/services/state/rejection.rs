@@ -22,7 +22,8 @@ use dsau_transfer::state::key_of;
 
 /// The most objects below the watched paths that count for [`Rejection::baseline`].
 const MAX_BASELINE: usize = 100_000;
-/// Files there change by themselves, and each retry interrupts the service. So they do not count if only a link leads to them.
+/// Directories whose files change by themselves. Any change of the baseline gives rejected files another try, which interrupts the
+/// service. So a file in these directories does not count for the baseline if only a link leads to it.
 const VOLATILE: &[&str] = &[
     "/proc",
     "/run",
@@ -97,7 +98,7 @@ pub struct Rejection {
     /// The service has failed with its old files too, so the cause may lie elsewhere.
     #[serde(default)]
     pub is_doubtful: bool,
-    /// These changes have had their second try for that reason.
+    /// The rejection was doubtful once, and the changes have had their one further try.
     #[serde(default)]
     pub is_retried: bool,
 }
@@ -162,7 +163,8 @@ impl Rejection {
             changed.contains(path)
                 || held.paths.contains_key(path)
                 || self.dependents.contains(path)
-                // A directory is only removed once it is empty.
+                // A rejected removal of a directory is covered if a change inside it is held, because a directory is removed only once it
+                // is empty.
                 || (state == MISSING && held.has_below(path))
         };
         self.files
@@ -271,7 +273,7 @@ pub(super) fn baseline(spec: &Spec, environment: &[PathBuf], rules: &str) -> Str
                     .map(|entry| entry.path()),
             );
         } else {
-            // A restored link has a new time.
+            // Only the time of a regular file counts, because a link gets a new time whenever it is restored.
             let time = meta.is_file().then(|| (meta.mtime(), meta.mtime_nsec()));
             hasher.update(format!("{:?}", (&path, meta.mode(), meta.uid(), meta.size(), time)).as_bytes());
         }

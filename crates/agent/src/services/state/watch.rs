@@ -41,7 +41,8 @@ pub struct Record {
     #[serde(default)]
     pub is_reload_enough: bool,
     pub rejection: Option<Rejection>,
-    /// It was stopped and disabled when a rule first tried to run it. Its previous files were never meant to be loaded.
+    /// The service was stopped and disabled when a rule first tried to run it. Its previous files were never meant to be loaded, so it
+    /// stays off if it rejects the new ones.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_off: bool,
 }
@@ -73,7 +74,8 @@ pub struct Observed {
     pub holds: bool,
 }
 
-/// One service during a phase: its stored state, and what the phase has done with it so far.
+/// One service during a phase: its stored state, and what the phase has done with it so far. In the comments of its methods, "it" is this
+/// service.
 #[derive(Debug)]
 pub struct Watch {
     pub journal: Journal,
@@ -122,9 +124,9 @@ pub struct Watches {
     pub calls: BTreeSet<AgentId>,
     /// For the rules of unfinished services, by their numbers: the classes that an earlier run may have defined with its changes.
     pub resumed: BTreeMap<usize, Vec<BString>>,
-    /// In the order of their rules.
+    /// The services that this run is sure to stop, in the order of their rules.
     pub retiring: Vec<Retiring>,
-    /// By key: what was done ahead of a service's promise, which reports it.
+    /// The services that were stopped early, before their files were removed, by their keys. The promise of each reports that later.
     pub early_stops: BTreeMap<String, Activated>,
     /// In a dry run: the keys of the services that a withdrawal would start, perhaps with a unit file that it restores.
     pub restored: BTreeSet<String>,
@@ -342,7 +344,8 @@ impl Watch {
                     }
                 }
             }
-            // A rejection without files would pass for a change that has been withdrawn.
+            // A rejection that has no files left is dropped. A later run would otherwise take it for a change that the administrator has
+            // withdrawn.
             record.rejection.take_if(|rejection| rejection.files.is_empty());
         })
     }
@@ -356,7 +359,7 @@ impl Watch {
         self.update_rejection(|rejection| rejection.learn(&watches.stated, is_triggered))
     }
 
-    /// Lets the next run try the rejected changes again.
+    /// Lets the next run try the rejected changes again, by clearing the baseline: an empty one equals no digest.
     pub fn dismiss(&mut self) -> io::Result<()> {
         self.update_rejection(|rejection| rejection.baseline.clear())
     }

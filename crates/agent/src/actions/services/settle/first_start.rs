@@ -33,8 +33,8 @@ impl Promise<'_, '_> {
             return;
         }
 
-        // If it has failed in this very turn, it was this run that started it. After an earlier rejection, it stays off only if it is
-        // stopped.
+        // If the service has failed in this very turn, it was this run that started it, so it is stopped and disabled again. If an
+        // earlier run has rejected the files, the service stays off only if it is stopped now.
         if self.progress == Progress::Rejected {
             spec.running = false;
             spec.enabled = false;

@@ -34,8 +34,8 @@ impl Promise<'_, '_> {
         let owes_restart = watch.record.owed.is_some() && !watch.record.is_reload_enough;
         let restart =
             spec.restart && (owes_restart || watch.has_held() || spec.restarts_for(&(&paths | &earlier_paths)));
-        // The earlier paths need a reload only if an interrupted run has left them. Otherwise they come from methods of this run, which
-        // record by themselves what they have loaded.
+        // `earlier_paths` were in the journal before this agent wrote to it. They need a reload only if an interrupted run has left them.
+        // Otherwise they come from methods of this run, which record by themselves what they have loaded.
         if watch.inherited != Inherited::Journal {
             earlier_paths.clear();
         }
@@ -82,9 +82,9 @@ impl Promise<'_, '_> {
         if let Some(member) = self.missing_member() {
             return Some(Failure::Incomplete(member));
         }
-        // A changed path defines a class for the file itself, which comes first, and further ones for the directories above it. Policies
-        // without `drain=` may rely on a reload although the command for a single file has failed, so the first class counts only with
-        // `drain=`.
+        // A rule in `shellcommands:` can depend on a class that a changed path defines, and the service must wait for that command. The
+        // first class of a path stands for the file itself, the further ones for the directories above it. Policies without `drain=` may
+        // rely on a reload although the command for a single file has failed, so without `drain=` the first class is skipped.
         let skipped = if self.spec.drains() { 0 } else { 1 };
         let classes = self
             .changed

@@ -54,7 +54,8 @@ impl Promise<'_, '_> {
         let spared = users::managed_files(self.run, &self.watch.journal);
         let staying: BTreeSet<_>;
         (staying, self.changed) = self.changed.iter().cloned().partition(|path| spared.contains(path));
-        // A directory among these is a link to one. It stays with everything behind it, so the administrator must be told.
+        // A spared path that leads to a directory is a link. The link stays, and so does everything behind it, so the administrator must
+        // be told.
         for link in staying.iter().filter(|path| path.is_dir()) {
             let name = &self.spec.name;
             let link = link.display();
@@ -105,7 +106,7 @@ impl Promise<'_, '_> {
                 && !self.spec.has_other_unit_file(self.run.query.paths, file)
         };
         if self.watch.record.was_off || changed_unit.as_deref().is_some_and(is_new) {
-            // After a failure, the step that follows the revert tries again.
+            // A failure to stop is not reported here, because the step that follows the revert tries again.
             let stopped = manager.perform(Step::Stop);
             let companions_stopped = manager.stop_companions(&is_new);
             if stopped.is_ok() && companions_stopped.is_ok() {
@@ -114,7 +115,8 @@ impl Promise<'_, '_> {
         }
     }
 
-    /// Whether the service has started or reloaded during this run, as it does with a unit that it requires.
+    /// Whether the service has started or reloaded during this run. That can happen without a step of its own: systemd restarts it
+    /// together with a unit that it requires.
     fn has_changed_state(&self) -> bool {
         let status = services::manager_of(self.spec, self.run.query.paths).status();
         status.is_ok_and(|status| status.changed_at > Some(self.watch.since))

@@ -72,8 +72,8 @@ impl Systemd {
     pub(super) fn disable(&self) -> Result<(), Failed> {
         let main = &self.family.main;
         let is_named = |name: &OsStr| self.spec.units().iter().any(|candidate| name == candidate.as_str());
-        // The rule names the unit by an alias. That is restored only if the unit has `WantedBy=`: otherwise the alias is what starts it
-        // at boot.
+        // If the rule does not name the unit by its real name, it uses an alias. That alias is restored only if the unit has `WantedBy=`:
+        // otherwise the alias itself is what starts the unit at boot, and must go.
         let needs_alias = !is_named(main.id().as_ref()) && main.has_install_setting("WantedBy");
         let mut links: Vec<_> = link_dir_entries(&self.paths)
             .filter_map(|entry| {
@@ -105,7 +105,8 @@ impl Systemd {
         }
     }
 
-    /// Asks for the links on the disk: the property `UnitFileState` changes only with a daemon-reload.
+    /// Whether the service starts at boot; `None` if it can be neither enabled nor disabled. This calls `systemctl is-enabled`, which
+    /// reads the links on the disk, because the property `UnitFileState` changes only with a daemon-reload.
     pub(super) fn is_enabled(&self) -> Option<bool> {
         let unit = if self.spec.has_socket_rule {
             &self.family.main
