@@ -66,6 +66,7 @@ struct Options {
     ld_library_path: Option<OsString>,
 }
 
+/// What a run of the agent needs, whether cron or the daemon starts it. Most fields are copies of the [`Options`].
 struct Scheduler {
     paths: Paths,
     host: HostFacts,
@@ -104,6 +105,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         return scheduler.show();
     }
 
+    // Only the daemon has a PID file. It is taken before detaching, so that an error still reaches the terminal.
     let once = options.no_fork || options.once;
     let pid_file = if once {
         None
@@ -118,8 +120,8 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     }
 }
 
-/// Detaches from the terminal if required. A run of cron gets its own process group, so that the next run can end it
-/// together with its agent.
+/// Detaches from the terminal if required. A single run in the foreground without a terminal is taken for a run from cron.
+/// Such a run gets its own process group, so that the next run can end it together with its agent if it hangs.
 fn detach(options: &Options, once: bool) -> Result<(), Fail> {
     if options.no_fork || options.foreground {
         if once && !std::io::stdin().is_terminal() {
@@ -187,11 +189,11 @@ impl Scheduler {
         })
     }
 
-    /// Runs the agent once. The status is that of the agent; a run that is still active is no failure.
+    /// Runs the agent once. The status is that of the agent. If an earlier run is still active, nothing is done, which is no failure.
     fn run(&self) -> Result<Exit, Fail> {
         let now = Zoned::now();
         let state = self.paths.state();
-        // A full disk prevents the run, but not an alert.
+        // If the agent cannot be run, for example on a full disk, alerts are still due. So each such failure goes through `abort`.
         let abort = |fail: Fail| {
             self.check_for_alerts(&now);
             fail
@@ -222,7 +224,7 @@ impl Scheduler {
         };
 
         let outputs = Outputs::at(self.paths.outputs()).map_err(fail).map_err(abort)?;
-        // The run reports these facts, and starts no package manager itself.
+        // The agent reports facts such as pending updates, but does not ask the package manager for them. So they are refreshed here.
         if let Err(error) = dsau_master::fleet::Facts::refresh(&self.paths) {
             warn!("cannot ask the package manager: {error}");
         }
@@ -237,7 +239,7 @@ impl Scheduler {
             Err(error) => warn!("cannot remove old output files: {error}"),
         }
 
-        // Read after the run, because the agent may have fetched a new policy.
+        // This also reads the settings. That is done after the run, because the agent may have fetched a new policy.
         let settings = self.check_for_alerts(&now);
         let cannot_read = |e| Fail::new(Exit::Failed, format!("cannot read {}", record.file.display())).because(e);
 
@@ -286,6 +288,7 @@ impl Scheduler {
         settings
     }
 
+    /// Copies the first lines of the output of a run to the system log.
     fn tell_syslog(&self, record: &sched::RunOutput) -> std::io::Result<()> {
         if record.is_empty() {
             return Ok(());

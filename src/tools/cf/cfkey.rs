@@ -93,7 +93,7 @@ fn print_line(line: &str) -> Result<Exit, Fail> {
         .map_err(|e| Fail::new(Exit::Failed, "cannot write to standard output").because(e))
 }
 
-/// cfengine 2 prints this line without the program name.
+/// If the key exists already, the message is printed here, without the name of the program, as cfengine 2 prints it.
 fn creation_failed(error: KeyError) -> Fail {
     match error {
         KeyError::Exists(_) => {
@@ -119,7 +119,7 @@ fn report(mut faults: Vec<KeyError>) -> Fail {
     }
 }
 
-/// Accepts the base name of a key pair or a public key file such as `root-10.0.0.1.pub`.
+/// Reads a public key. `base` is the base name of a key pair, or a public key file such as `root-10.0.0.1.pub`.
 fn public(base: &Path) -> Result<PublicKey, Fail> {
     let mut file = base.as_os_str().to_os_string();
     if base.extension().is_none_or(|end| end != "pub") {

@@ -148,7 +148,8 @@ fn add_options(command: clap::Command) -> clap::Command {
 }
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
-    // Only the exact word `--` separates: `--inform` is an option.
+    // The command line has up to three parts: `OPTIONS -- AGENT-OPTIONS -- CLASSES`. Only the exact word `--` separates them:
+    // `--inform` is an option.
     let mut parts = args.split(|arg| arg == "--");
     let options: Options = crate::tools::options(&TOOL, &history::separate_hosts(parts.next().unwrap_or_default()))?;
     let words = |part: Option<&[OsString]>| -> Vec<BString> {
@@ -161,6 +162,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         return Err(Fail::usage("too many '--' separators"));
     }
 
+    // A remote agent may only be asked for a normal run, so options that give it another task are refused.
     if let Some(option) = agent_options.iter().find(|option| changes_task(option)) {
         return Err(Fail::usage(format!(
             "{option} cannot be passed to remote agents, so no host was called"
@@ -223,7 +225,8 @@ fn call_hosts(
         is_unrecorded: is_unrecorded.into(),
     };
 
-    // If the checkout is incomplete, that is reported instead of any other error: an unknown group, for example, may follow from it.
+    // `refusal` says why the source must not be pushed, for example because a checkout is incomplete. Other errors, such as an unknown
+    // group, may be mere consequences of that. So if the call fails, the refusal is reported in place of its error.
     let refusal = source.as_ref().and_then(Source::refusal).cloned();
     let ended = call.run(source, agent_options, classes);
     if locked.is_some() && pace != dsau_master::push::Pace::Preview {
@@ -255,6 +258,7 @@ fn refuse_on_client(hosts: &[&CfrunHost], paths: &Paths) -> Result<(), Fail> {
         let addresses = sync::resolve(&host.name, 0).unwrap_or_default();
         !addresses.is_empty() && addresses.iter().all(lacks_key)
     };
+    // One host that has a key here, or whose name does not resolve, is enough to let the call go on.
     if !hosts.iter().all(is_stranger) {
         return Ok(());
     }
@@ -268,7 +272,8 @@ fn refuse_on_client(hosts: &[&CfrunHost], paths: &Paths) -> Result<(), Fail> {
     }
 }
 
-/// The file of `-f`, where a relative name is looked up in the inputs directory, or the usual one.
+/// The file that lists the hosts: that of `-f`, or else `cfrun.hosts`. A relative name after `-f` is looked up in the inputs directory,
+/// unless it begins with `./` or `../`.
 fn hosts_file(option: Option<&PathBuf>, paths: &Paths) -> Result<PathBuf, Fail> {
     if let Some(file) = option {
         let is_in_current_dir = file.starts_with(".") || file.starts_with("..");
@@ -339,6 +344,7 @@ fn trusted(hosts: &[&CfrunHost], trust_all: bool, paths: &Paths) -> Vec<bool> {
             return false;
         };
 
+        // A key file that cannot be read counts as known: only a host without any key file is worth the question.
         let is_known = |address: &SocketAddr| !matches!(store.trusted("root", address.ip()), Ok(None));
         match addresses.first() {
             Some(address) if !addresses.iter().any(is_known) => {

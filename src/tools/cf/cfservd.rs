@@ -99,6 +99,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     dsau_base::log::init(c"cfservd", level);
     memory::map_large_buffers();
 
+    // If the policy has errors, the last valid policy is used, so that this host can still be reached and repaired.
     let mut policy = Policy::new(&options);
     let config = match policy.read() {
         Ok(config) => config,
@@ -108,7 +109,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         }
     };
 
-    if policy.watched.is_empty() && !policy.await_first() {
+    // A missing policy is an error, unless the first run of the agent is going to fetch it: then the server starts and waits for it.
+    let is_missing = policy.watched.is_empty();
+    if is_missing && !policy.await_first() {
         return Err(
             Fail::new(Exit::Policy, format!("policy file {} does not exist", policy.entry))
                 .hint(format!("it belongs in {}", policy.paths.inputs().display())),
@@ -237,7 +240,8 @@ impl Daemon {
         info!("listening on {address}");
 
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
-        // A revision on trial is reverted unless the master confirms it. The agent that waits for that does not survive a reboot.
+        // A revision on trial is reverted unless the master confirms it. The agent that waits for the confirmation does not
+        // survive a reboot, so it is started again here.
         if dsau_agent::trial::is_pending(&self.policy.paths.state())
             && let Err(error) = self.server.start_agent("--await-confirm")
         {
@@ -266,6 +270,7 @@ impl Daemon {
             if self.reread.swap(0, Ordering::Relaxed) != 0 || self.policy.changed() {
                 self.policy.reload(&self.server);
             }
+            // `accept` may ask to be called again after some time. The loop wakes up then, or sooner to check the policy.
             wait = self.server.accept().unwrap_or(POLICY_POLL).min(POLICY_POLL);
             if self.last_saved.elapsed() >= LAST_SEEN_INTERVAL {
                 self.save_last_seen();
@@ -291,7 +296,7 @@ impl Daemon {
                     for sighting in &seen {
                         hosts.add(sighting);
                     }
-                    // Only the number of hosts is limited here; the agent's policy limits their age.
+                    // No host is older than `i64::MIN`, so this only limits the number of hosts. The agent's policy limits their age.
                     hosts.forget(i64::MIN);
                 })
             });
@@ -304,6 +309,7 @@ impl Daemon {
         self.saver = thread::Builder::new().name("clients".into()).spawn(work).ok();
     }
 
+    /// Logs the end of the daemon in the words of cfengine 2, and removes the PID file.
     fn end(&self, signal: usize) -> Exit {
         let name = match i32::try_from(signal) {
             Ok(SIGINT) => "SIGINT",

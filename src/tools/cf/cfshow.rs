@@ -64,6 +64,7 @@ struct Options {
     fleet: FleetOptions,
 }
 
+/// Adds an option for each view. All are plain flags, except `--last`, which may have a number.
 fn add_options(command: clap::Command) -> clap::Command {
     let flag = |view: &View| {
         Arg::new(view.option)
@@ -103,21 +104,21 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         return directories::show(options.regex.as_ref(), options.json);
     }
 
-    let mut named: Vec<&View> = VIEWS.iter().filter(|view| matches.get_flag(view.option)).collect();
+    let mut selected: Vec<&View> = VIEWS.iter().filter(|view| matches.get_flag(view.option)).collect();
     let mut query = Query::new(Paths::from_env().state(), options.file.clone());
     if let Some(runs) = matches.get_one::<u16>(LAST.option) {
         query.runs = usize::from(*runs);
-        named.push(&LAST);
+        selected.push(&LAST);
     }
     if options.purge {
-        return purge(&options, &query, &named);
+        return purge(&options, &query, &selected);
     }
 
-    match (named.as_slice(), &query.file) {
+    match (selected.as_slice(), &query.file) {
         ([], _) => Err(Fail::usage("no view selected")
             .hint("one of -l -c -C -p -s -a -A --last --fleet; 'cfshow --help' lists them")),
         ([_, _, ..], Some(_)) => Err(Fail::usage("-f requires exactly one view")),
-        _ => show(&options, &query, &named),
+        _ => show(&options, &query, &selected),
     }
 }
 
@@ -157,7 +158,8 @@ fn show(options: &Options, query: &Query, views: &[&View]) -> Result<Exit, Fail>
     Ok(Exit::Done)
 }
 
-fn purge(options: &Options, query: &Query, named: &[&View]) -> Result<Exit, Fail> {
+/// `--purge`: removes the old records of the selected views, or of all views if none is selected.
+fn purge(options: &Options, query: &Query, selected: &[&View]) -> Result<Exit, Fail> {
     if query.file.is_some() || options.regex.is_some() {
         return Err(Fail::usage("--purge cannot be used with -f or -r"));
     }
@@ -170,7 +172,7 @@ fn purge(options: &Options, query: &Query, named: &[&View]) -> Result<Exit, Fail
     let mut out = Out::stdout();
     for view in VIEWS {
         let Some(forget) = view.forget else { continue };
-        let is_selected = named.is_empty() || named.iter().any(|other| other.option == view.option);
+        let is_selected = selected.is_empty() || selected.iter().any(|other| other.option == view.option);
         if !is_selected {
             continue;
         }

@@ -25,7 +25,7 @@ fn folded_among(names: &[&str], namesakes: &Namesakes) -> String {
         return (*one).to_string();
     }
 
-    // Names that are not valid host names, such as one that a host has given itself, come last.
+    // Only valid host names can be folded. Other names, such as one that a host has given itself, are listed after the folded hosts.
     let mut hosts = Vec::new();
     let mut parts = Vec::new();
     for name in names {

@@ -1,4 +1,5 @@
-//! The findings of `--lint`: those of the policy as this machine reads it, and those of the site that it is a part of.
+//! The findings of `--lint`. They have two sources. The *own* findings come from the policy as this machine reads it. If the policy is
+//! a part of a *site* (a tree with `inputs` and `master_files`), that site is checked too, for all its hosts.
 
 use std::path::{Path, PathBuf};
 
@@ -11,14 +12,14 @@ use dsau_site_check::{Purpose, Site, SiteFinding, check_golden_files, check_unco
 
 /// Returns the findings, and whether they are a failure: an error of the site, or a warning about what this machine reads.
 pub fn findings(programs: &[Program], hosts: &[String]) -> (Vec<SiteFinding>, bool) {
-    let problem = |finding| SiteFinding {
+    let without_hosts = |finding| SiteFinding {
         finding,
         hosts: Vec::new(),
     };
     let Some((tree, site)) = site_of(programs) else {
         let findings = own_findings(programs, hosts, &NoSite);
         let has_failed = findings.iter().any(|finding| !finding.is_advisory());
-        return (findings.into_iter().map(problem).collect(), has_failed);
+        return (findings.into_iter().map(without_hosts).collect(), has_failed);
     };
 
     // Start with the findings of the site, and merge those of this machine into them. The site names files relative to its tree.
@@ -31,21 +32,24 @@ pub fn findings(programs: &[Program], hosts: &[String]) -> (Vec<SiteFinding>, bo
             file: path.to_string_lossy().into(),
             ..finding.what.pos
         };
+        // A comment in the policy may declare the finding to be intended.
         if site.allows(finding.check, &pos) {
             continue;
         }
         has_failed |= !finding.is_advisory();
 
         // A finding that the site has too is printed once, with the path by which this machine reads the file.
-        // It is the same if it has the same place and check. An error that the agent would report too covers every finding at its place.
+        // Two findings are the same if they have the same place and check. A finding of the site that cannot be allowed is an error
+        // that the agent would report too. Such an error stands for all findings at its place, whatever their check.
         let is_same = |known: &&mut SiteFinding| {
             known.finding.what.pos == pos && (known.finding.check == finding.check || !known.can_be_allowed())
         };
         if let Some(same) = all.iter_mut().find(is_same) {
             same.finding.what.pos = finding.what.pos;
         } else if finding.severity != Severity::Note || !site.has_policy_file(path) {
-            // Notes about a file of the site are left to the site, which knows better what is unused.
-            all.push(problem(finding));
+            // The finding is new, so it is added. Only a note about a file of the site is dropped: the check of the site sees all hosts,
+            // and so knows better what is unused.
+            all.push(without_hosts(finding));
         }
     }
     (all, has_failed)
@@ -75,6 +79,7 @@ fn own_findings(programs: &[Program], hosts: &[String], site: &dyn SiteNames) ->
         .collect();
     for program in programs {
         findings.extend(check_uncopied_golden_files(program));
+        // Check the golden files of each copy with `classdirs=` that installs below `/`, if its source is on this machine.
         for (_, from, to) in policy::class_dirs(program) {
             let dir = from.to_path_lossy();
             if to == "/" && dir.is_dir() {

@@ -1,5 +1,5 @@
-//! Keeps a push from locking the master out of its clients. They get cfservd.conf and update.conf with the policy: with a wrong
-//! user, address or master there, no later push could fix it.
+//! Keeps a push from locking the master out of its clients. The clients get cfservd.conf and update.conf with the policy.
+//! If those files name a wrong user, address or master, no later push can reach the clients to correct the mistake.
 
 use super::policy_reader::{PolicyReader, policy_host};
 use dsau_base::diag::{Exit, Fail};
@@ -18,6 +18,7 @@ pub fn check(
     server: Option<&Config>,
 ) -> Result<(), Fail> {
     let in_force = paths.inputs();
+    // The new update.conf names another master than before, and that name does not resolve.
     if let Some(master) = policy_host(programs)
         && SystemNameService.addresses(&master).is_empty()
         && let Some(old) = reader.policy(&in_force).ok().as_deref().and_then(policy_host)
@@ -27,6 +28,7 @@ pub fn check(
         return Err(Fail::new(Exit::Policy, text).hint("clients would no longer be able to fetch a policy"));
     }
 
+    // The new cfservd.conf refuses this master, and the one in force admits it.
     if let Some(reason) = server.and_then(refusal)
         && let Ok(Some(old)) = reader.server(&in_force)
         && refusal(&old).is_none()
@@ -41,6 +43,7 @@ pub fn check(
 fn refusal(config: &Config) -> Option<String> {
     let names = SystemNameService;
     let names_needed = config.names_needed_to_connect();
+    // For each address of this machine: why a connection from it is refused, or `None` if it is admitted.
     let refused: Vec<_> = names
         .interfaces()
         .into_iter()

@@ -40,8 +40,8 @@ fn take_pid_file(paths: &Paths, daemon: &str) -> Result<PidFile, Fail> {
     })
 }
 
-/// Refuses to start a service whose rc file says that it is not configured. Systemd before 243 does not know the
-/// `ExecCondition=` of the units, but passes the variables of the file.
+/// Refuses to start a service whose rc file says that it is not configured. The units check that with `ExecCondition=`, but
+/// systemd before 243 ignores that setting. It does pass the variables of the rc file to the service, so the check is repeated here.
 fn check_configured(service: &str, variable: &str) -> Result<(), Fail> {
     match std::env::var(variable) {
         Ok(value) if value.trim() == "0" => Err(Fail::usage(format!("{service} is not configured to run here"))

@@ -38,7 +38,8 @@ impl<'a> PolicyReader<'a> {
         self.policy_with(inputs, facts::initial_context(&self.host, &facts::now()))
     }
 
-    /// The first rule that agents of earlier versions read, and refuse.
+    /// The first rule that would make an agent of an earlier version refuse the policy. Such an agent lacks the class `dsau_services`,
+    /// so the policy is read without that class: rules that are imported only under it do no harm.
     pub fn rule_for_new_agents(&self, inputs: &Path) -> Option<Pos> {
         let mut old = facts::initial_context(&self.host, &facts::now());
         old.undefine(facts::SERVICES_CLASS);
@@ -49,9 +50,10 @@ impl<'a> PolicyReader<'a> {
             .cloned()
     }
 
-    fn policy_with(&self, inputs: &Path, mut before: Context) -> Result<Vec<Program>, Vec<PolicyError>> {
+    /// Reads update.conf and then cfagent.conf, starting with the classes and variables of `initial`.
+    fn policy_with(&self, inputs: &Path, mut initial: Context) -> Result<Vec<Program>, Vec<PolicyError>> {
         let env = std::env::vars_os().map(|(name, value)| (name.into_vec().into(), value.into_vec().into()));
-        before.set_env(env.collect());
+        initial.set_env(env.collect());
         let mut machine = Machine::new(self.paths, self.host.clone()).with_inputs(inputs);
         let options = policy::Options {
             any_section: false,
@@ -60,11 +62,11 @@ impl<'a> PolicyReader<'a> {
         let mut read = |file: &str, phase, context: Context| {
             policy::load(file.as_bytes().as_bstr(), phase, &options, context, &mut machine)
         };
-        // As in a run: variables of update.conf stay, its classes do not.
-        let update = read("update.conf", Phase::Update, before.clone())?;
+        // As in a run, cfagent.conf sees the variables of update.conf, but neither its classes nor its action sequence.
+        let update = read("update.conf", Phase::Update, initial.clone())?;
         let mut context = update.context.clone();
         for class in context.classes() {
-            if !before.has(&class) {
+            if !initial.has(&class) {
                 context.undefine(class);
             }
         }

@@ -80,7 +80,7 @@ impl PolicyQuery {
                     .zip(&all)
                     .filter(|(_, explained)| explained.known || !known)
                 {
-                    for line in self.explained(program, explained, programs.len() > 1) {
+                    for line in self.explanation_lines(program, explained, programs.len() > 1) {
                         print(line)?;
                     }
                 }
@@ -89,7 +89,8 @@ impl PolicyQuery {
         }
     }
 
-    fn explained(&self, program: &Program, explained: &Explained, several: bool) -> Vec<String> {
+    /// The lines of `--explain` for one program. If there are `several` programs, the text begins with the name of its file.
+    fn explanation_lines(&self, program: &Program, explained: &Explained, several: bool) -> Vec<String> {
         if self.json {
             return explained_json(explained);
         }
@@ -117,7 +118,8 @@ impl PolicyQuery {
     }
 }
 
-/// What a program says about a word, together with the hosts that have it as a class, and the values and golden files that it names.
+/// What a program says about a word, and three further kinds of facts: the hosts whose name defines the word as a class, the values of
+/// that name, and the golden files for that path.
 fn explain(program: &Program, word: &BString, hosts: &[String]) -> Explained {
     let mut explained = policy::explain(program, word.as_bstr());
     let mut facts = Vec::new();
@@ -195,6 +197,7 @@ fn golden_files(program: &Program, path: &BString) -> Vec<String> {
     found
 }
 
+/// As [`class_files`], on the cfservd of `server`.
 fn remote_files(server: &str, from: &Path, relative: &Path) -> Result<Vec<(String, PathBuf)>, SourceError> {
     let options = sync::Options {
         connect: Duration::from_secs(5),
@@ -211,6 +214,7 @@ fn class_files(source: &mut dyn Source, from: &Path, relative: &Path) -> Result<
         ..Select::default()
     };
     let mut found = Vec::new();
+    // Level 1 lists the class directories, and `from` itself, which has the empty path. Level 0 asks about one file only.
     for entry in source
         .manifest(from, &level(1))?
         .iter()
@@ -235,6 +239,8 @@ fn class_files(source: &mut dyn Source, from: &Path, relative: &Path) -> Result<
 }
 
 /// One line for a place in the policy that mentions the word. `entries` is the length of the action sequence.
+///
+/// For a path, the line also gives the *turn* of the rule: the position in the action sequence at which the rule is carried out.
 fn mention_text(mention: &Mention, about: policy::About, entries: usize) -> String {
     let holds = if mention.holds { "holds" } else { "does not hold" };
     let is_about_path = about == policy::About::Path;

@@ -26,12 +26,13 @@ pub fn read(dir: &Path, hosts: Vec<String>) -> Result<Site, Fail> {
         .map_err(|error| Fail::new(Exit::Failed, format!("cannot read {}", dir.display())).because(error))
 }
 
-/// `FILE:LINE:COL: MESSAGE [CHECK]`, and the hint. `warning` is the label of a warning.
-pub fn text(problem: &SiteFinding, warning: &str, has_excerpt: bool) -> String {
+/// `FILE:LINE:COL: MESSAGE [CHECK]`, and with `has_excerpt` the source line and the hint. `warning_label` is put before the message
+/// of a warning: `"warning: "`, or `""` for no label.
+pub fn text(problem: &SiteFinding, warning_label: &str, has_excerpt: bool) -> String {
     let finding = &problem.finding;
     let label = match finding.severity {
         Severity::Error => "",
-        Severity::Warning => warning,
+        Severity::Warning => warning_label,
         Severity::Note => "note: ",
     };
     let what = PolicyError {
@@ -111,7 +112,8 @@ pub fn conclude(problems: &[SiteFinding], dir: &Path, exit: Exit) -> Result<(), 
         exit,
         format!("the site in {} has {}", dir.display(), counted(errors.len(), "error")),
     );
-    // No comment is suggested for an unset variable, because an agent refuses that whatever the comments say.
+    // The hint shows how a comment in the policy allows a finding, with one of the errors as its example. An unset variable is no use
+    // as the example, because an agent refuses it whatever the comments say.
     let allowable = errors
         .iter()
         .find(|problem| problem.can_be_allowed() && problem.finding.check != "unset-variable");

@@ -60,7 +60,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let refused = |error| super::refused(&TOOL, error);
     let proposal = Proposal::make(&request, &paths, &super::warner(&TOOL)).map_err(refused)?;
 
-    // The risk is that of packages on nodes that cannot be fenced.
+    // Packages on nodes that cannot be fenced are a risk: two nodes may write to one disk. Only `--unfenced` accepts that risk.
     if let Some(risk) = proposal.risk() {
         if options.unfenced {
             stderr_line(&format!("{}: warning: {risk}", TOOL.name))
@@ -74,10 +74,12 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         super::warn_unfenced(&TOOL, &proposal);
     }
 
+    // Show which packages the change would halt or start, and refuse it if it halts a package that this command depends on.
     let steps = preview::announce(&TOOL, &proposal, &paths);
     preview::protect_caller(&paths, || Ok(steps.clone()))?;
     if !options.force {
         let name = &proposal.nodes.name;
+        // The question depends on whether a cluster file was given, and whether the cluster exists already.
         match (&request.cluster, &proposal.change.before) {
             (Some(_), None) => super::confirm(&format!("Create the cluster {name}"))?,
             (Some(_), Some(_)) => super::confirm(&format!("Modify the cluster configuration of {name}"))?,

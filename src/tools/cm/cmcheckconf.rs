@@ -57,7 +57,8 @@ fn reset(node: &str, force: bool) -> Result<Exit, Fail> {
         super::confirm(&format!("Reset node {node} now, as in a power failure"))?;
     }
 
-    // Packages elsewhere are halted if they depend on one on that node.
+    // The reset also halts packages on other nodes, if they depend on a package of that node. So simulate the failure, and refuse if it
+    // would halt a package that this command depends on.
     protect_caller(&site.paths, || {
         let failure = [(node, NodeEvent::Fail)];
         let fail = |simulation: &Simulation, _: &Packages<'_>| {
@@ -76,7 +77,8 @@ fn print_reasons(printed: &[String]) -> Result<(), Fail> {
     let detailed = true;
     let mut view = View::of(&Site::open(None)?, detailed)?;
 
-    // A trouble gives its cause after a colon. The check of the files has printed the same cause after another prefix.
+    // The text of a trouble is `SOMETHING: CAUSE`, while the check of the files prints `package P: node N: CAUSE`. So that line is built
+    // from the trouble, and looked for among the printed lines.
     let is_printed = |trouble: &Trouble| match (&trouble.package, &trouble.node, trouble.what.split_once(": ")) {
         (Some(package), Some(node), Some((_, why))) => {
             printed.contains(&format!("package {package}: node {node}: {why}"))

@@ -73,6 +73,7 @@ fn delete_cluster(mut site: Site, force: bool) -> Result<Exit, Fail> {
     let (nodes, _) = members::connect(&mut site, Purpose::Delete)?;
     let require_halted = || permit(Operation::DeleteCluster(&site.cluster.name), &Survey::of(&nodes)?);
     require_halted()?;
+    // Warn of each configured node that `connect` has left out.
     for node in site.node_names() {
         if nodes.members.iter().all(|member| member.name != node) {
             super::warner(&TOOL)(&format!(

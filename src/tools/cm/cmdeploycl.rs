@@ -58,6 +58,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         return Err(Fail::usage("this node must be one of the nodes"));
     }
 
+    // The steps are those of an administrator: cmquerycl writes the cluster file, cmapplyconf applies it, and cmruncl starts the cluster.
     let file = paths.at("/etc/cmcluster/cluster.ascii");
     let path = file.to_string_lossy().into_owned();
     let mut query = vec![format!("-C{path}")];

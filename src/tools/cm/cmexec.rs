@@ -33,7 +33,7 @@ struct Options {
     command: RemoteCommand,
 }
 
-// A doc comment would replace the one of the tool.
+// The options that cmexec and cmdo share. This is no doc comment, because clap would print that as the description of the tool.
 #[derive(clap::Args)]
 pub(super) struct RemoteCommand {
     /// Give up after this time

@@ -68,7 +68,7 @@ fn replace(path: &Path, text: &str, force: bool) -> Result<(), Fail> {
             .hint("-f replaces it with the applied configuration"));
     }
 
-    // `replace` keeps the mode of an existing file, so that mode is corrected first.
+    // `sys::replace` keeps the mode of an existing file, so that mode is corrected first.
     fs::set_permissions(path, Permissions::from_mode(MODE))
         .and_then(|()| dsau_base::sys::replace(path, text.as_bytes(), MODE))
         .map_err(|error| failed().because(error))

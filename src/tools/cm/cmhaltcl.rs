@@ -62,6 +62,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let (nodes, failed) = members::connect(&mut site, Purpose::Halt)?;
     let survey = Survey::of(&nodes)?;
     let say = super::progress_printer(&TOOL, options.verbose);
+    // There is such a member only if the cluster runs on some node. Detached packages keep running, so they cannot harm the caller.
     if let Some(member) = survey.member(&nodes) {
         if !options.detach {
             protect_caller(&site.paths, || {
@@ -77,6 +78,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     } else {
         halt_cluster(&nodes, &survey, force, &say)
     };
+    // If the halt has failed because of unreachable nodes, also say why the connections with them have failed.
     if let Err(ControlError::Unreachable(_)) = halted {
         for error in &failed {
             super::warner(&TOOL)(&error.to_string());

@@ -85,7 +85,8 @@ fn add_options(command: clap::Command) -> clap::Command {
     Options::augment_args(command).disable_help_flag(true)
 }
 
-/// The lock LUN of each named node, if several are given: each `-L` belongs to the `-n` before it.
+/// Pairs each node with its lock LUN if `-L` is given several times: each `-L` belongs to the `-n` before it. Otherwise the list is
+/// empty, because a single `-L` is for all nodes.
 fn luns_by_node(matches: &clap::ArgMatches, options: &Options) -> Result<Vec<(String, PathBuf)>, Fail> {
     if options.luns.len() < 2 {
         return Ok(Vec::new());
@@ -175,7 +176,8 @@ fn existing_cluster(paths: &Paths, name: Option<&str>, names: &[String]) -> Resu
     Ok(is_meant.then_some(cluster))
 }
 
-/// Asks each node for its networks. Reports every node that cannot be used before it fails.
+/// Asks each node for its networks. If some nodes cannot be used, reports all of them and then fails.
+/// `known` is the existing cluster that is to be changed, if any.
 fn query_nodes(nodes: &ClusterNodes, names: &[String], known: Option<&ClusterConfig>) -> Result<Vec<NodeInfo>, Fail> {
     let mut infos = Vec::new();
     let mut has_failed = false;
@@ -187,7 +189,7 @@ fn query_nodes(nodes: &ClusterNodes, names: &[String], known: Option<&ClusterCon
                 stderr_line(&format!("{}: {what}", TOOL.name));
                 has_failed = true;
             }
-            // The applied configuration has all that the file needs about this node.
+            // An unreachable node of the existing cluster is only a warning: the applied configuration has all that the file needs.
             Err(error) if error.is_out_of_reach() && known.is_some_and(|cluster| cluster.node(name).is_some()) => {
                 super::warner(&TOOL)(&error.to_string());
                 infos.push(NodeInfo {
@@ -256,6 +258,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
                 .collect();
         }
         None if names.is_empty() => names.push(here.clone()),
+        // Otherwise the command line has the complete list of nodes.
         _ => {}
     }
 
@@ -268,12 +271,13 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         return Err(super::fail(error.into()));
     }
 
-    // A quorum server tells its clusters apart by their names, which may have 39 characters.
-    let default = match names.first() {
+    // A quorum server tells its clusters apart by their names, so with `-q` the default name includes that of the first node. That is
+    // cut to 31 characters, because the name of a cluster may have only 39.
+    let default_name = match names.first() {
         Some(first) if !options.server.is_empty() => format!("{first:.31}_cluster"),
         _ => "cluster1".to_string(),
     };
-    let name = options.name.as_deref().unwrap_or(&default);
+    let name = options.name.as_deref().unwrap_or(&default_name);
     let nodes = ClusterNodes {
         name: name.to_string(),
         members,
@@ -331,9 +335,10 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
 
     // Write the cluster file, or only list the networks.
     let listing = options.format.or(options.limit.map(|_| Format::Table));
+    let with_comments = true;
     let text = match listing {
         Some(format) if options.file.is_none() => networks(&cluster, format),
-        _ => write_cluster(&cluster, true) + &discovery::suggestions(&cluster, &infos),
+        _ => write_cluster(&cluster, with_comments) + &discovery::suggestions(&cluster, &infos),
     };
     match &options.file {
         Some(path) => {

@@ -56,13 +56,13 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     }
     super::audit(&TOOL, args);
 
-    // Some of the other nodes may be down, as after a power failure.
+    // Failed connections are ignored, because some of the other nodes may be down, as after a power failure.
     let (nodes, _) = members::connect(&mut site, Purpose::Start(&named))?;
     let mut survey = Survey::of(&nodes)?;
     options.networks.check(&nodes, &survey.nodes, &site.cluster)?;
     let running = survey.member(&nodes);
     if let Some(member) = running {
-        // A node that joins can cause a failback.
+        // A package may move back to a node that joins (a failback). That halts the package, which this command may depend on.
         protect_caller(&site.paths, || predict(&site, member).map(Prediction::into_steps))?;
     }
 

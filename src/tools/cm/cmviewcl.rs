@@ -132,8 +132,8 @@ pub(super) fn events(site: &Site) -> Result<Vec<Event>, Fail> {
     };
     let recorder = Recorder::new(&site.paths, &configuration, &site.here);
 
-    // While the cluster runs here, the nodes publish their events through it, and only those that cannot be read need to be asked.
-    // Otherwise all nodes are asked.
+    // While the cluster runs here, the nodes publish their events through the cluster. A node is then asked directly only if its
+    // published events cannot be read. If the cluster does not run here, all nodes are asked.
     match Engine::new(&LocalRunner).state() {
         Ok(_) => {
             let unreadable = recorder.synchronize(fetch_history);
@@ -165,6 +165,7 @@ fn state(site: &Site, options: &Options, selection: &Selection, events: &[&Event
         troubles,
         ..
     } = match options.source {
+        // `-s config`
         Some(_) => View::of_configuration(site),
         None => View::of(site, detailed)?,
     };
@@ -196,7 +197,8 @@ fn state(site: &Site, options: &Options, selection: &Selection, events: &[&Event
 /// Prints why the cluster is degraded. That goes to standard error, because scripts read the table.
 fn print_reasons(summary: &Summary, format: Format) {
     for reason in summary.reasons() {
-        // With the line format, `cexec --reboot` judges the states itself, and waits while any message begins with the tool's name.
+        // `cexec --reboot` reads the line format, and waits as long as any message begins with `cmviewcl:`. It judges the states of nodes
+        // and packages by itself, so in that format only a trouble gets this prefix.
         let label = match (reason.kind, format) {
             (DegradationKind::Trouble, _) | (DegradationKind::State, Format::Table) => "cmviewcl: warning",
             (DegradationKind::State, Format::Line) => "warning",

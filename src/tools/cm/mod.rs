@@ -190,6 +190,7 @@ impl Site {
                 _ => Ok(false),
             }
         };
+        // Ask all members, then keep only those of this cluster in `nodes`.
         let answers = nodes.for_each(is_foreign);
         for (member, answer) in std::mem::take(&mut nodes.members).into_iter().zip(answers) {
             match answer {
@@ -204,7 +205,7 @@ impl Site {
         (nodes, failed)
     }
 
-    /// As [`Site::connect`], whatever cluster they are in.
+    /// As [`Site::connect`], but without checking which cluster the nodes are in.
     fn connect_any(&self, names: &[&str]) -> (ClusterNodes, Vec<MemberError>) {
         let addresses = |name: &str| self.cluster.node(name).map(Node::ips).unwrap_or_default();
         let targets = names.iter().map(|name| (*name, addresses(name)));
@@ -330,7 +331,8 @@ pub(super) fn refused(tool: &'static Tool, error: ProposalError) -> Fail {
     }
 }
 
-/// Warns of a cluster file without fencing at once, and not only when the first package is refused.
+/// Warns if a cluster that has no packages yet has nodes without a fence device. Otherwise the user would learn of that only later, when
+/// the first package is refused.
 pub(super) fn warn_unfenced(tool: &'static Tool, proposal: &Proposal) {
     let (_, configuration) = &proposal.change.after;
     let nodes = unfenced_nodes(&configuration.cluster);
@@ -351,6 +353,8 @@ pub(super) fn warner(tool: &'static Tool) -> impl Fn(&str) {
 }
 
 /// Calls the command again as root, with sudo(8), when a role of the user allows that (USER_ROLE in cmclconf(5)).
+///
+/// sudo then replaces this process. So this returns `Ok` only if no sudo is needed: for root, or when `DSAU_ROOT` is set.
 pub(super) fn with_role(tool: &'static Tool, args: &Args) -> Result<(), Fail> {
     use std::os::unix::process::CommandExt;
     use std::process::Command;
@@ -405,7 +409,8 @@ pub(super) fn audit(tool: &'static Tool, args: &Args) {
     );
 }
 
-/// Tells what is being done when `-v` was given, and on a terminal: some commands take half a minute.
+/// Returns a function that prints progress messages. They are shown with `-v`, and always on a terminal, because some commands take
+/// half a minute.
 pub(super) fn progress_printer(tool: &'static Tool, verbose: bool) -> impl Fn(&str) + use<> {
     let is_shown = verbose || std::io::stderr().is_terminal();
     let name = tool.name;
@@ -438,7 +443,7 @@ pub(super) fn confirm(question: &str) -> Result<(), Fail> {
     }
 }
 
-// The files of a configuration; a doc comment would replace that of the tool.
+// The options that name the files of a configuration. This is no doc comment, because clap would print that as the tool's description.
 #[derive(clap::Args)]
 #[group(id = "files", multiple = true)]
 pub(super) struct Files {
@@ -463,7 +468,8 @@ impl Files {
         }
     }
 
-    /// The package files of `-P`, then those of the lists. An empty list is an error: it would stand for the applied packages.
+    /// The package files of `-P`, then those of the lists. An empty list is an error, because a command without package
+    /// files would work on the applied packages instead.
     pub fn packages(&self) -> Result<Vec<PathBuf>, Fail> {
         let mut packages = self.packages.clone();
         for list in &self.lists {

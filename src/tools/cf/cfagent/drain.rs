@@ -36,6 +36,7 @@ fn execute(paths: &Paths, drains: bool) -> Result<Exit, Fail> {
     if paths.work() != paths.at("/var/opt/dsau/cfengine") {
         return Err(Fail::new(Exit::Failed, "only root can drain or undrain this host"));
     }
+    // `PUSHED` is set in an agent that cfrun has started.
     if std::env::var_os(PUSHED).is_some() {
         return Err(Fail::new(Exit::Failed, "cfrun cannot drain or undrain a host"));
     }
@@ -68,7 +69,7 @@ fn execute(paths: &Paths, drains: bool) -> Result<Exit, Fail> {
 /// Takes the lock of the agent, and waits up to [`RUN_TIMEOUT`] for a run that holds it.
 fn lock(paths: &Paths) -> Result<AgentLock, Fail> {
     let take = || AgentLock::take(Store::open(&paths.state())?.dir(), clock::seconds());
-    // The inner error means that another agent holds the lock.
+    // The outer error is one of I/O, and ends the wait. The inner error names another agent that holds the lock, so `take` is repeated.
     let taken = wait::poll(RUN_TIMEOUT, Duration::from_millis(100), take, |taken| {
         !matches!(taken, Ok(Err(_)))
     });

@@ -1,7 +1,8 @@
 //! `cfagent --pause` and `--resume`.
 //!
-//! While a host is paused, no run changes it. Each user has at most one pause, and the host is paused until all have ended. They are
-//! stored as one [`Pause`] record, which holds the further ones in `others`.
+//! While a host is paused, no run changes it. Each user has at most one pause, and the host is paused until all have ended. All pauses are
+//! stored in one *record*: a [`Pause`] that describes one of them, and holds the rest in its field `others`. A pause with `is_over` has
+//! ended, and is kept only so that the next run learns of it.
 
 use std::io;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use dsau_base::text::parse_duration;
 use dsau_policy::facts::HostFacts;
 use dsau_transfer::state::{AgentLock, Pause};
 
-/// Characters of a reason; a report has room for no more.
+/// The most characters that the reason of a pause may have. The report to the master has room for no more.
 const MAX_REASON: usize = 200;
 /// How long `--pause` waits for a run that has begun.
 const RUN_TIMEOUT: Duration = Duration::from_secs(300);
@@ -61,6 +62,7 @@ pub fn answer(options: &PauseOptions) -> Option<Result<Exit, Fail>> {
     if paths.work() != paths.at("/var/opt/dsau/cfengine") {
         return Some(Err(Fail::new(Exit::Failed, "only root can pause or resume this host")));
     }
+    // `PUSHED` is set in an agent that cfrun has started.
     if std::env::var_os(PUSHED).is_some() {
         return Some(Err(Fail::new(Exit::Failed, "cfrun cannot pause or resume a host")));
     }
@@ -90,7 +92,7 @@ fn pause(paths: &Paths, reason: &str, seconds: Option<i64>) -> Result<Exit, Fail
         ..Pause::default()
     };
 
-    // The new pause replaces an earlier one of the same user.
+    // The new pause replaces an earlier pause of the same user. If that was still in effect, it is kept in `earlier` for a message.
     let mut earlier = None;
     let replace = |pauses: &mut Vec<Pause>| {
         earlier = pauses
@@ -127,6 +129,7 @@ fn pause(paths: &Paths, reason: &str, seconds: Option<i64>) -> Result<Exit, Fail
         }
     }
 
+    // Show and report the whole record, which includes the pauses of other users.
     let pause = Pause::read(&state, now).unwrap_or(pause);
     say(format_args!("this host is {pause}"));
     if trial::is_pending(&state) {
@@ -145,10 +148,10 @@ fn resume(paths: &Paths) -> Result<Exit, Fail> {
     };
 
     let user = accounts::caller();
-    // Somebody who has no pause here ends those of the others, who may be away.
+    // A user who has a pause ends only that pause. A user who has none ends all pauses, because their owners may be away.
     let has_own = record.all().iter().any(|pause| pause.user == user);
-    let is_ended = |pause: &Pause| !has_own || pause.user == user;
-    let (ended, kept): (Vec<_>, Vec<_>) = record.all().into_iter().partition(is_ended);
+    let is_to_end = |pause: &Pause| !has_own || pause.user == user;
+    let (ended, kept): (Vec<_>, Vec<_>) = record.all().into_iter().partition(is_to_end);
     let ended = Pause::of_all(ended).unwrap_or_default();
 
     // When the last pause ends, it is replaced by a record with `is_over`. That makes the next run check every rule, including those
@@ -159,13 +162,14 @@ fn resume(paths: &Paths) -> Result<Exit, Fail> {
         ..ended.clone()
     };
     let end = |pauses: &mut Vec<Pause>| {
-        pauses.retain(|pause| !is_ended(pause));
+        pauses.retain(|pause| !is_to_end(pause));
         if pauses.iter().all(|pause| pause.is_over) {
             *pauses = vec![over.clone()];
         }
     };
     let written = match Pause::update(&state, now, end) {
-        // If that record cannot be written, removing the file resumes the host too. The next run then respects its locks.
+        // The record cannot be written. If no other pause has to stay in effect, removing the file resumes the host too, although
+        // the next run then skips the rules that were checked recently.
         Err(_) if kept.iter().all(|pause| pause.is_over) => Pause::remove_if(&state, now, |_| true).map(|()| None),
         written => written,
     };
@@ -189,7 +193,7 @@ fn resume(paths: &Paths) -> Result<Exit, Fail> {
     Ok(Exit::Done)
 }
 
-/// Tells the master at once.
+/// Reports the record of pauses to the master at once, without waiting for the next run.
 fn report(paths: &Paths, pause: Pause) {
     let host = HostFacts::identified(paths);
     let options = RunOptions::default();

@@ -17,7 +17,8 @@ use dsau_base::diag::{Exit, Fail, harmless};
 use dsau_master::calls::events::{AgentEvent, ReportedChange};
 use dsau_policy::Phase;
 
-/// Bytes of a diff in one event. Escaped, they still fit into the lines that cfservd reads whole.
+/// The most bytes of a diff in one event. cfservd passes the events on to cfrun, and reads only lines of a limited length whole. A piece
+/// of this size fits into such a line even after it has been escaped for JSON.
 const DIFF_PIECE: usize = 8 * 1024;
 
 /// Values of `SyslogFacility`.
@@ -37,16 +38,16 @@ static FACILITIES: &[(&str, Facility)] = &[
 /// Standard output and standard error. Lines are written at once, and a reader that has gone does not stop the run.
 #[derive(Clone)]
 pub(super) struct Terminal {
-    /// Events go to standard output, messages to standard error.
+    /// `--json`: standard output has only the events, so all messages go to standard error.
     json: bool,
     /// The current promise, for the message when a signal ends the run.
     doing: Arc<Mutex<String>>,
     /// Held while an event is written, so that a signal cannot cut it.
     event_lock: Arc<Mutex<()>>,
     facility: Facility,
-    /// The last of SIGUSR1 (start debugging) and SIGUSR2 (stop); 0 at first.
+    /// The number of the signal that arrived last: SIGUSR1 (start debugging) or SIGUSR2 (stop debugging). 0 if neither has arrived.
     debugging: Arc<AtomicI32>,
-    /// What the run does, for its report.
+    /// Collects what the run does, for its report.
     recorder: Option<Arc<Mutex<Recorder>>>,
 }
 
@@ -69,7 +70,7 @@ impl Terminal {
         }
     }
 
-    /// Prints file names as they are, but without terminal control characters.
+    /// Prints a line, and adds it to the transcript. File names may have any bytes, so on a terminal control characters are made harmless.
     fn line(out: &mut (impl Write + IsTerminal), line: &[u8]) {
         let mut whole = if out.is_terminal() {
             bstr::join("\n", line.split(|byte| *byte == b'\n').map(harmless))
@@ -178,7 +179,7 @@ impl Sink for Terminal {
         };
 
         let private = change.private;
-        // A JSON value has its keys in alphabetical order, as in earlier versions.
+        // `json!` sorts the keys alphabetically, which is the order in which earlier versions print them.
         let print = |event: AgentEvent| self.json(&serde_json::json!(event));
         print(AgentEvent::Change(ReportedChange {
             phase: if finding.in_update_phase { "update" } else { "main" }.into(),
@@ -248,6 +249,7 @@ pub(super) fn watch_signals(mut terminal: Terminal, prefix: String) -> Result<()
             if terminal.json {
                 terminal.json(&serde_json::json!({ "event": "signal", "signal": name, "doing": what }));
             }
+            // Wait until an event that is being written is complete.
             let _guard = terminal.event_lock.lock();
             std::process::exit(Exit::Done.code().into());
         }

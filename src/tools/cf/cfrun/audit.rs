@@ -11,9 +11,9 @@ use dsau_master::push::{Kind, Pace, Prepared};
 
 #[derive(Clone)]
 pub struct Audit {
-    /// `push by ann`; none for a preview, which is not logged.
+    /// The beginning of each line, such as `push by ann`. `None` for a preview, which is not logged.
     subject: Option<String>,
-    /// `revision 7 to web[1-3]`, once the hosts are about to be called.
+    /// What goes to which hosts, such as `revision 7 to web[1-3]`. Unset until the hosts are about to be called.
     scope: Arc<OnceLock<String>>,
 }
 
@@ -46,6 +46,7 @@ impl Audit {
                 .push(host);
         }
 
+        // Without staging the hosts have no revision, so the number of the push is logged, if there is one.
         let part = |(revision, hosts): (Option<u64>, Vec<&str>)| match (revision, push.and_then(Prepared::number)) {
             (Some(number), _) => format!("revision {number} to {}", folded(&hosts)),
             (None, Some(number)) => format!("push {number} to {}", folded(&hosts)),
@@ -59,6 +60,7 @@ impl Audit {
     /// Logs the end of a call that has no result from hosts.
     pub fn close(&self, ended: &Result<Exit, Fail>) {
         match (ended, self.scope.get()) {
+            // Hosts were called, and their result is logged elsewhere.
             (Ok(_), Some(_)) => {}
             (Ok(_), None) => self.log("ended without calling a host"),
             (Err(fail), Some(_)) => self.log(format_args!("failed: {fail}")),

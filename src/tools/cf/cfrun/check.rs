@@ -22,7 +22,8 @@ pub struct CheckOptions {
     explain: Option<String>,
 }
 
-/// All hosts are checked; those that are named select the files or values to print.
+/// Checks the site in `dir` for all hosts of its `cfrun.hosts`. Hosts on the command line do not narrow the check: they only select
+/// whose files `-o` writes, and whose values `--explain` prints.
 pub(super) fn run(dir: &Path, options: &super::Options) -> Result<Exit, Fail> {
     let named = &options.hosts;
     if !dir.join("inputs/cfagent.conf").exists() {
@@ -89,6 +90,8 @@ fn write_files(site: &Site, hosts: &[String], output: &Path) -> io::Result<()> {
         .try_for_each(|host| site.write_files(host, &output.join(host)))
 }
 
+/// `--explain`: prints the value or golden file `name` for each host. A line names its host only if there are several hosts, and its
+/// path only if that differs from `name`.
 fn explain(site: &Site, name: &str, hosts: &[String]) -> Result<Exit, Fail> {
     let mut out = Out::stdout();
     let mut is_found = false;

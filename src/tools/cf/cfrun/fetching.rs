@@ -11,9 +11,10 @@ use dsau_policy::download::{Download, Transport};
 
 const FIRST_REPORT: Duration = Duration::from_secs(2);
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
-/// Fewer bytes than this are taken for an empty git repository, which has not received anything yet.
+/// A git repository takes some space even when it is empty. A progress of fewer bytes than this means that nothing has arrived yet.
 const EMPTY_REPOSITORY: u64 = 4096;
 
+/// The progress messages of one download.
 pub struct Fetching {
     next_report: Instant,
     /// Git or ssh may ask for a password before they receive anything.

@@ -20,7 +20,7 @@ pub fn watch(master: Option<&Master>, hosts: &[&CfrunHost], finished: Arc<[Atomi
     let signals = [SIGINT, SIGTERM, SIGHUP]
         .into_iter()
         .filter(|signal| !is_ignored(*signal));
-    // Without the handler only the message is missing.
+    // If no handler can be installed, the push goes on: a signal still ends it, only without these messages.
     let Ok(mut signals) = signal_hook::iterator::Signals::new(signals) else {
         return;
     };
@@ -41,7 +41,7 @@ pub fn watch(master: Option<&Master>, hosts: &[&CfrunHost], finished: Arc<[Atomi
     });
 }
 
-/// Reads the mask of ignored signals of this process, in which bit 0 stands for signal 1.
+/// Whether this process ignores the signal. The kernel shows that as a hexadecimal mask, in which bit 0 stands for signal 1.
 fn is_ignored(signal: i32) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status
@@ -50,6 +50,7 @@ fn is_ignored(signal: i32) -> bool {
     mask.is_some_and(|mask| (mask >> (signal - 1)) & 1 == 1)
 }
 
+/// Prints which revision the hosts are left with, one line for all hosts in the same state.
 fn describe(targets: &Targets, names: &[String], finished: &[AtomicBool]) {
     let mut states = BTreeMap::<String, Vec<&str>>::new();
     for (name, is_finished) in names.iter().zip(finished) {

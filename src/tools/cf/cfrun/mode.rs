@@ -21,7 +21,8 @@ pub enum Action {
 }
 
 impl Action {
-    /// `master` is this machine if it holds the push lock, without which staging may be switched at any time.
+    /// `master` is this machine if it is a master and holds the push lock. The lock is needed because without it somebody could switch
+    /// staging on or off after this decision.
     pub fn of(kind: Kind, master: Option<&Master>) -> Action {
         let is_staged = master.is_some_and(staging::is_enabled);
         let is_rerun = kind == Kind::Rerun;
@@ -65,14 +66,14 @@ pub fn pace(options: &Options, agent_options: &[BString]) -> Pace {
     }
 }
 
-/// Whether an option of the agent makes a dry run.
+/// Whether an option of the agent makes a dry run: a long option, or `-n`, also in a group of letters such as `-vn`.
 fn is_dry_run(option: &BString) -> bool {
     if matches!(option.as_slice(), b"--dry-run" | b"--recon" | b"--just-print") {
         return true;
     }
     match option.strip_prefix(b"-") {
         Some(letters) if !letters.starts_with(b"-") => {
-            // These options take a value, so the letters after one of them are not options.
+            // -D, -j and the others in this set take a value, so the letters after them are not options: `-Dnis` has no `-n`.
             let end = letters.find_byteset("DjNoQZf").unwrap_or(letters.len());
             letters[..end].contains(&b'n')
         }

@@ -27,9 +27,10 @@ fn unlisted_master(list: &CfrunHosts, paths: &Paths) -> Option<CfrunHost> {
     }
 
     let names = SystemNameService;
-    let mut this_host = names::find(&names, &names.own()?, true).ok()?;
+    let is_this_system = true;
+    let mut this_host = names::find(&names, &names.own()?, is_this_system).ok()?;
     if HostName::new(&this_host.name).domain().is_none() {
-        // The agent remembers its name while DNS is down.
+        // DNS may be down. The agent remembers the full name of its host for that case, so use that name.
         this_host.name = HostFacts::detect().full.to_ascii_lowercase();
     }
 
@@ -60,7 +61,7 @@ fn unlisted_master(list: &CfrunHosts, paths: &Paths) -> Option<CfrunHost> {
     })
 }
 
-/// The position of this machine among some hosts.
+/// The position of this machine in `hosts`: the entry that [`add`] has made (it has `own_address`), or else one that names this machine.
 pub fn position(hosts: &[&CfrunHost]) -> Option<usize> {
     hosts.iter().position(|host| host.own_address.is_some()).or_else(|| {
         let machine = this_machine(&HostFacts::detect());

@@ -19,6 +19,7 @@ pub fn master(paths: &Paths) -> Result<Master, Fail> {
     Master::find(paths).map_err(|role| refusal(paths, role))
 }
 
+/// The error for a command that needs the master, with a hint where or how to run it. `role` says why this is not the master.
 pub fn refusal(paths: &Paths, role: NotMaster) -> Fail {
     let fail = Fail::new(Exit::Failed, role.to_string());
     match role {
@@ -56,15 +57,17 @@ pub fn find_master(paths: &Paths) -> Result<Option<Master>, Fail> {
 
 /// Takes the push lock. If another push holds it, calls `before_waiting` and waits.
 ///
-/// The inner error means that the master's records cannot be written. Without staging, the push can go on without the lock.
+/// The outer error ends the push. The inner error means that the lock cannot be taken because the master's records cannot be written.
+/// It is returned only without staging, where the push can go on without the lock.
 pub fn lock(
     master: &Master,
     purpose: &str,
     before_waiting: &mut dyn FnMut() -> Result<(), Fail>,
 ) -> Result<io::Result<PushLock>, Fail> {
+    // `wait` can only answer whether to wait, so it leaves an error of `before_waiting` in `prepared`.
     let mut prepared = Ok(());
     let mut wait = |holder: &str| {
-        // An agent that a push has started would wait for that push.
+        // This cfrun was started by an agent that a push has started. That push waits for the agent, so waiting here would deadlock.
         if std::env::var_os(PUSHED).is_some() {
             return false;
         }

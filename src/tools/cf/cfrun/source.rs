@@ -1,6 +1,6 @@
 //! Takes the push lock, and determines the tree that a call pushes: the working tree, a checkout or an earlier revision.
 //!
-//! A push that has to wait for the lock pins its tree first, so that edits made during the wait are not pushed.
+//! A push that has to wait for the lock *pins* its tree first: it takes a snapshot, so that edits made during the wait are not pushed.
 
 use super::{Options, operator, role};
 use dsau_base::diag::Fail;
@@ -20,11 +20,12 @@ pub struct Turn {
     pub is_unrecorded: bool,
 }
 
+/// Chooses the tree to push, and waits until no other push holds the lock.
 pub fn take_turn(master: Option<&Master>, options: &Options, kind: Kind, pace: Pace) -> Result<Turn, Fail> {
     let is_staged = master.is_some_and(staging::is_enabled);
     if (options.from.is_some() || options.revision.is_some()) && !is_staged {
         if master.is_none() {
-            // This fails with a hint where to run the command, which is the better message.
+            // On a machine that is not the master, this fails with a hint where to run the command. That helps more than the error below.
             role::master(&dsau_base::sys::Paths::from_env())?;
         }
         let fail = Fail::usage("--from and --revision need a master with staging");
@@ -40,6 +41,7 @@ pub fn take_turn(master: Option<&Master>, options: &Options, kind: Kind, pace: P
         None => Source::working_tree(master),
     };
     let mut before_waiting = || {
+        // Only a push that freezes a new revision needs a snapshot. A rerun, a rollback and `--revision` use existing revisions.
         let freezes = is_staged && kind == Kind::Push && options.revision.is_none();
         if freezes {
             source.pin(master).map_err(failed)

@@ -18,6 +18,7 @@ pub fn show(regex: Option<&Regex>, as_json: bool) -> Result<Exit, Fail> {
     directories.retain(|directory| regex.is_none_or(|regex| regex.is_match(&directory.name.to_str_lossy())));
     if !staging::is_enabled(&master) {
         stderr_line("cfshow: staging is disabled, so every host is served every directory");
+        // For `hosts`, `None` means all hosts.
         for directory in &mut directories {
             directory.hosts = None;
             directory.refusal = None;

@@ -75,11 +75,12 @@ pub fn show(options: &FleetOptions, regex: Option<&regex::Regex>, as_json: bool)
         overview.retain(|name| regex.is_match(name));
     }
     if let Some(name) = &options.host {
-        let host = named(&overview.hosts, name)?.clone();
+        let host = find_host(&overview.hosts, name)?.clone();
         overview.retain(|name| name == host.name);
         overview.hosts = vec![host];
     }
 
+    // First write the files of `--page` and `--metrics`.
     let page = options.page.as_deref();
     let metrics = options.metrics.as_deref();
     if let Some(file) = page {
@@ -93,6 +94,7 @@ pub fn show(options: &FleetOptions, regex: Option<&regex::Regex>, as_json: bool)
         write_file(file, &fleet::openmetrics(&overview))?;
     }
 
+    // Then choose the lines for standard output. There are none if only files were asked for, or if `--facts` prints its own table.
     let lines = if metrics == Some(Path::new("-")) {
         fleet::openmetrics(&overview).lines().map(String::from).collect()
     } else if as_json {
@@ -150,7 +152,7 @@ fn overview(paths: &Paths, is_export: bool) -> Result<Overview, Fail> {
 }
 
 /// The host that a full name, a short name or an address means.
-fn named<'a>(hosts: &'a [HostView], name: &str) -> Result<&'a HostView, Fail> {
+fn find_host<'a>(hosts: &'a [HostView], name: &str) -> Result<&'a HostView, Fail> {
     if let Some(host) = hosts.iter().find(|host| same_host(&host.name, name)) {
         return Ok(host);
     }
@@ -168,6 +170,7 @@ fn named<'a>(hosts: &'a [HostView], name: &str) -> Result<&'a HostView, Fail> {
     }
 }
 
+/// `--forget`: removes the reports of a host and the record of the attempts to call it. Fails if it has no reports.
 fn forget(master: &Master, name: &str) -> Result<Exit, Fail> {
     let cannot = |error| Fail::new(Exit::Failed, format!("cannot remove the reports of {name}")).because(error);
     let mut count = 0;

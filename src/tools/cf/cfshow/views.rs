@@ -16,10 +16,12 @@ use dsau_transfer::state::{self, AgentLock, Audit, Classes, Digests, History, Ho
 /// Bytes of the object in the name of a lock.
 const MAX_OBJECT_LEN: usize = 100;
 
+/// One kind of record that cfshow can print, with the option that selects it.
 pub(super) struct View {
     pub option: &'static str,
     pub short: char,
     pub help: &'static str,
+    /// The name of the state file that has the records.
     pub file: &'static str,
     pub lines: fn(&Query) -> io::Result<Vec<Row>>,
     /// What `--purge` removes.
@@ -96,7 +98,9 @@ pub(super) static LAST: View = View {
     forget: None,
 };
 
+/// What the views need to read and print their records.
 pub(super) struct Query {
+    /// The state directory.
     pub dir: PathBuf,
     /// The file of `-f`.
     pub file: Option<PathBuf>,
@@ -141,6 +145,7 @@ impl Query {
         }
     }
 
+    /// Seconds since the epoch as local time: `Sat Nov 21 20:49:25 2026`.
     fn ctime(&self, at: i64) -> String {
         let moment = Timestamp::from_second(at).unwrap_or_default();
         let moment = moment.to_zoned(self.now.time_zone().clone());
@@ -158,17 +163,20 @@ fn unescaped(key: &str) -> String {
     String::from_utf8(<Vec<u8> as bstr::ByteVec>::unescape_bytes(key)).unwrap_or_else(|_| key.to_string())
 }
 
+/// The text as a part of the name of a lock: shortened, and with `_` for all but letters and digits.
 fn canonical(text: &str) -> String {
     let clean = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
     text.chars().take(MAX_OBJECT_LEN).map(clean).collect()
 }
 
-/// `last._x3_cf.orc.shellcommand._bin_echo_lk_4439 = Sat Nov 21 20:49:25 2026`. The name has the phase instead of the
+/// `last._x3_cf.orc.shellcommand._bin_echo_lk_4439 = Sat Nov 21 20:49:25 2026`. In this view a *lock* is the
+/// time when a promise was last checked. Its name has the phase instead of the
 /// policy file, so a promise keeps its lock when it moves to another file.
 fn locks(query: &Query) -> io::Result<Vec<Row>> {
     let promises: Promises = query.read(Promises::FILE)?;
     let line = |(key, at): (&String, &i64)| {
         let key = &unescaped(key);
+        // The key is `PHASE.OPERATOR.OBJECT.DIGEST`. The object may contain dots, so the digest is split off from the right.
         let (phase, rest) = key.split_once('.').unwrap_or(("", key));
         let (operator, rest) = rest.split_once('.').unwrap_or(("", rest));
         let (object, digest) = rest.rsplit_once('.').unwrap_or((rest, ""));
@@ -188,7 +196,7 @@ fn locks(query: &Query) -> io::Result<Vec<Row>> {
     Ok(promises.last.iter().map(line).collect())
 }
 
-/// `/etc/sum = BLAKE3=f4d5…`: the algorithm that was used, whatever `checksum=` says.
+/// `/etc/sum = BLAKE3=f4d5…`. The line names BLAKE3 because that is always used, whatever `checksum=` of the rule says.
 fn checksums(query: &Query) -> io::Result<Vec<Row>> {
     let digests: Digests = query.read(Digests::FILE)?;
     let mut lines = Vec::new();
@@ -209,6 +217,7 @@ fn checksums(query: &Query) -> io::Result<Vec<Row>> {
 /// `( 1.0000 @ Sat Nov 21 20:44) linux`
 fn classes(query: &Query) -> io::Result<Vec<Row>> {
     let history: History = query.read(History::FILE)?;
+    // Persistent classes are in a second file. It belongs to this machine, so it is not combined with a file of `-f`.
     let persistent: Classes = match query.file {
         Some(_) => Classes::default(),
         None => query.read(Classes::FILE)?,
@@ -286,6 +295,7 @@ fn last_seen(query: &Query) -> io::Result<Vec<Row>> {
 
 /// `lock.cfagent.orc.1234 = Sat Nov 21 20:49:25 2026`: the holder of a lock and the time it was taken.
 fn active(query: &Query) -> io::Result<Vec<Row>> {
+    // With `-f`, only that file is read, as a lock of the agent.
     let agent = match &query.file {
         Some(file) => state::lock_holder(file)?,
         None => AgentLock::holder(&query.dir)?,

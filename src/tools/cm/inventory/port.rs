@@ -14,10 +14,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The address of each node's cfservd, by the name of the node.
 pub(super) type Targets = BTreeMap<String, SocketAddr>;
-/// By node: why it cannot be reached.
+/// Why a node cannot be reached, by the name of that node.
 pub(super) type Failures = BTreeMap<String, String>;
 
-/// The port of each selected node of the package, at its address in the subnet in which clients reach the package.
+/// Where to try the cfservd of each selected node of the package. A node may have several addresses. The one that matters is in a subnet
+/// of the package, because clients reach the package there.
 pub(super) fn targets(cluster: &ClusterConfig, package: &PackageConfig, is_selected: impl Fn(&str) -> bool) -> Targets {
     let is_public = |ip: &&IpAddr| package.subnets.iter().any(|subnet| subnet.may_contain(**ip));
     let target = |name: &str| {
@@ -65,7 +66,8 @@ pub(super) fn probe(targets: &Targets, here: &str) -> Failures {
     })
 }
 
-/// One warning for each node that some other node cannot reach. `results`: what each node has found.
+/// One warning for each node that some other node cannot reach. `results` has the failures that each probing node (the
+/// *witness*) has found.
 pub(super) fn troubles(package: &str, targets: &Targets, results: &BTreeMap<&str, &Failures>) -> Vec<Trouble> {
     let trouble = |(node, address): (&String, &SocketAddr)| {
         let (witness, cause) = results

@@ -75,6 +75,7 @@ struct Options {
     name: String,
 }
 
+/// Splits `DEVICE:DIRECTORY` at the last `:/`, because the name of a device may contain colons.
 fn file_system(text: &str) -> Result<(String, String), &'static str> {
     let at = text
         .rfind(":/")
@@ -134,6 +135,7 @@ fn main(args: &cm::Args) -> Result<Exit, Fail> {
         [&member],
     );
 
+    // From here on, a signal does not end the process. It only sets this flag, which the deployment checks.
     let interrupted = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM, SIGHUP] {
         let registered = signal_hook::flag::register(signal, Arc::clone(&interrupted));

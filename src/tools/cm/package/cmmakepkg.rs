@@ -58,6 +58,7 @@ struct Options {
 fn main(args: &cm::Args) -> Result<Exit, Fail> {
     let options: Options = crate::tools::options(&TOOL, args)?;
     let file = options.file.as_deref();
+    // `mode` is that of the file to create. `-l` excludes a file, so its mode is not used.
     let (text, mode) = if options.list {
         (list(&options)?, 0)
     } else if options.script {
@@ -101,6 +102,7 @@ fn check_template(text: &str, name: &str) -> Result<(), Fail> {
     };
 
     let fail = Fail::new(Exit::Failed, problem.message);
+    // If the faulty line is the one with the name of the package, the user can correct it with `-n`.
     let line_index = problem.pos.line.saturating_sub(1) as usize;
     if text.lines().nth(line_index).is_some_and(|line| line.ends_with(name)) {
         return Err(fail.hint("name the package with -n"));
@@ -156,6 +158,8 @@ fn modular(options: &Options, name: &str) -> Result<String, Fail> {
         config.name = name.clone().into();
     }
 
+    // `names` are the modules to add. With `-t`, the one module that is not built in is the toolkit. It is taken out of `names`, and
+    // added to the configuration directly, with version 1 and the settings of its file as parameters.
     let mut names = options.modules.clone();
     if let Some(path) = &options.toolkit {
         let toolkits: Vec<String> = names.extract_if(.., |name| !is_built_in(name)).collect();

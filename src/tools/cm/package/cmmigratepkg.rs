@@ -71,13 +71,19 @@ fn main(args: &cm::Args) -> Result<Exit, Fail> {
         error => failed().because(error),
     })?;
 
-    let line = |line: &str| {
+    // With `-s`, the lines of the services become comments.
+    let output_line = |line: &str| {
         let commented = options.without_services && line.starts_with("service_");
         format!("{}{line}\n", if commented { "#" } else { "" })
     };
-    let text: String = write_package(&migrated.config, true).lines().map(line).collect();
+    let with_comments = true;
+    let text: String = write_package(&migrated.config, with_comments)
+        .lines()
+        .map(output_line)
+        .collect();
     cm::write_new(&options.output, &text, 0o600)?;
     if let (Some(path), Some(script)) = (&external, &migrated.script) {
+        // The package file is of no use without its script, so it is removed if the script cannot be written.
         cm::write_new(path, script, 0o700).inspect_err(|_| drop(std::fs::remove_file(&options.output)))?;
     }
     for warning in &migrated.warnings {

@@ -55,6 +55,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let paths = Paths::from_env();
     crate::tools::cm::require_engine(&paths)?;
 
+    // The package whose control script has called this command. Outside of a control script there is none, and `owner` is empty.
     let package = control_script::package().ok();
     let owner = package.as_deref().unwrap_or_default();
     let (done, result) = if change.add {
@@ -62,7 +63,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     } else {
         ("removed from", address::remove(&paths, ip, &subnet, owner))
     };
-    // A control script that halts a package takes any other status for a failure.
+    // For a control script, an address that is already gone counts as removed. Otherwise the halt of its package would fail.
     if package.is_some() && matches!(result, Err(AddressError::NotConfigured { .. })) {
         return Ok(Exit::Done);
     }

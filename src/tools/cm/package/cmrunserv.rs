@@ -40,6 +40,7 @@ struct Options {
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let options: Options = crate::tools::options(&TOOL, args)?;
     let service = options.service;
+    // `None` means no limit.
     let restarts = if options.unlimited {
         None
     } else {

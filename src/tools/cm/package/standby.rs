@@ -32,7 +32,8 @@ pub(super) fn ask_owner(package: &str) -> Result<Exit, Fail> {
     let question = read_question()?;
     let site = Site::open(None)?;
     let failed = |why: &dyn std::fmt::Display| Fail::new(Exit::Failed, why.to_string());
-    // If the cluster runs on no node that answers, it is known to be halted only if all nodes have answered.
+    // Find the nodes that run the package. If the cluster runs on none of the nodes that answer, there are two cases. If all nodes have
+    // answered, the cluster is halted, so there is no owner. Otherwise a silent node may be the owner.
     let owners = match site.find_running() {
         Ok((_, state)) => running_on(&state, package),
         Err(answered) if answered.members.len() == site.cluster.nodes.len() => Vec::new(),

@@ -14,14 +14,15 @@ const ARGUMENTS: [&str; 2] = ["--fleet", "--export"];
 /// Whether this user can read the records of the master directly.
 pub(super) fn can_read(master: &Master) -> bool {
     let paths = master.paths();
-    // Other users have a work directory of their own, without any reports.
     let is_denied = |dir: &std::path::Path| {
         dir.read_dir()
             .is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
     };
+    // Other users have a work directory of their own. They can read it, but it has no reports, so it does not count.
     paths.work() == paths.at("/var/opt/dsau/cfengine") && !is_denied(&paths.state()) && !is_denied(master.records())
 }
 
+/// Gets the overview from `sudo cfshow --fleet --export`.
 #[expect(clippy::disallowed_methods, reason = "a user cannot kill what sudo runs")]
 pub(super) fn overview(paths: &Paths) -> Result<Overview, Fail> {
     let program = paths.opt().join("sbin/cfshow");
@@ -30,7 +31,7 @@ pub(super) fn overview(paths: &Paths) -> Result<Overview, Fail> {
         command.args(options).arg(&program).args(ARGUMENTS).stdin(Stdio::null());
         command
     };
-    // Asking first keeps sudo from reporting an incident.
+    // `sudo -l` only asks whether the command is allowed. Trying a forbidden command would make sudo report an incident.
     let allowed = sudo(&["-n", "-l"]).output();
     if !allowed.is_ok_and(|output| output.status.success()) {
         let rule = format!(
