@@ -76,7 +76,7 @@ impl ClassExpr {
         }
     }
 
-    /// The predicate that holds where both do.
+    /// The predicate that holds where both do. It is parsed from the joined texts; if that fails, the result is just `other`.
     pub(crate) fn and(&self, other: &ClassExpr) -> ClassExpr {
         let term = |class: &ClassExpr| match class.text() {
             text if text.contains(&b'|') => format!("({text})"),
@@ -89,7 +89,7 @@ impl ClassExpr {
         }
     }
 
-    /// The predicate that holds where either does.
+    /// The predicate that holds where either does. It is parsed from the joined texts; if that fails, the result is just `self`.
     pub(crate) fn or(&self, other: &ClassExpr) -> ClassExpr {
         ClassExpr::parse(bstr::join("|", [self.text(), other.text()])).unwrap_or_else(|_| self.clone())
     }
@@ -111,9 +111,9 @@ impl ClassExpr {
         names
     }
 
-    /// Evaluates the predicate; `known` tells whether a class is defined.
-    pub fn eval(&self, known: &dyn Fn(&BStr) -> bool) -> bool {
-        eval(&self.0.node, known)
+    /// Evaluates the predicate; `is_defined` tells whether a class is defined.
+    pub fn eval(&self, is_defined: &dyn Fn(&BStr) -> bool) -> bool {
+        eval(&self.0.node, is_defined)
     }
 
     /// Whether the predicate may become true when more classes are defined later. Names that `maybe` accepts count as
@@ -123,13 +123,13 @@ impl ClassExpr {
     }
 }
 
-fn eval(node: &Node, known: &dyn Fn(&BStr) -> bool) -> bool {
+fn eval(node: &Node, is_defined: &dyn Fn(&BStr) -> bool) -> bool {
     match node {
         Node::Empty => false,
-        Node::Name(name) => known(name.as_ref()),
-        Node::Not(inner) => !eval(inner, known),
-        Node::And(terms) => terms.iter().all(|term| eval(term, known)),
-        Node::Or(terms) => terms.iter().any(|term| eval(term, known)),
+        Node::Name(name) => is_defined(name.as_ref()),
+        Node::Not(inner) => !eval(inner, is_defined),
+        Node::And(terms) => terms.iter().all(|term| eval(term, is_defined)),
+        Node::Or(terms) => terms.iter().any(|term| eval(term, is_defined)),
     }
 }
 

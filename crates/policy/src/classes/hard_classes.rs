@@ -56,7 +56,7 @@ pub const ROLES_CLASS: &str = "dsau_roles";
 /// The hard class of a host on which the agent sees the cfexecd daemon. It spares a policy the call of the start script.
 pub const SCHEDULER_CLASS: &str = "dsau_cfexecd";
 
-/// Distributions. `_` and a version may follow.
+/// Distributions, and other names to which `_` and more text may be added, as in `debian_12` or `ipv4_10_1`.
 static DISTRIBUTIONS: &[&str] = &[
     "debian",
     "ubuntu",
@@ -94,7 +94,7 @@ static DISTRIBUTIONS: &[&str] = &[
     "ipv6",
 ];
 
-/// Complete names.
+/// Hard classes that are recognized only by their exact name.
 static SINGLE: &[&str] = &[
     "any",
     SERVICES_CLASS,
@@ -198,7 +198,7 @@ pub(crate) fn shape(name: &BStr) -> Shape {
         return Shape::Possible;
     }
 
-    // Domains such as `example_com`, or with a country code, as `www_example_de`.
+    // A domain has at least two parts and a known suffix (`example_com`), or at least three parts and a country code (`www_example_de`).
     match parts.as_slice() {
         [_, .., last] if DOMAINS.contains(last) => Shape::Domain,
         [_, _, .., last] if last.len() == 2 && last.bytes().all(|byte| byte.is_ascii_lowercase()) => Shape::Domain,
@@ -212,7 +212,7 @@ pub fn is_time_class(name: &BStr) -> bool {
     WEEKDAYS.contains(&text) || MONTHS.contains(&text) || time(text) == Some(Shape::Possible)
 }
 
-/// Recognizes time classes and misspelled ones.
+/// `Possible` for a valid time class, `Never` for a name that only begins like one (`Hr24`, `Day01`), and `None` for any other name.
 fn time(text: &str) -> Option<Shape> {
     let number = |digits: &str, from: u32, to: u32| {
         digits.bytes().all(|byte| byte.is_ascii_digit())
@@ -227,20 +227,22 @@ fn time(text: &str) -> Option<Shape> {
             Shape::Never(valid_form)
         }
     };
-    let numeric = |rest: &str| rest.starts_with(|c: char| c.is_ascii_digit());
+    let starts_with_digit = |rest: &str| rest.starts_with(|c: char| c.is_ascii_digit());
 
-    if let Some(rest) = text.strip_prefix("GMT_Hr").filter(|rest| numeric(rest)) {
+    if let Some(rest) = text.strip_prefix("GMT_Hr").filter(|rest| starts_with_digit(rest)) {
         return Some(shape_if(unpadded(rest, 0, 23), "GMT_Hr0 to GMT_Hr23"));
     }
-    if let Some(rest) = text.strip_prefix("Hr").filter(|rest| numeric(rest)) {
+    if let Some(rest) = text.strip_prefix("Hr").filter(|rest| starts_with_digit(rest)) {
+        // A plain hour has no quarter to check, so a valid one stands in.
         let (hour, quarter) = rest.split_once("_Q").unwrap_or((rest, "1"));
         let is_valid = padded(hour, 0, 23) && unpadded(quarter, 1, 4);
         return Some(shape_if(is_valid, "Hr00 to Hr23, or quarter hours Hr00_Q1 to Hr23_Q4"));
     }
 
-    if let Some(rest) = text.strip_prefix("Min").filter(|rest| numeric(rest)) {
+    if let Some(rest) = text.strip_prefix("Min").filter(|rest| starts_with_digit(rest)) {
         let is_valid = match rest.split_once('_') {
             None => padded(rest, 0, 59),
+            // An interval begins at a multiple of five and lasts five minutes. The last one wraps around: `Min55_00`.
             Some((from, to)) => {
                 let both = padded(from, 0, 55) && padded(to, 0, 55);
                 let ends = (from.parse::<u32>().ok(), to.parse::<u32>().ok());
@@ -253,23 +255,27 @@ fn time(text: &str) -> Option<Shape> {
         ));
     }
 
-    if let Some(rest) = text.strip_prefix("Day").filter(|rest| numeric(rest)) {
+    if let Some(rest) = text.strip_prefix("Day").filter(|rest| starts_with_digit(rest)) {
         return Some(shape_if(unpadded(rest, 1, 31), "Day1 to Day31, without a leading zero"));
     }
-    if let Some(rest) = text.strip_prefix("Yr").filter(|rest| numeric(rest)) {
+    if let Some(rest) = text.strip_prefix("Yr").filter(|rest| starts_with_digit(rest)) {
         return Some(shape_if(
             rest.len() == 4 && unpadded(rest, 1970, 9999),
             "Yr followed by four digits",
         ));
     }
 
-    if let Some(rest) = text.strip_prefix('Q').filter(|rest| numeric(rest) && rest.len() == 1) {
+    if let Some(rest) = text
+        .strip_prefix('Q')
+        .filter(|rest| starts_with_digit(rest) && rest.len() == 1)
+    {
         return Some(shape_if(unpadded(rest, 1, 4), "Q1 to Q4"));
     }
     None
 }
 
-/// The group of mutually exclusive classes that a name belongs to.
+/// The family of mutually exclusive classes that a name belongs to, such as "the hour" for `Hr03`. Two different classes of one family are
+/// never true together.
 pub(crate) fn rivals(name: &BStr) -> Option<&'static str> {
     let text = name.to_str().ok()?;
     if text != "any" && RESERVED.contains(&text) {

@@ -35,6 +35,7 @@ fn within(parts: &[(u32, u32)], address: impl Iterator<Item = u32>) -> bool {
         .all(|((low, high), part)| (*low..=*high).contains(&part))
 }
 
+/// Whether the first `bits` bits of two addresses are equal.
 fn same_bits(a: &[u8], b: &[u8], bits: u32) -> bool {
     (0..bits as usize).all(|bit| {
         let mask = 0x80u8 >> (bit % 8);
@@ -62,6 +63,7 @@ pub(crate) fn parse(range: &BString) -> Result<Range, String> {
         return Ok(Range::Prefix(v6.octets().to_vec(), 128));
     }
 
+    // What remains is a range for each part of the address, as in `128.39.74-75`. A single number is a range from itself to itself.
     let is_ipv6 = text.contains(':');
     let (separator, radix, max_parts, highest) = if is_ipv6 {
         (':', 16, 8, 0xffff)
@@ -84,7 +86,7 @@ pub(crate) fn parse(range: &BString) -> Result<Range, String> {
     }
 }
 
-/// Whether the short host name is `base` and a number in the range `a-b`.
+/// Whether the short host name is `base` followed by a number in `range`, as `web07` is for `web` and `1-32`.
 pub(crate) fn host_in_range(host: &[u8], base: &[u8], range: &BString) -> Result<bool, String> {
     let invalid = || format!("HostRange needs a range such as 1-32, not '{range}'");
     let (low, high) = range

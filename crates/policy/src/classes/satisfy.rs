@@ -9,7 +9,8 @@ use crate::ClassExpr;
 /// With more names the answer is "possible", because the work doubles with each name.
 const MAX_NAMES: usize = 14;
 
-/// Whether some machine and time give every predicate the value next to it.
+/// Whether there can be a machine and a time at which each predicate has the wanted value. For example, `[(a, true), (b, false)]` asks
+/// whether `a` can hold while `b` does not.
 pub(crate) fn possible(wanted: &[(&ClassExpr, bool)]) -> bool {
     let mut names: Vec<&BStr> = Vec::new();
     for name in wanted.iter().flat_map(|(expr, _)| expr.names()) {
@@ -18,7 +19,7 @@ pub(crate) fn possible(wanted: &[(&ClassExpr, bool)]) -> bool {
         }
     }
 
-    // Impossible time classes are always false.
+    // `any` is always true, and an impossible time class such as `Hr24` is always false. All other names are free to have either value.
     let never = |name: &BStr| matches!(hard_classes::shape(name), Shape::Never(_));
     let free: Vec<&BStr> = names
         .into_iter()
@@ -28,16 +29,20 @@ pub(crate) fn possible(wanted: &[(&ClassExpr, bool)]) -> bool {
         return true;
     }
 
-    // Names with the same entry here exclude each other, so a combination in which two of them are true is a clash.
+    // For each free name, the family of exclusive classes that it belongs to, if any: `Hr01` and `Hr02` both have "the hour". A combination
+    // in which two names of one family are true is a clash, and cannot occur.
     let rivals: Vec<Option<&str>> = free.iter().map(|name| hard_classes::rivals(name)).collect();
-    // Each bit of `bits` is the value of one name in `free`.
+
+    // Try every combination. Each bit of `bits` is the value of one name in `free`.
     (0u32..1 << free.len()).any(|bits| {
         let is_true = |at: usize| bits & (1 << at) != 0;
         let clash = (0..free.len()).any(|at| {
-            is_true(at) && rivals[at].is_some() && (0..at).any(|other| is_true(other) && rivals[other] == rivals[at])
+            is_true(at)
+                && rivals[at].is_some()
+                && (0..at).any(|earlier| is_true(earlier) && rivals[earlier] == rivals[at])
         });
-        let known = |name: &BStr| name == "any" || free.iter().position(|free| *free == name).is_some_and(is_true);
-        !clash && wanted.iter().all(|(expr, value)| expr.eval(&known) == *value)
+        let is_defined = |name: &BStr| name == "any" || free.iter().position(|free| *free == name).is_some_and(is_true);
+        !clash && wanted.iter().all(|(expr, value)| expr.eval(&is_defined) == *value)
     })
 }
 

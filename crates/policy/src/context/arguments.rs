@@ -6,14 +6,14 @@ use bstr::{BStr, BString};
 use crate::Context;
 
 impl Context {
-    /// Arguments that are not bound to a parameter yet.
+    /// Stores the arguments of the call. [`Context::bind_parameter`] then uses them up in order.
     pub fn set_arguments(&mut self, arguments: Vec<BString>) {
         self.arguments = arguments;
         self.parameters = 0;
     }
 
-    /// Binds the next argument to a parameter. For a name that begins with `/` the caller writes the argument to that
-    /// file.
+    /// Binds the next argument to a parameter. A name that begins with `/` is a file, not a variable: it uses up an argument, but
+    /// writing the file is left to the code that runs the method.
     pub(crate) fn bind_parameter(&mut self, name: &BStr) {
         let argument = self.arguments.get(self.parameters).cloned();
         self.parameters += 1;
@@ -30,13 +30,13 @@ pub(crate) fn escape_dollars(text: &[u8]) -> BString {
     inert(text, false)
 }
 
-/// Escapes a text so that it expands to itself. With `whole`, colons are escaped too, so that the text is not split as a list.
-pub fn inert(text: &[u8], whole: bool) -> BString {
+/// Escapes a text so that it expands to itself. With `escapes_colons`, the text is not split as a list either.
+pub fn inert(text: &[u8], escapes_colons: bool) -> BString {
     let mut out = Vec::with_capacity(text.len());
     for &byte in text {
         match byte {
             b'$' => out.extend_from_slice(b"$(dollar)"),
-            b':' if whole => out.extend_from_slice(b"$(colon)"),
+            b':' if escapes_colons => out.extend_from_slice(b"$(colon)"),
             _ => out.push(byte),
         }
     }

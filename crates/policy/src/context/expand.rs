@@ -28,11 +28,13 @@ const MAX_BYTES: usize = 64 << 20;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Mode {
-    /// For use: everything is expanded.
+    /// The result is final, so everything is expanded.
     Use,
-    /// For an assignment: `$(dollar)` and `$(colon)` are left for the use.
+    /// The result is stored in a variable, and is expanded again when that variable is used. So `$(dollar)` and `$(colon)` stay as they
+    /// are, or else their characters would later count as a reference or a separator.
     Assign,
-    /// For splitting: a separator that is text gets a backslash.
+    /// The result will be split at this separator. Where the character is not meant as a separator, as from `$(colon)`, it gets a
+    /// backslash.
     Split(u8),
 }
 
@@ -40,7 +42,7 @@ enum Mode {
 struct Budget {
     steps: usize,
     bytes: usize,
-    /// The references that have stayed as text, if they are wanted.
+    /// Collects the references that could not be expanded. It is `Some` only for [`Context::unresolved`].
     unresolved: Option<Vec<BString>>,
 }
 
@@ -72,6 +74,7 @@ impl Context {
             ..Budget::default()
         };
         if text.contains(&b'$') {
+            // The fragments are not needed: cutting the text records its unknown references in the budget.
             self.cut(text, self.split(), false, 0, &mut budget);
         }
         budget.unresolved.unwrap_or_default()
@@ -102,7 +105,7 @@ impl Context {
         append(rest, budget, out);
     }
 
-    /// Expands one reference.
+    /// Expands one reference. `written` is the reference with its `$` and its brackets.
     fn reference(&self, written: &[u8], mode: Mode, depth: usize, budget: &mut Budget, out: &mut Vec<u8>) {
         let keep_as_text = |budget: &mut Budget, out: &mut Vec<u8>| {
             if let Some(unresolved) = &mut budget.unresolved {
@@ -118,6 +121,7 @@ impl Context {
         }
         budget.steps -= 1;
 
+        // The name stands between `$(` and `)`, and may itself contain references.
         let inner = &written[2..written.len() - 1];
         let mut name = Vec::new();
         if inner.contains(&b'$') {
@@ -126,7 +130,8 @@ impl Context {
             name.extend_from_slice(inner);
         }
         if !is_name(&name) {
-            // The outer reference is unknown: `$(arr[$(key)])` stays as written even if `key` is known.
+            // For example, the name still contains an unknown reference. A reference that is kept stays exactly as it is written, without
+            // any expansion inside its name.
             return keep_as_text(budget, out);
         }
 
@@ -154,11 +159,15 @@ impl Context {
         product(&self.fragments(text), MAX_PRODUCTS)
     }
 
-    /// Iterates over the source and destination of a copy. A list that both name advances in step; so do lists of equal
-    /// length. Other lists in the destination multiply.
-    pub fn iterate_tied(&self, a: &BStr, b: &BStr) -> Vec<(BString, BString)> {
-        let left = self.fragments(a);
-        let right = self.fragments(b);
+    /// Expands the source (left) and the destination (right) of a copy to pairs. With `x = ( a:b )` and `y = ( c:d )`:
+    ///
+    /// - `/$(x)` and `/to/$(x)` use the same list, which is then *tied*: `/a` goes to `/to/a`, and `/b` to `/to/b`. Any further list in the
+    ///   destination gives a pair for each of its elements.
+    /// - `/$(x)` and `/to/$(y)` have no tied list, but give equally many texts: `/a` goes to `/to/c`, and `/b` to `/to/d`.
+    /// - In all other cases, every source goes with every destination.
+    pub fn iterate_tied(&self, source: &BStr, destination: &BStr) -> Vec<(BString, BString)> {
+        let left = self.fragments(source);
+        let right = self.fragments(destination);
         let lists = |fragments: &[Fragment]| fragments.iter().filter(|f| f.choices.len() > 1).count();
         // With a list on at most one side, every source goes with every destination.
         if lists(&left) == 0 || lists(&right) == 0 {
@@ -167,7 +176,7 @@ impl Context {
             let pairs = left
                 .iter()
                 .flat_map(|a| right.iter().map(move |b| (a.clone(), b.clone())));
-            return bounded(pairs);
+            return within_limits(pairs);
         }
 
         // Different lists that give the same number of texts are paired in order.
@@ -186,7 +195,7 @@ impl Context {
             if !has_more {
                 return None;
             }
-            let bound: Vec<Fragment> = right
+            let narrowed_right: Vec<Fragment> = right
                 .iter()
                 .zip(&ties)
                 .map(|(fragment, tie)| match tie {
@@ -197,13 +206,15 @@ impl Context {
                     None => fragment.clone(),
                 })
                 .collect();
-            let first = odometer.text(&left);
+            let left_text = odometer.text(&left);
             has_more = odometer.step(&left);
-            Some((first, bound))
+            Some((left_text, narrowed_right))
         });
-        bounded(pairs.flat_map(|(first, bound)| {
-            let seconds = product(&bound, MAX_PRODUCTS);
-            seconds.into_iter().map(move |second| (first.clone(), second))
+        within_limits(pairs.flat_map(|(left_text, narrowed_right)| {
+            let right_texts = product(&narrowed_right, MAX_PRODUCTS);
+            right_texts
+                .into_iter()
+                .map(move |right_text| (left_text.clone(), right_text))
         }))
     }
 
@@ -213,7 +224,7 @@ impl Context {
             && self
                 .fragments(text)
                 .iter()
-                .any(|fragment| fragment.key.is_none() && fragment.choices.len() > 1)
+                .any(|fragment| fragment.reference.is_none() && fragment.choices.len() > 1)
     }
 
     /// The text of a command for [`Context::iterate`]. A command with a URL among its arguments is not itself a list, so the colons
@@ -223,19 +234,20 @@ impl Context {
             return command.into();
         }
 
-        let arguments = command.find_byteset(b" \t\n").unwrap_or(command.len());
+        let program_end = command.find_byteset(b" \t\n").unwrap_or(command.len());
         let mut escaped = BString::default();
         let mut has_url = false;
         let mut at = 0;
         while at < command.len() {
             let rest = &command.as_bytes()[at..];
+            // A reference and an escaped colon are copied as a whole, so their colons are not looked at.
             let len = match rest {
                 [b'$', ..] => Cursor::reference_len(rest).max(1),
                 [b'\\', b':', ..] => 2,
                 _ => 1,
             };
             if rest.starts_with(b":") {
-                has_url |= at > arguments && rest.starts_with(b"://");
+                has_url |= at > program_end && rest.starts_with(b"://");
                 escaped.push(b'\\');
             }
             escaped.extend_from_slice(&rest[..len]);
@@ -319,17 +331,18 @@ impl Context {
 
         Fragment {
             choices,
-            key: Some(written.into()),
+            reference: Some(written.into()),
         }
     }
 }
 
-/// For each fragment of `right`, the index of the fragment of `left` that names the same list. No fragment is tied twice.
+/// For each fragment of `right`, the index of the fragment of `left` that names the same list, if there is one.
+/// No fragment is tied twice.
 fn tie_lists(left: &[Fragment], right: &[Fragment]) -> Vec<Option<usize>> {
     let mut ties = Vec::with_capacity(right.len());
     for fragment in right {
-        let tie = if fragment.key.is_some() && fragment.choices.len() > 1 {
-            (0..left.len()).find(|&at| left[at].key == fragment.key && !ties.contains(&Some(at)))
+        let tie = if fragment.reference.is_some() && fragment.choices.len() > 1 {
+            (0..left.len()).find(|&at| left[at].reference == fragment.reference && !ties.contains(&Some(at)))
         } else {
             None
         };
@@ -376,21 +389,21 @@ fn is_name(name: &[u8]) -> bool {
 struct Fragment {
     choices: Vec<BString>,
     /// The reference as written; `None` for literal text.
-    key: Option<BString>,
+    reference: Option<BString>,
 }
 
 impl Fragment {
     fn one(text: BString) -> Self {
         Fragment {
             choices: vec![text],
-            key: None,
+            reference: None,
         }
     }
 
     fn split(text: &[u8], separator: u8) -> Self {
         Fragment {
             choices: split_list(text, separator),
-            key: None,
+            reference: None,
         }
     }
 }
@@ -439,7 +452,7 @@ fn product(fragments: &[Fragment], limit: usize) -> Vec<BString> {
 }
 
 /// Limits the pairs to [`MAX_PRODUCTS`] and to the byte limit of one iteration.
-fn bounded(pairs: impl Iterator<Item = (BString, BString)>) -> Vec<(BString, BString)> {
+fn within_limits(pairs: impl Iterator<Item = (BString, BString)>) -> Vec<(BString, BString)> {
     let mut bytes = 0usize;
     let fits = |(a, b): &(BString, BString)| {
         let has_room = bytes < MAX_BYTES;

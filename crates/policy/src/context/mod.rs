@@ -18,7 +18,7 @@ use crate::values::precedence::{Precedence, Subgroups};
 use crate::{ClassExpr, Pos};
 use arguments::escape_dollars;
 
-/// The context of a user variable, as in `$(update.x)`.
+/// The namespace of a user variable: `update` in `$(update.x)`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Scope {
     Global,
@@ -43,6 +43,7 @@ static SCOPES: &[(&str, Scope)] = &[
 #[derive(Clone, Debug, Default)]
 pub struct Context {
     classes: HashSet<BString>,
+    /// Classes that stay false even if they are in `classes`.
     negated: HashSet<BString>,
     /// Classes that rules read so far may define.
     installable: HashSet<BString>,
@@ -55,10 +56,12 @@ pub struct Context {
     places: HashMap<&'static str, Pos>,
     /// List control variables.
     lists: HashMap<&'static str, Vec<Word>>,
+    /// The environment variables that a reference falls back to.
     env: Arc<HashMap<BString, BString>>,
     /// Names that the environment does not have.
     not_in_env: HashSet<BString>,
     values: Arc<Values>,
+    /// The roles whose rules were read.
     pub(crate) roles: Vec<String>,
     pub(crate) subgroups: Subgroups,
     /// The arguments of a method.
@@ -114,8 +117,8 @@ impl Context {
         expr.eval(&|name| self.has(name))
     }
 
-    /// Whether a predicate is or may become true: installable classes count as true, every negation as possible.
-    /// cfengine 2.2.10 drops other rules when it reads them.
+    /// Whether a predicate is true, or may become true during the run. Classes that a rule may define ("installable" classes) count as
+    /// true, and so does every negated term. When cfengine 2.2.10 reads a rule whose predicate fails this test, it drops the rule.
     pub fn could_hold(&self, expr: &ClassExpr) -> bool {
         expr.could(&|name| self.has(name) || self.installable.contains(name))
     }
@@ -207,7 +210,8 @@ impl Context {
         }
     }
 
-    /// Whether a policy file refers to this variable. [`Context::learn_env`] has cached each such name.
+    /// Whether a policy file refers to this variable. The loader calls [`Context::learn_env`] for every reference that it reads,
+    /// so each such name is either in `env` or in `not_in_env`.
     pub(crate) fn is_asked_for(&self, name: &BString) -> bool {
         self.env.contains_key(name) || self.not_in_env.contains(name)
     }
@@ -282,6 +286,7 @@ impl Context {
                 (_, Some(builtin)) => self.builtin.get(builtin),
             };
         }
+        // A name without a scope is looked up in the current scope, then among the built-in variables, and then in the global scope.
         let here = &self.variables[self.scope as usize];
         here.get(name.as_bstr())
             .or_else(|| builtin_variables::own(name).and_then(|builtin| self.builtin.get(builtin)))
@@ -296,6 +301,7 @@ impl Context {
 
     /// [`Context::list`] with the position of each word.
     pub fn placed_list(&self, name: impl AsRef<[u8]>) -> Vec<(BString, Option<Pos>)> {
+        // A user variable counts as a list of one word.
         let Some(builtin) = builtin_variables::own(name.as_ref()) else {
             return match self.lookup(name.as_ref()) {
                 Some(word) => vec![(word, None)],
@@ -309,6 +315,7 @@ impl Context {
                 .filter(|word| word.class.is_any() || self.holds(&word.class))
                 .map(|word| (self.expand(word.text.as_ref()), word.pos.clone()))
                 .collect(),
+            // A scalar control variable counts as a list of one word, too.
             None => match self.builtin.get(builtin) {
                 Some(text) => vec![(self.expand(text.as_ref()), self.places.get(builtin).cloned())],
                 None => Vec::new(),
@@ -340,7 +347,8 @@ impl Context {
         self.places.insert(builtin, pos.clone());
     }
 
-    /// Appends a word to a list control variable, and to its text, in which the words are separated by blanks.
+    /// Appends a word to a list control variable. Such a variable is stored twice: as words in `lists`, and for `$(name)` as one text in
+    /// `builtin`, with blanks between the words.
     pub(crate) fn push_list(&mut self, builtin: &'static str, class: &ClassExpr, word: BString, pos: &Pos) {
         let words = self.lists.entry(builtin).or_default();
         words.push(Word {
@@ -380,6 +388,7 @@ impl Context {
             self.builtin.insert("fqhost", full);
         }
 
+        // `a.example.com` defines `a_example_com`, `example_com` and `com`.
         let mut tail = domain.as_bstr();
         while !tail.is_empty() {
             self.define(tail);
@@ -410,8 +419,8 @@ impl Context {
         self.define([b"_", hard.as_slice()].concat());
     }
 
-    /// Applies the output of a module: `+a.b:c` defines, `-a` negates for the rest of the run, `=name=value` sets a
-    /// variable to a text in which nothing is expanded. Returns the other lines without blank ones.
+    /// Applies the output of a module. The line `+a.b:c` defines three classes, and `-a` negates a class for the rest of the run.
+    /// `=name=value` sets a variable to a text in which nothing is expanded. Returns all other lines that are not blank.
     pub fn apply_module_output(&mut self, text: &BStr) -> Vec<BString> {
         let mut rest = Vec::new();
         for line in text.lines() {

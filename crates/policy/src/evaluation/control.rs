@@ -28,6 +28,7 @@ impl Evaluation<'_> {
 
     pub(super) fn control(&mut self, class: &ClassExpr, name: &BString, values: Vec<Value>, pos: Pos) {
         let builtin = builtin_variables::own(name);
+        // A bound list keeps each word together with its class, so the assignment counts even if the class is false at present.
         if let Some(builtin) = builtin
             && builtin_variables::BOUND.contains(&builtin)
         {
@@ -59,7 +60,8 @@ impl Evaluation<'_> {
         }
     }
 
-    /// `ChecksumDatabase` is an error. For a mere check of the syntax with `-p` it is only a warning, as in cfengine 2.
+    /// Reports an assignment of `ChecksumDatabase`, which is an error. For a check of the syntax with `-p` it is only a warning,
+    /// as in cfengine 2.
     fn deprecated(&mut self, pos: Pos) {
         let message = "ChecksumDatabase variable is deprecated - comment it out";
         let hint = "file digests are stored in the state directory";
@@ -101,7 +103,7 @@ impl Evaluation<'_> {
             _ => return false,
         };
         let first = self.program.declared.iter().find(|(name, _)| *name == builtin);
-        if let Some(hint) = first.map(|(_, first)| format!("it is already set at {first}")) {
+        if let Some(hint) = first.map(|(_, first_pos)| format!("it is already set at {first_pos}")) {
             self.error(pos.clone(), message, Some(&hint));
             return true;
         }
@@ -161,6 +163,7 @@ impl Evaluation<'_> {
         self.warn_with(pos.clone(), message, hint);
     }
 
+    /// Appends to a list that is not bound, such as `AddClasses`. The class of the assignment holds, so the words are stored under `any`.
     fn extend_list(&mut self, builtin: &'static str, values: Vec<Value>) {
         let any = ClassExpr::any();
         for value in values {
@@ -244,6 +247,8 @@ impl Evaluation<'_> {
         let refers_to_itself = [(b"$(", b")"), (b"${", b"}")]
             .into_iter()
             .any(|(open, close)| text.contains_str([open, name.as_slice(), close].concat()));
+        // `x = ( $(x):b )` extends `x` if it is set. Otherwise the reference would stay in the value, and `x` would expand endlessly.
+        // `Split` is exempt from this check.
         if refers_to_itself && !self.program.context.is_set(name) && builtin != Some("split") {
             let message = format!("the value of '{name}' refers to '{name}' itself, which is not set");
             self.error(pos.clone(), message, None);
@@ -265,7 +270,8 @@ impl Evaluation<'_> {
 
     /// Warns if a variable of the user gets a second, different value, unless `AllowRedefinitionOf` lists it.
     fn warn_of_redefinition(&mut self, builtin: Option<&str>, name: &BString, text: &BString, pos: &Pos) {
-        // In the check of a whole site, a default that a class overrides is no mistake.
+        // No warning for a built-in variable, for a survey of the whole site (where it is normal that a class overrides a default), or for
+        // the first assignment.
         if builtin.is_some() || self.program.is_survey || !self.program.context.is_set(name) {
             return;
         }
@@ -277,6 +283,7 @@ impl Evaluation<'_> {
         }
     }
 
+    /// Sets a variable to its expanded text. Some built-in variables have side effects, or refuse certain texts.
     fn store(&mut self, builtin: Option<&str>, name: &BString, text: BString, pos: Pos) {
         self.program.held += text.len();
         if self.program.held > MAX_VALUE_BYTES {
@@ -330,10 +337,12 @@ impl Evaluation<'_> {
                 return None;
             }
             Some(FunctionKind::Value(work)) => return self.call(&call.pos, |env| work(call, variable, env)).flatten(),
+            // `PrepModule` is called only for its effect: the module sets classes and variables itself.
             Some(FunctionKind::Class(work)) if name.eq_ignore_ascii_case(b"PrepModule") => {
                 self.call(&call.pos, |env| work(call, env));
                 return None;
             }
+            // `!= call.negated` inverts the result of `!Function(...)`.
             Some(FunctionKind::Class(work)) => {
                 let holds = self.call(&call.pos, |env| work(call, env))? != call.negated;
                 let hint = format!("'classes: {variable} = ( {name}(...) )' sets a class");

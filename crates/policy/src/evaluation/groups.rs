@@ -14,7 +14,7 @@ use crate::{ClassExpr, ClassExprError, Pos};
 use dsau_base::hosts::HostName;
 use dsau_base::text::same_host;
 
-/// What a member does with its class.
+/// What one member of `group = ( members )` does with the class `group` on this host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Effect {
     Defines,
@@ -23,6 +23,7 @@ enum Effect {
 }
 
 impl Effect {
+    /// `holds`: the member applies to this host. `removes`: it is written with a minus, as `-web1`.
     fn of(holds: bool, removes: bool) -> Effect {
         match (holds, removes) {
             (false, _) => Effect::Nothing,
@@ -99,8 +100,8 @@ impl Evaluation<'_> {
         }
     }
 
-    /// Whether a blank stands within a class expression or before the bracket of a function, which is an error: the parts would
-    /// count as members of their own.
+    /// Reports an error and returns true if a blank has torn one member in two, as in `linux. !debian` or `FileExists (/x)`. Each part
+    /// would count as a member of its own. `next` is the member after `word`.
     fn is_torn(&mut self, word: &BString, next: Option<&Value>, pos: &Pos) -> bool {
         let name = word.trim_start_with(|c| c == '!');
         if function_names::is_known(name) && matches!(next, Some(Value::Word(next, _)) if next.starts_with(b"(")) {
@@ -124,6 +125,7 @@ impl Evaluation<'_> {
         begins_with_operator || ends_with_operator
     }
 
+    /// The result of a class function, inverted if it is written with `!`. False after an error.
     fn class_call(&mut self, call: &Call) -> bool {
         let Some(FunctionKind::Class(work)) = functions::find(&call.name) else {
             self.unknown_function(call, "groups");
@@ -133,8 +135,10 @@ impl Evaluation<'_> {
         value.is_some_and(|value| value != call.negated)
     }
 
-    /// Calls only the functions on which the result depends, from left to right.
+    /// Evaluates a class expression that contains function calls, such as `linux.FileExists(/x)`. Calls only the functions on which the
+    /// result depends, from left to right.
     fn holds_expression(&mut self, expression: &Expression) -> bool {
+        // `eval` takes a `Fn`, but a call needs `&mut self`.
         let evaluation = RefCell::new(self);
         expression.class.eval(&|name| match expression.call(name) {
             Some(call) => evaluation.borrow_mut().class_call(call),
@@ -147,6 +151,7 @@ impl Evaluation<'_> {
         let effect = self.member(word, pos);
         if effect == Effect::Defines {
             let context = &mut self.program.context;
+            // `subgroups` is taken out of the context, so that `add` can change it while the closure reads the context.
             let mut subgroups = std::mem::take(&mut context.subgroups);
             subgroups.add(group.as_bstr(), word, |class| context.has(class));
             context.subgroups = subgroups;
@@ -168,21 +173,25 @@ impl Evaluation<'_> {
     /// True for a name of this host and for a class expression that is true.
     fn holds_word(&mut self, word: &[u8], pos: &Pos) -> bool {
         let context = &self.program.context;
-        let is_host = |name: &str| {
+        let equals_variable = |variable: &str| {
             context
-                .get(name)
+                .get(variable)
                 .is_some_and(|host| match (host.to_str(), word.to_str()) {
                     (Ok(host), Ok(word)) => same_host(host, word),
                     _ => false,
                 })
         };
 
+        // The master lists further names of the host in its identity. `word` may be such a name in full, or its part before the first dot.
         let is_listed_name = |name: &str| {
             word.to_str()
                 .is_ok_and(|word| same_host(name, word) || same_host(HostName::new(name).short(), word))
         };
         let facts = self.world.host_facts();
-        if is_host("host") || is_host("fqhost") || facts.identity.iter().flat_map(Identity::names).any(is_listed_name) {
+        if equals_variable("host")
+            || equals_variable("fqhost")
+            || facts.identity.iter().flat_map(Identity::names).any(is_listed_name)
+        {
             return true;
         }
 
@@ -193,7 +202,8 @@ impl Evaluation<'_> {
                 self.error(pos.clone(), why.to_string(), None);
                 false
             }
-            // A word with `$` has the reference to a variable that is not set, which is not a syntax error.
+            // A word with an operator or bracket was meant as an expression. But if it has a `$`, the brackets may belong to the reference
+            // to an unset variable, which is no syntax error.
             Err(_) if word.find_byteset(b"!&|()").is_some() && !word.contains(&b'$') => {
                 let message = format!("'{}' is not a valid class expression", word.as_bstr());
                 self.error(pos.clone(), message, None);
@@ -204,8 +214,10 @@ impl Evaluation<'_> {
         }
     }
 
+    /// Runs a command, and returns whether it exits with 0.
     fn script(&mut self, command: &BString, pos: &Pos) -> bool {
-        self.call(pos, |env| env.returns_zero(command.as_ref(), false))
+        let through_shell = false;
+        self.call(pos, |env| env.returns_zero(command.as_ref(), through_shell))
             .unwrap_or(false)
     }
 }

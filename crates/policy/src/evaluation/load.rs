@@ -44,8 +44,9 @@ pub fn load(
     if errors.is_empty() { Ok(program) } else { Err(errors) }
 }
 
-/// As [`load`], but follows every import, and adds its class to those of the statements in the file. Errors become warnings.
-/// The result is not meant to run.
+/// Reads the policy of all hosts at once, for inspection; the result is not meant to run. Unlike [`load`], it follows every import, even
+/// one whose class is false. In return, the statements of a file that is imported under `web::` get `web` added to their classes.
+/// Errors become warnings.
 pub fn survey(entry: &BStr, phase: Phase, context: Context, world: &mut dyn World) -> Program {
     let options = Options {
         keep_text: true,
@@ -115,9 +116,10 @@ struct Loader<'a> {
     cache: ClassCache,
     /// The imports that are not read yet.
     queue: VecDeque<Import>,
-    /// `None` until all other imports are read.
+    /// The files of the roles. `None` until all imports of the policy are read.
     roles: Option<RoleFiles>,
-    /// Files that may use unset variables. They are kept because that error shows its source line.
+    /// Files that refer to a variable that must be set, such as `$(site)`, while it is still unset. If no later file sets the variable,
+    /// `finish` reports an error, and needs the file to show the source line.
     suspects: Vec<Source>,
     /// The number of rules whose class cannot become true yet.
     unlikely: usize,
@@ -198,6 +200,7 @@ impl Loader<'_> {
         self.unlikely += evaluation.unlikely;
         self.queue.extend(evaluation.imports);
 
+        // Keep the source if the caller wants all text, or if a later error may need it.
         let is_suspect = validate::undefined(&program.context, &source.bytes).is_some();
         match &mut program.text {
             Some(text) => {
@@ -210,7 +213,7 @@ impl Loader<'_> {
         Ok(())
     }
 
-    /// A missing entry file is not an error.
+    /// Reports a file that cannot be read. `import` is `None` for the entry file, which may be missing without an error.
     fn report_unreadable(&mut self, name: &BString, error: &io::Error, import: Option<&Import>) {
         let message = plain(&format!("Can't open file {name}: {error}"));
         match import {
@@ -229,6 +232,7 @@ impl Loader<'_> {
     fn next_import(&mut self) -> Option<Import> {
         loop {
             match self.queue.pop_front() {
+                // An import that is not for this host is dropped.
                 Some(import) if !self.program.is_survey && !self.program.context.holds(&import.class) => {}
                 None if self.phase == Phase::Main && self.roles.is_none() => {
                     let roles = RoleFiles::beside(&self.program, self.world).unwrap_or_else(|error| {
@@ -293,7 +297,7 @@ impl Loader<'_> {
     }
 }
 
-/// Copies the environment variables that a file refers to.
+/// For each `$(NAME)` or `${NAME}` in a file, copies the environment variable NAME into the context.
 fn learn_env(bytes: &[u8], context: &mut Context, world: &dyn World) {
     for at in bytes.find_iter(b"$") {
         let rest = &bytes[at + 1..];

@@ -1,4 +1,5 @@
-//! Finds the rules and defaults of the roles beside a policy. They are read after all its imports, when the groups of the host are known.
+//! Finds the rules and defaults of the roles beside a policy. These files are read after all imports of the policy, when
+//! the groups of the host are known.
 
 use std::path::PathBuf;
 
@@ -9,6 +10,7 @@ use crate::role_paths::{ROLES, RolePart, RolePath};
 use crate::{ClassExpr, PolicyError, Pos, Program, World, canonify};
 use dsau_base::text::error_text;
 
+/// The listing of the directory `roles`. It is empty on a site without roles.
 #[derive(Default)]
 pub(super) struct RoleFiles {
     dir: PathBuf,
@@ -42,7 +44,7 @@ impl RoleFiles {
         PolicyError::new(&Pos { file, line: 1, col: 1 }, message)
     }
 
-    /// The files of one kind, each with its role.
+    /// The files of one kind, each with its role. A directory whose name is no valid class name, such as `web.old`, is not a role.
     fn of_part(&self, part: RolePart<'static>) -> impl Iterator<Item = (&str, &BString)> {
         self.names
             .iter()
@@ -64,6 +66,7 @@ impl RoleFiles {
         })
     }
 
+    /// The files with the default values of the given roles.
     pub fn defaults_of<'a>(&'a self, roles: &'a [String]) -> impl Iterator<Item = Defaults<'a>> {
         self.of_part(RolePart::Defaults)
             .filter(|(role, _)| roles.iter().any(|name| name == role))

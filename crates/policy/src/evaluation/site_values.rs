@@ -36,7 +36,8 @@ pub(super) fn apply_values(
 
     let rules = std::mem::take(&mut program.rules);
     let mut instances = instantiate(program, rules, &program.context);
-    // A rule that does not fit its values stops the policy only if its class holds already.
+    // If a value could not be put into a rule, the rule carries the error in its `origin`. That error stops the whole policy only if the
+    // class of the rule holds already.
     instances.errors.extend(
         instances
             .rules
@@ -56,7 +57,8 @@ pub(super) fn apply_values(
 /// The files of values, each with the rank and the name of its class.
 type Layers = Vec<(Rank, String, Arc<Layer>)>;
 
-/// The files of a directory whose classes hold, each with its class, and the defaults of the roles.
+/// Reads the values of this host: first the files below `dir`, then the defaults of the roles. Each file is for one class, as `web.toml`
+/// is for `web`. If the host lacks that class, the file has no rank and is skipped.
 fn read_layers(
     dir: &Path,
     roles: &RoleFiles,

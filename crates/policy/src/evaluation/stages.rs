@@ -1,12 +1,20 @@
 //! The action sequence of a strict site. cfagent.conf(5), "Strict sites", has the rules.
 //!
 //! The sequence gets this order: the rules that packages depend on, the packages, missing accounts, and then all other actions.
+//! For example, `( shellcommands users copy packages )` becomes:
+//!
+//! 1. `shellcommands`, which keeps its place at the start;
+//! 2. `copy users shellcommands packages`, in [`Stage::BeforePackages`];
+//! 3. `packages`;
+//! 4. `users`, in [`Stage::Accounts`];
+//! 5. `copy users`.
 
 use bstr::ByteSlice;
 
 use crate::{BEFORE_PACKAGES, ClassExpr, Program, Rule, Section, SequenceEntry, Stage, actions_of};
 
-/// Actions that set up the machine for all others. They act even without a rule, so they are added only for the classes of their rules.
+/// Actions that set up the machine for all others. They act even without a rule, so a missing one is added only under the classes of
+/// its rules, not under `any`.
 const MACHINE_ACTIONS: [&str; 6] = ["netconfig", "resolve", "unmount", "addmounts", "mountall", "mailcheck"];
 /// Actions that may need packages and accounts, and that may provide the files of `users`.
 const FILE_ACTIONS: [&str; 5] = ["directories", "links", "copy", "files", "editfiles"];
@@ -22,7 +30,8 @@ const OTHER_ACTIONS: [&str; 8] = [
 ];
 
 impl SequenceEntry {
-    /// Whether the entry names one of these actions and defines no class. An entry with a class keeps the place that its author chose.
+    /// Whether the entry names one of these actions and defines no class: `copy` and `copy.IfElapsed5` are plain, `copy.early` is not.
+    /// Only plain entries are moved or repeated. The others keep the place that their author chose.
     fn is_plain(&self, actions: &[&str]) -> bool {
         let is_lock_option = |suffix: &[u8]| suffix.starts_with(b"IfElapsed") || suffix.starts_with(b"ExpireAfter");
         actions.iter().any(|action| self.is_of(action)) && self.text.split_str(".").skip(1).all(is_lock_option)
@@ -43,7 +52,7 @@ pub(crate) fn arrange(program: &mut Program) {
     let start = program.sequence.iter().position(is_dependent).unwrap_or(0);
     let mut rest = program.sequence.split_off(start);
 
-    // The actions run a first time in the stage before the packages.
+    // Each plain action is repeated in an early stage, in which it carries out only the rules that the packages depend on.
     let mut early: Vec<_> = program
         .sequence
         .iter()
@@ -67,6 +76,7 @@ pub(crate) fn arrange(program: &mut Program) {
     );
 
     // `users` moves behind the last action for files, because keys, passwords and shells may be golden files.
+    // The sort is stable, and puts `true` last.
     let files_end = rest
         .iter()
         .rposition(|entry| entry.is_plain(&FILE_ACTIONS))
@@ -75,7 +85,7 @@ pub(crate) fn arrange(program: &mut Program) {
     program.sequence.append(&mut rest);
 }
 
-/// Adds entries for the sections that have rules and that no entry names, each before the actions that usually follow it.
+/// On a strict site every section runs. So if a section has rules but the sequence lacks its action, this adds an entry for the action.
 fn add_unnamed(program: &mut Program) {
     // Find the sections for which the sequence has no action.
     let is_named = |word: &&str| program.sequence.iter().any(|entry| entry.is_of(word));
@@ -84,6 +94,7 @@ fn add_unnamed(program: &mut Program) {
     sections.dedup();
     sections.retain(|section| !actions_of(*section).is_empty() && !actions_of(*section).iter().any(is_named));
 
+    // Go through the actions in their usual order. A missing action gets one entry, or one for each class if it is a machine action.
     let order = [&MACHINE_ACTIONS[..], &FILE_ACTIONS, &OTHER_ACTIONS].concat();
     for (rank, word) in order.iter().enumerate() {
         let mut entries: Vec<SequenceEntry> = Vec::new();

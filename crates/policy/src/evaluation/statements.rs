@@ -22,10 +22,11 @@ pub(super) struct Import {
     pub name: BString,
     /// The position and source line of the import, as an error without a message.
     pub from: PolicyError,
-    /// The file has the rules of this role.
+    /// The name of the role, if the imported file is the `role.cf` of a role.
     pub role: Option<String>,
 }
 
+/// The evaluation of one policy file. Its results go into `program`, except for errors and imports, which the loader takes from here.
 pub(super) struct Evaluation<'a> {
     pub(super) source: &'a Source,
     pub(super) phase: Phase,
@@ -33,7 +34,7 @@ pub(super) struct Evaluation<'a> {
     pub(super) any_section: bool,
     pub(super) program: &'a mut Program,
     pub(super) world: &'a mut dyn World,
-    /// The section belongs to the other kind of file. This is reported once and the section is skipped.
+    /// The current section does not belong in this file, such as `admit:` in cfagent.conf. Its statements are skipped after one error.
     skips_section: bool,
     pub errors: Vec<PolicyError>,
     pub imports: Vec<Import>,
@@ -69,7 +70,7 @@ impl<'a> Evaluation<'a> {
                 _ if self.skips_section => {}
                 Stmt::Import { class, name, pos } => self.import(class, name, pos),
                 Stmt::Assign(assignment) => self.assignment(assignment),
-                Stmt::Rule(rule, late) => self.rule(rule, late),
+                Stmt::Rule(rule, parse_errors) => self.rule(rule, parse_errors),
                 Stmt::Access { section, class, parts } => self.access(section, &class, parts),
             }
         }
@@ -101,8 +102,11 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// On a strict site, a function runs no command that refers to an unknown name. Reports these names, and returns whether the
-    /// assignment must be skipped. A world that runs no commands only records them.
+    /// Returns whether the assignment must be skipped. On a strict site, a function such as `ExecResult(/bin/ls $(dir))` must not run its
+    /// command while `dir` is unknown, so each unknown name is an error.
+    ///
+    /// If the [`World`] runs no commands, nothing needs to be prevented, and the real host may know the name. Then the names are only
+    /// recorded, and the assignment is evaluated.
     fn refuses_command(&mut self, assignment: &Assignment) -> bool {
         let context = &self.program.context;
         let mut found = Vec::new();
@@ -126,34 +130,50 @@ impl<'a> Evaluation<'a> {
         !found.is_empty() && self.world.runs_commands()
     }
 
-    /// Records the assigned variable, and the references that are expanded at once. The values of the site are not known yet, so it is an
-    /// error if one of these turns out to name a value: see [`Program::early_uses`].
-    fn note_uses(&mut self, groups: bool, name: &BString, values: &[Value], pos: &Pos) {
-        let is_variable = !groups && builtin_variables::own(name).is_none();
-        if is_variable {
+    /// Records what an assignment needs to have checked against the values of the site, which are read only after the policy.
+    ///
+    /// An *early use* is a reference that must be resolved while the policy is read, such as `$(port)` in `Strcmp($(port),80)`. If `port`
+    /// turns out to be a value of the site, the function has got the bare text `$(port)`, and that is reported as an error. See
+    /// [`Program::early_uses`].
+    fn note_uses(&mut self, in_groups: bool, name: &BString, values: &[Value], pos: &Pos) {
+        let is_user_variable = !in_groups && builtin_variables::own(name).is_none();
+        if is_user_variable {
             self.program.assigned.push((name.clone(), pos.clone()));
         }
+
         for value in values {
             if let Value::Word(text, pos) | Value::Text(text, pos) = value {
-                self.note_early_use(text, pos, is_variable && !text.starts_with(b"exec /"));
+                // A user variable can keep an unknown reference until a rule uses the variable. Groups, settings and commands cannot wait.
+                let is_command = text.starts_with(b"exec /");
+                if is_user_variable && !is_command {
+                    self.note_built_in_references(text, pos);
+                } else {
+                    self.note_all_references(text, pos);
+                }
             }
             for call in value.calls() {
-                self.note_early_use(&call.whole, &call.pos, false);
+                self.note_all_references(&call.whole, &call.pos);
             }
         }
     }
 
-    /// Records the references of a text as early uses. With `is_lazy`, an unknown reference is expanded only when its variable is used, so
-    /// only references to built-in variables count.
-    fn note_early_use(&mut self, text: &BString, pos: &Pos, is_lazy: bool) {
+    /// Records each reference of a text as an early use.
+    fn note_all_references(&mut self, text: &BString, pos: &Pos) {
         for reference in uses::references(text) {
-            let written = reference.written;
-            // The field of a table, as in `$(database.host)`, is no special variable.
-            let top = reference.scope.unwrap_or(reference.name);
-            let is_built_in =
-                || self.program.context.is_set(format!("global.{top}")) || builtin_variables::own(top).is_some();
-            if !is_lazy || is_built_in() {
-                self.program.early_uses.push((written.into(), pos.clone()));
+            self.program.early_uses.push((reference.written.into(), pos.clone()));
+        }
+    }
+
+    /// Records the references to built-in variables as early uses. `x = ( $(domain) )` takes the domain of the machine at once, so a value
+    /// of the site that is also called `domain` would come too late.
+    fn note_built_in_references(&mut self, text: &BString, pos: &Pos) {
+        for reference in uses::references(text) {
+            // Only the part before the dot counts: `$(database.host)` is a field of the table `database`, not the built-in `host`.
+            let first_part = reference.scope.unwrap_or(reference.name);
+            if self.program.context.is_set(format!("global.{first_part}"))
+                || builtin_variables::own(first_part).is_some()
+            {
+                self.program.early_uses.push((reference.written.into(), pos.clone()));
             }
         }
     }
@@ -196,8 +216,9 @@ impl<'a> Evaluation<'a> {
     }
 
     fn import(&mut self, class: ClassExpr, name: BString, pos: Pos) {
-        self.note_early_use(&name, &pos, false);
-        // A survey follows imports of any class. But a name with variables can be expanded only on a host that has the class.
+        self.note_all_references(&name, &pos);
+        // A survey (see `load::survey`) follows imports of any class. But the variables in a file name may be set only on hosts that have
+        // the class of the import, so such an import is left out.
         if self.program.is_survey && name.contains(&b'$') && !self.program.context.holds(&class) {
             return;
         }
@@ -216,7 +237,8 @@ impl<'a> Evaluation<'a> {
         });
     }
 
-    /// Calls a function and turns its complaints into warnings.
+    /// Runs `work`, which evaluates a function of the policy, and reports its warnings at `pos`. If it fails, reports the error and returns
+    /// `None`.
     pub(super) fn call<T>(&mut self, pos: &Pos, work: impl FnOnce(&mut Env) -> Result<T, String>) -> Option<T> {
         let mut env = Env {
             context: &mut self.program.context,
@@ -295,6 +317,7 @@ impl<'a> Evaluation<'a> {
             return;
         }
 
+        // Each class owns as many of the numbers below `total` as its weight says. Find the owner of the drawn number.
         let mut drawn = self.world.random(0, total);
         for ((class, _, _), weight) in pairs.iter().zip(weights) {
             if drawn < weight {
@@ -305,7 +328,7 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// Drops a rule with errors. They stop the policy where the rule could run; on other hosts they are warnings, because
+    /// Drops a rule with errors. The errors stop the policy on a host where the rule could run. On other hosts they are warnings, because
     /// cfengine 2.2.10 does not look at a rule whose class cannot become true.
     fn refuse(&mut self, class: &ClassExpr, errors: Vec<PolicyError>) {
         if self.program.context.could_hold(class) {
@@ -331,8 +354,8 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// A word of `admit:` or `deny:` that begins with `/` after expansion is a path; other words belong to the path
-    /// before them.
+    /// Divides the words of `admit:` or `deny:` into rules. A word that begins with `/` after expansion is a path, and starts a new rule.
+    /// Other words are hosts. Hosts and attributes are added to the rule of the last path.
     fn access(&mut self, section: Section, class: &ClassExpr, parts: Vec<Access>) {
         let mut current: Option<Rule> = None;
         for part in parts {

@@ -1,4 +1,7 @@
 //! Explains a path: which rules change or read it, and which of them decides each of its properties, such as its mode.
+//!
+//! An *object* is a path that a rule names, after its variables and lists are expanded. A rule reaches the explained path if an object is
+//! that path, matches it by a wildcard, or is a directory above it that the rule descends into.
 
 use bstr::{BStr, BString, ByteSlice};
 
@@ -13,13 +16,13 @@ const MAX_OBJECTS: usize = 10_000;
 /// Further commands of an edit are only counted.
 const MAX_SHOWN_COMMANDS: usize = 3;
 
-/// The effect of a rule on an object.
+/// The effect of a rule on the explained path.
 struct Effect {
     /// `touches` or `reads`.
     relation: &'static str,
     /// What the rule does, for the message.
     does: String,
-    /// The properties it sets.
+    /// The properties of the path that the rule sets: `existence`, `content`, `mode`, `owner` or `group`.
     decides: Vec<&'static str>,
 }
 
@@ -86,9 +89,10 @@ pub(super) fn explain(program: &Program, path: &BStr) -> Explained {
 /// sentence for each property that one rule overrides. The mentions are in run order.
 fn keep_last_deciders(mentions: &mut [Mention]) -> Vec<String> {
     let mut facts = Vec::new();
-    for aspect in ["existence", "content", "mode", "owner", "group"] {
+    for property in ["existence", "content", "mode", "owner", "group"] {
+        // `setters` and `running` hold indices into `mentions`.
         let setters: Vec<usize> = (0..mentions.len())
-            .filter(|at| mentions[*at].decides.contains(&aspect))
+            .filter(|at| mentions[*at].decides.contains(&property))
             .collect();
         // A rule runs if its class holds, and the action sequence has its action.
         let running: Vec<usize> = setters
@@ -98,7 +102,7 @@ fn keep_last_deciders(mentions: &mut [Mention]) -> Vec<String> {
             .collect();
         for at in &setters {
             if Some(at) != running.last() {
-                mentions[*at].decides.retain(|known| *known != aspect);
+                mentions[*at].decides.retain(|known| *known != property);
             }
         }
 
@@ -106,7 +110,7 @@ fn keep_last_deciders(mentions: &mut [Mention]) -> Vec<String> {
             let before = &mentions[*before];
             let last = &mentions[*last];
             facts.push(format!(
-                "{aspect}: {} at {} takes precedence over {} at {}",
+                "{property}: {} at {} takes precedence over {} at {}",
                 last.section, last.pos, before.section, before.pos
             ));
         }
@@ -114,6 +118,7 @@ fn keep_last_deciders(mentions: &mut [Mention]) -> Vec<String> {
     facts
 }
 
+/// A sentence for each pattern of `AutoDefine` that matches the path.
 fn autodefined(program: &Program, path: &BStr) -> Vec<String> {
     let bound = program.context.bound("autodefine");
     bound
@@ -157,7 +162,8 @@ fn permissions(rule: &Rule) -> Vec<&'static str> {
         .collect()
 }
 
-/// The properties that a rule of `files:` sets. It sets none if its action only warns.
+/// The properties that a rule of `files:` sets. `touch` and `create` set the permissions and create the file, the `fix…`
+/// actions set only the permissions, and all other actions set nothing.
 fn decided_by_files(rule: &Rule) -> Vec<&'static str> {
     let action = rule
         .attrs
@@ -182,7 +188,7 @@ fn effect(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
         Section::Copy => copy(program, rule, path),
         Section::Files => {
             let reached =
-                objects().find_map(|object| swept(program, rule, &object, path, recursion_depth(program, rule)))?;
+                objects().find_map(|object| sweep_to(program, rule, &object, path, recursion_depth(program, rule)))?;
             touches(
                 format!("checks it{}:{}", reached.description, attributes(program, rule, &[])),
                 decided_by_files(rule),
@@ -193,7 +199,7 @@ fn effect(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
             let levels = recursion_depth(program, rule).saturating_add(1);
             let reached = objects().find_map(|object| match reach(&object, path)? {
                 Reach::Named => None,
-                _ => swept(program, rule, &object, path, levels),
+                _ => sweep_to(program, rule, &object, path, levels),
             })?;
             touches(
                 format!("removes it{}:{}", reached.description, attributes(program, rule, &[])),
@@ -277,16 +283,16 @@ fn effect(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
     }
 }
 
-/// How a rule comes to a path.
+/// How a rule reaches a path: directly, by a wildcard or by recursion.
 struct Sweep {
-    /// For the message.
+    /// A part of the message, such as ` by the wildcard /etc/*`. Empty if the rule names the path directly.
     description: String,
     /// A pattern of the rule leaves the path out.
     is_excluded: bool,
 }
 
 /// How a rule comes from its `object` to the path, if it descends at most `levels`. `None` if it does not get there.
-fn swept(program: &Program, rule: &Rule, object: &BString, path: &BStr, levels: usize) -> Option<Sweep> {
+fn sweep_to(program: &Program, rule: &Rule, object: &BString, path: &BStr, levels: usize) -> Option<Sweep> {
     let (description, is_excluded) = match reach(object, path)? {
         Reach::Named => (String::new(), false),
         Reach::Matched => (format!(" by the wildcard {object}"), false),
@@ -308,12 +314,14 @@ fn copy(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
         .attrs
         .get("server")
         .map(|attr| program.context.expand(attr.value.as_bstr()));
-    let from = server
+    // `HOST:` for a copy from a server, and empty for a local copy.
+    let server_prefix = server
         .filter(|server| server != "localhost")
         .map(|server| format!("{server}:"))
         .unwrap_or_default();
 
-    // Whether such a copy has the file depends on its source, which the caller gets from `class_dirs`.
+    // A copy with `classdirs=` touches the path only if its source has a golden file for that path. The policy does not tell that, so
+    // such a rule is left out here; the caller finds it through `class_dirs`.
     if rule.has_class_dirs() {
         return None;
     }
@@ -321,25 +329,27 @@ fn copy(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
     let levels = recursion_depth(program, rule);
     let pairs = program.context.iterate_tied(rule.promiser.as_bstr(), dest);
     pairs.into_iter().take(MAX_OBJECTS).find_map(|(source, dest)| {
-        let rest = attributes(program, rule, &["destination", "server"]);
-        if let Some(reached) = swept(program, rule, &dest, path, levels) {
+        let attrs = attributes(program, rule, &["destination", "server"]);
+        // Is the path a destination of the copy? If not, it may still be a source.
+        if let Some(reached) = sweep_to(program, rule, &dest, path, levels) {
             let mut decides = permissions(rule);
             decides.extend(["existence", "content"]);
             if reached.is_excluded {
                 decides.clear();
             }
             return touches(
-                format!("copies it from {from}{source}{}:{rest}", reached.description),
+                format!("copies it from {server_prefix}{source}{}:{attrs}", reached.description),
                 decides,
             );
         }
 
         // Only a local copy reads a path of this host.
-        if !from.is_empty() {
+        let is_remote = !server_prefix.is_empty();
+        if is_remote {
             return None;
         }
-        let local = swept(program, rule, &source, path, levels)?;
-        reads(format!("copies it to {dest}{}:{rest}", local.description))
+        let local = sweep_to(program, rule, &source, path, levels)?;
+        reads(format!("copies it to {dest}{}:{attrs}", local.description))
     })
 }
 
@@ -349,16 +359,16 @@ fn link(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
     };
 
     let from = program.context.expand(rule.promiser.as_bstr());
-    let rest = attributes(program, rule, &[]);
+    let attrs = attributes(program, rule, &[]);
     for to in program.context.iterate(to.as_bstr()).into_iter().take(MAX_OBJECTS) {
         // `->` makes one link. `+>` makes a link below `from` for each child of the target.
         match (children, reach(&from, path)) {
             (false, Some(Reach::Named)) => {
-                return touches(format!("makes it a link to {to}:{rest}"), vec!["existence", "content"]);
+                return touches(format!("makes it a link to {to}:{attrs}"), vec!["existence", "content"]);
             }
             (true, Some(Reach::Below(depth))) if depth <= recursion_depth(program, rule).saturating_add(1) => {
                 return touches(
-                    format!("makes it a link to the same name in {to}, if that exists:{rest}"),
+                    format!("makes it a link to the same name in {to}, if that exists:{attrs}"),
                     vec!["existence", "content"],
                 );
             }
@@ -366,7 +376,7 @@ fn link(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
         }
 
         if reach(&to, path) == Some(Reach::Named) {
-            return reads(format!("makes {from} a link to it:{rest}"));
+            return reads(format!("makes {from} a link to it:{attrs}"));
         }
     }
     None
@@ -378,13 +388,13 @@ fn edit(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
     };
 
     let object = program.context.expand(rule.promiser.as_bstr());
-    let value = |name: &str| {
+    let argument_of = |name: &str| {
         commands
             .iter()
             .find(|command| command.name == name)
             .map(|command| &command.arg)
     };
-    let levels = value("Recurse").map_or(1, |text| {
+    let levels = argument_of("Recurse").map_or(1, |text| {
         if text == "inf" {
             usize::MAX
         } else {
@@ -392,18 +402,20 @@ fn edit(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
         }
     });
 
+    // The patterns of `Include`, `Exclude` and `Ignore` apply to the last name of the path.
     let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
-    let matches_name = |what: &str| {
+    let matches_name = |command_name: &str| {
         commands
             .iter()
-            .filter(|command| command.name == what)
+            .filter(|command| command.name == command_name)
             .any(|command| matches_by_name(&command.arg, name))
     };
+    // A path below the object is not edited if it is too deep, is excluded, or is missing from the patterns of `Include`.
     match reach(&object, path)? {
         Reach::Below(depth) if depth > levels || matches_name("Exclude") || matches_name("Ignore") => return None,
-        Reach::Below(_) if value("Include").is_some() && !matches_name("Include") => return None,
-        // A rule for a plain file does not reach below it.
-        Reach::Below(_) if value("Include").is_none() && value("Recurse").is_none() => return None,
+        Reach::Below(_) if argument_of("Include").is_some() && !matches_name("Include") => return None,
+        // Without `Include` and `Recurse` the rule is for a plain file, and does not reach below it.
+        Reach::Below(_) if argument_of("Include").is_none() && argument_of("Recurse").is_none() => return None,
         _ => {}
     }
 
@@ -418,18 +430,20 @@ fn edit(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
     }
 
     let mut decides = vec!["content"];
-    if value("AutoCreate").is_some() {
+    if argument_of("AutoCreate").is_some() {
         decides.push("existence");
     }
     touches(format!("edits it: {}", shown.join(", ")), decides)
 }
 
-/// Whether a command line contains the path as a word.
+/// Whether a command line contains the path as a word: `/etc/motd` is in `cat /etc/motd`, but not in `cat /etc/motd.old`.
+/// `/` alone never counts.
 fn names_path(text: &BString, path: &BStr) -> bool {
-    let ends = |byte: Option<&u8>| byte.is_none_or(|byte| !byte.is_ascii_alphanumeric() && !b"_-./".contains(byte));
+    let is_boundary =
+        |byte: Option<&u8>| byte.is_none_or(|byte| !byte.is_ascii_alphanumeric() && !b"_-./".contains(byte));
     path.len() > 1
         && text
             .find_iter(path)
-            .any(|at| ends(text[..at].last()) && ends(text.get(at + path.len())))
+            .any(|at| is_boundary(text[..at].last()) && is_boundary(text.get(at + path.len())))
         && builtin_variables::character(path).is_none()
 }

@@ -17,6 +17,7 @@ struct Placed<'a> {
 
 /// The rule or assignment at a position.
 fn placed<'a>(program: &'a Program, pos: &Pos) -> Option<Placed<'a>> {
+    // The position may be that of the rule itself, or of one of its attributes, edit commands or pairs.
     let of_rule = |rule: &&Rule| {
         rule.pos == *pos
             || rule.attrs.0.iter().any(|attr| attr.pos == *pos)
@@ -51,6 +52,7 @@ fn placed<'a>(program: &'a Program, pos: &Pos) -> Option<Placed<'a>> {
     })
 }
 
+/// Describes the statement at `pos`. `relation` is what the statement has to do with the explained word, such as `defines` or `uses`.
 fn mention(program: &Program, relation: &'static str, pos: &Pos, does: String) -> Mention {
     let place = placed(program, pos);
     let class = place.as_ref().map_or_else(ClassExpr::any, |place| place.class.clone());
@@ -78,9 +80,10 @@ pub(super) fn class(program: &Program, word: &BStr) -> Explained {
         None => vec![word.into()],
     };
 
-    // The value of the whole expression, unless it is just one name.
+    // An expression such as `a.b` or `!a` gets a sentence about its value. For a bare name, `one_class` says the same below.
+    let is_bare_name = names.len() == 1 && names[0] == word;
     if let Some(expr) = expr.as_ref()
-        && (names.len() > 1 || names.first().is_none_or(|name| name != word))
+        && !is_bare_name
     {
         let holds = if program.context.holds(expr) {
             "holds now"
@@ -123,17 +126,20 @@ fn one_class(
 
     let is_defined_by_reading = class_definers.iter().any(|definer| definer.when() == When::Reading);
     let is_set = program.context.has(name);
-    let has_no_definer = class_definers.is_empty();
-    let why = match (is_set, has_no_definer, hard_classes::shape(name.as_bstr())) {
-        (true, _, _) if !is_defined_by_reading => ": it is a machine or time class, or is given with -D",
-        (false, false, _) if class_definers.iter().all(|definer| definer.when() == When::Running) => {
-            ": it can be set while the rules run"
+    let why = if is_defined_by_reading {
+        // The definitions that are listed below explain the state.
+        ""
+    } else if is_set {
+        ": it is a machine or time class, or is given with -D"
+    } else if !class_definers.is_empty() {
+        ": it can be set while the rules run"
+    } else {
+        match hard_classes::shape(name.as_bstr()) {
+            Shape::Never(_) => ": it is not a valid time class",
+            Shape::Possible => ": it is a hard class that does not apply to this machine or time",
+            _ if definers.open => ": only a module can set it",
+            _ => ": no statement sets it",
         }
-        (false, true, Shape::Never(_)) => ": it is not a valid time class",
-        (false, true, Shape::Possible) => ": it is a hard class that does not apply to this machine or time",
-        (false, true, _) if definers.open => ": only a module can set it",
-        (false, true, _) => ": no statement sets it",
-        _ => "",
     };
     facts.push(format!("class {name} {state}{why}"));
 
@@ -148,8 +154,9 @@ fn one_class(
     program.context.has(name) || mentions.len() > first_mention || negated
 }
 
-/// Adds the statements that ask for a class: assignments, imports, rules and edit commands. The mentions of this class begin at `first`.
-fn add_uses(program: &Program, name: &BStr, mentions: &mut Vec<Mention>, first: usize) {
+/// Adds the statements that ask for a class: assignments, imports, rules and edit commands. `mentions` may already hold those
+/// of other classes; the mentions of this class begin at the index `first_mention`.
+fn add_uses(program: &Program, name: &BStr, mentions: &mut Vec<Mention>, first_mention: usize) {
     let names_class = |class: &ClassExpr| class.names().contains(&name);
     let asks = |pos: &Pos, does: String| mention(program, "asks", pos, does);
 
@@ -182,8 +189,8 @@ fn add_uses(program: &Program, name: &BStr, mentions: &mut Vec<Mention>, first: 
         mentions.push(asks(&rule.pos, format!("guards {}", uses::shown(&rule.promiser))));
     }
 
-    // What remains are the commands `BeginGroupIfDefined` and `BeginGroupIfNotDefined`: the class expressions of `editfiles:` that
-    // are no predicates.
+    // What remains are the commands `BeginGroupIfDefined` and `BeginGroupIfNotDefined`: `uses::predicates` reports them
+    // together with the `class::` predicates, so keep what is in `editfiles:`, is not mentioned yet, and is no such predicate.
     let is_predicate = |pos: &Pos| {
         program
             .text
@@ -194,7 +201,7 @@ fn add_uses(program: &Program, name: &BStr, mentions: &mut Vec<Mention>, first: 
     uses::predicates(program, &mut |class, pos, section| {
         if section == Some(Section::EditFiles)
             && names_class(class)
-            && mentions[first..].iter().all(|known| known.pos != *pos)
+            && mentions[first_mention..].iter().all(|known| known.pos != *pos)
             && !is_predicate(pos)
         {
             mentions.push(asks(pos, "a group of edit commands".into()));
@@ -231,9 +238,9 @@ pub(super) fn variable(program: &Program, name: &BStr) -> Explained {
 
     for assignment in program.assignments() {
         // The names of built-in variables ignore case.
-        let same = assignment.name.as_bstr() == bare
+        let is_same_name = assignment.name.as_bstr() == bare
             || (crate::keywords::builtin_variables::own(bare).is_some() && assignment.name.eq_ignore_ascii_case(bare));
-        if !assignment.groups && same {
+        if !assignment.groups && is_same_name {
             mentions.push(mention(program, "sets", &assignment.pos, uses::written(assignment)));
         }
     }

@@ -13,6 +13,7 @@ pub fn classes(root: &Path) -> Vec<String> {
         .unwrap_or_default();
     let release = os_release(&text);
     let mut out = from_os_release(|key| release.iter().find(|(k, _)| k == key).map(|(_, v)| v.clone()));
+    // On Debian, os-release has only the major version. This file has the minor one too, or a code name such as `trixie/sid`.
     if let Ok(version) = std::fs::read_to_string(root.join("etc/debian_version")) {
         let version = version.trim();
         if version.starts_with(|c: char| c.is_ascii_digit()) {
@@ -28,6 +29,7 @@ pub fn classes(root: &Path) -> Vec<String> {
     out
 }
 
+/// The classes of the distribution itself (`ID`), and of its relatives, from which it is derived (`ID_LIKE`). `get` looks up a key.
 fn from_os_release(get: impl Fn(&str) -> Option<String>) -> Vec<String> {
     let get = |key: &str| get(key).filter(|value| !value.is_empty());
     let Some(id) = get("ID") else {
@@ -45,11 +47,13 @@ fn from_os_release(get: impl Fn(&str) -> Option<String>) -> Vec<String> {
     let platform = get("PLATFORM_ID").unwrap_or_default();
     let mut relatives: Vec<&str> = like.split_whitespace().flat_map(names).collect();
     let is_redhat = names(&id).contains(&"redhat") || relatives.contains(&"redhat");
+    // `PLATFORM_ID` is `platform:el9` on a relative of RHEL 9, and `platform:f40` on Fedora 40.
     let platform_major = platform.strip_prefix("platform:el");
     // A relative of RHEL gets the classes of its release. A remix of Fedora does not, although it may list rhel in `ID_LIKE`.
     let is_fedora = platform.starts_with("platform:f");
     if platform_major.is_some() || (is_redhat && !is_fedora) {
-        // `ID_LIKE` lists these too, but their classes mean the distribution itself, not its family.
+        // Rocky Linux, for example, also lists these two in `ID_LIKE`. But the classes `centos` and `fedora` stand for exactly those
+        // distributions, so a relative does not get them.
         relatives.retain(|name| !["centos", "fedora"].contains(name));
         for name in names("rhel") {
             add_versions(&mut out, name, redhat_version(version.as_deref(), platform_major));
@@ -75,8 +79,9 @@ fn major(version: &str) -> &str {
     version.split_once('.').map_or(version, |(major, _)| major)
 }
 
-/// The release of RHEL that a relative follows. Its own version counts only if it agrees with the platform, or looks like a release of
-/// RHEL, because some relatives have numbers of their own: Amazon Linux 2 and 2018.03, Alibaba Cloud Linux 3.
+/// The release of RHEL that a relative follows. Some relatives have numbers of their own: Amazon Linux 2 and 2018.03, Alibaba Cloud
+/// Linux 3. So `version` counts only if it agrees with the platform, or, without a platform, if it looks like a release of RHEL.
+/// Otherwise the result is the major version of the platform.
 fn redhat_version<'a>(version: Option<&'a str>, platform_major: Option<&'a str>) -> Option<&'a str> {
     let follows = |version: &&str| match platform_major {
         Some(platform) => major(version) == platform,

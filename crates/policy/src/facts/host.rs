@@ -45,7 +45,7 @@ pub struct HostFacts {
     pub machine: String,
     /// Classes of the distribution.
     pub distribution: Vec<String>,
-    /// Without loopback addresses.
+    /// The addresses of the interfaces that are up, without loopback interfaces.
     pub interfaces: Vec<Interface>,
     /// The names that the master has given this host. On a strict site they take the place of `short` and `full` in classes and variables.
     pub identity: Option<Identity>,
@@ -59,6 +59,7 @@ impl HostFacts {
             kernel.nodename().to_string_lossy().into_owned()
         });
         host.full = full_name(&node);
+        // If the resolver gives no domain, fall back to the full name that was recorded earlier.
         if !has_domain(&host.full)
             && let Some(known) = known_name(&Paths::from_env(), &host.full)
         {
@@ -205,25 +206,25 @@ impl HostFacts {
             ("version".into(), LANGUAGE_VERSION.into()),
         ];
 
-        let mut seen: Vec<&str> = Vec::new();
+        let mut seen_interfaces: Vec<&str> = Vec::new();
         for interface in &self.interfaces {
             let IpAddr::V4(v4) = interface.address else {
                 continue;
             };
 
             // The very first IPv4 address is that of the host.
-            if seen.is_empty() {
+            if seen_interfaces.is_empty() {
                 out.push(("ipaddress".into(), v4.to_string()));
                 if let Some(mask) = interface.netmask {
                     out.push(("netmask".into(), mask.to_string()));
                 }
             }
 
-            // Variables have the first address of each interface.
-            if seen.contains(&interface.name.as_str()) {
+            // An interface may have several addresses. Its variables `ipv4…[NAME]` get only the first.
+            if seen_interfaces.contains(&interface.name.as_str()) {
                 continue;
             }
-            seen.push(&interface.name);
+            seen_interfaces.push(&interface.name);
 
             let [a, b, c, _] = v4.octets();
             out.push((format!("ipv4[{}]", interface.name), v4.to_string()));
@@ -254,6 +255,7 @@ fn full_name(node: &str) -> String {
     }
     let name = node.to_string();
     let answer = DetachedCall::start("resolver", move || names::canonical_name(&name));
+    // The answer counts only if it is this name with a domain, and not the name of something else, such as `localhost`.
     match answer.and_then(|answer| answer.wait(RESOLVER_TIMEOUT)).flatten() {
         Some(name) if HostName::new(&name).short().eq_ignore_ascii_case(node) => name.trim_end_matches('.').to_string(),
         _ => node.to_string(),

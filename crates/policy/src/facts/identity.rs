@@ -18,10 +18,10 @@ pub struct Identity {
     /// The name of the host in `cfrun.hosts`, which may be an address.
     pub name: String,
     pub aliases: Vec<String>,
-    /// The classes of its aliases, without those that mean something else on this site.
+    /// The classes that are made from the aliases of the host, without those that already mean something else on this site.
     pub classes: Vec<String>,
     pub addresses: Vec<IpAddr>,
-    /// The roles that it may have, whose rules and defaults it fetches with its policy.
+    /// The roles that the host may have. The host fetches their rules and defaults with its policy.
     pub roles: Vec<String>,
 }
 
@@ -60,28 +60,35 @@ impl Identity {
         [&self.name].into_iter().chain(&self.aliases).map(String::as_str)
     }
 
-    /// The name for `$(fqhost)`. It is the name in `cfrun.hosts`. If that is an address or `localhost`, it is the alias that resembles
-    /// `machine_name`, which the machine has for itself, or else the first alias, or else `machine_name`.
+    /// The name for `$(fqhost)`. `machine_name` is the name that the machine has for itself. Addresses and `localhost` are not usable as
+    /// a name. The first usable one of these is chosen:
+    ///
+    /// 1. the name in `cfrun.hosts`;
+    /// 2. an alias that equals `machine_name` up to the first dot;
+    /// 3. any other alias;
+    /// 4. `machine_name`, which always counts as usable.
     pub(super) fn full_name<'a>(&'a self, machine_name: &'a str) -> &'a str {
-        let names = || {
+        let usable_names = || {
             self.names()
                 .filter(|name| name.parse::<IpAddr>().is_err() && HostName::new(name).short() != "localhost")
         };
-        let listed = names().next().filter(|name| *name == self.name);
+        let listed = usable_names().next().filter(|name| *name == self.name);
         let like_machine_name = || {
-            names().find(|name| {
+            usable_names().find(|name| {
                 HostName::new(name)
                     .short()
                     .eq_ignore_ascii_case(HostName::new(machine_name).short())
             })
         };
-        let Some(chosen) = listed.or_else(like_machine_name).or_else(|| names().next()) else {
+        let Some(chosen) = listed.or_else(like_machine_name).or_else(|| usable_names().next()) else {
             return machine_name;
         };
 
         // Prefer an alias that adds a domain to the chosen name.
-        let in_domain =
-            || names().find(|name| name.contains('.') && HostName::new(name).short() == HostName::new(chosen).short());
+        let in_domain = || {
+            usable_names()
+                .find(|name| name.contains('.') && HostName::new(name).short() == HostName::new(chosen).short())
+        };
         let full = if chosen.contains('.') {
             chosen
         } else {

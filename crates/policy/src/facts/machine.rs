@@ -34,6 +34,7 @@ pub struct Machine {
     inputs: PathBuf,
     modules: PathBuf,
     host: HostFacts,
+    /// Verbose messages that [`Machine::take_notes`] has not taken yet.
     notes: Vec<String>,
     library_path: Option<OsString>,
     /// Contents by path, from [`Machine::give_policy`].
@@ -65,7 +66,8 @@ impl Machine {
         &self.inputs
     }
 
-    /// The path of the policy file that an import names.
+    /// The path of the policy file that an import names. A name that begins with a dot, as `./x.cf`, is relative to the working directory;
+    /// other relative names are below `inputs`.
     pub fn policy_path(inputs: &Path, name: &Path) -> PathBuf {
         if name.as_os_str().as_encoded_bytes().starts_with(b".") {
             name.to_path_buf()
@@ -95,8 +97,9 @@ impl Machine {
         &self.modules
     }
 
-    /// Provides the content of a policy file in place of what is on the disk. A method runs as its own user, perhaps in a chroot,
-    /// and could not read it; a dry run gets the new policy of the master this way.
+    /// Provides the content of a policy file in place of what is on the disk. There are two uses. A method runs as its own
+    /// user, perhaps in a chroot, and might be unable to read its file. And a dry run evaluates the new policy of the master without
+    /// installing it.
     pub fn give_policy(&mut self, path: PathBuf, content: Vec<u8>) {
         self.policy_overrides.insert(path, content);
     }
@@ -116,24 +119,24 @@ impl Machine {
             return;
         }
 
-        let old = before.classes();
-        let new = self.host.classes();
-        for class in old.iter().filter(|class| !new.contains(class)) {
+        let old_classes = before.classes();
+        let new_classes = self.host.classes();
+        for class in old_classes.iter().filter(|class| !new_classes.contains(class)) {
             context.undefine(class);
         }
-        for class in new.iter().filter(|class| !old.contains(class)) {
+        for class in new_classes.iter().filter(|class| !old_classes.contains(class)) {
             context.define(class);
         }
 
         let new_variables = self.host.variables();
-        for (name, old) in before.variables() {
+        for (name, old_value) in before.variables() {
             let global = format!("global.{name}");
-            let is_set_by_policy = context.get(&name).is_some_and(|value| value != old);
+            let is_set_by_policy = context.get(&name).is_some_and(|value| value != old_value);
             if is_set_by_policy {
                 continue;
             }
             match new_variables.iter().find(|(other, _)| *other == name) {
-                Some((_, new)) => context.set(global, new.as_str()),
+                Some((_, new_value)) => context.set(global, new_value.as_str()),
                 None => context.unset(global),
             }
         }

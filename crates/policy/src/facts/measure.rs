@@ -42,7 +42,7 @@ pub static MEASURES: [Measure; 5] = [
     },
 ];
 
-/// With fewer values everything is normal.
+/// With fewer earlier values than this, the average says too little, so every value counts as normal.
 const MIN_SAMPLES: u32 = 10;
 
 /// The current values of [`MEASURES`], in their order; 0 for one that cannot be read.
@@ -87,9 +87,12 @@ fn disk_free() -> f64 {
 }
 
 impl Measure {
-    /// The classes of a value, from count, average and standard deviation `s` of earlier ones. Up to 1 `s` from the average it
-    /// is `_normal`, beyond that `_high_dev1` or `_low_dev1`, beyond 2 `s` also `_dev2`, beyond 3 `s` also `_anomaly`. `s` is
-    /// at least `noise`.
+    /// The classes that tell how unusual `value` is. `count`, `average` and `deviation` describe the earlier values of this measure.
+    ///
+    /// The distance from the average is counted in standard deviations. Up to 1, the class is `Users_normal`, for example. Beyond 1 it is
+    /// `Users_high_dev1`; beyond 2, `Users_high_dev2` is added, and beyond 3, `Users_high_anomaly`. Below the average, `low` replaces
+    /// `high`.
+    /// A deviation smaller than `noise` counts as `noise`, so that a tiny change of a steady measure is no anomaly.
     pub fn classes(&self, value: f64, count: u32, average: f64, deviation: f64) -> Vec<String> {
         let distance = (value - average) / deviation.max(self.noise);
         if count < MIN_SAMPLES || distance.abs() <= 1.0 {

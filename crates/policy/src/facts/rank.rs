@@ -9,7 +9,8 @@ use crate::values::precedence::Rank;
 use dsau_base::hosts::HostName;
 
 impl Rank {
-    /// `name` is a class, or the path of the defaults or files of a role. `None` where the class does not hold.
+    /// The rank of `name`, which is a class, or the path of the defaults or files of a role. `has` tells whether the host has a class.
+    /// Returns `None` if the host does not have the class or the role.
     pub fn of(name: &BStr, has: impl Fn(&BStr) -> bool, host: &HostFacts) -> Option<Rank> {
         if name == "all" {
             return Some(Rank::All);
@@ -23,6 +24,7 @@ impl Rank {
             return None;
         }
 
+        // A class that is a name of the host itself has the rank `Host`.
         let is_name = |name: &str| class.eq_ignore_ascii_case(&canonify(name));
         let is_alias = |alias: &String| is_name(alias) || is_name(HostName::new(alias).short());
         let identity = host.identity.as_ref();
@@ -35,6 +37,8 @@ impl Rank {
             return Some(Rank::Group);
         }
 
+        // The host has the class from the start, so it comes from an alias, or else from the system (`debian`). The master leaves an alias
+        // out of `identity.classes` if its class means something else, so both lists must have it.
         let is_of_alias = identity.is_some_and(|identity| {
             identity.aliases.iter().any(is_alias) && identity.classes.iter().any(|listed| *listed == class)
         });

@@ -112,7 +112,7 @@ fn hosts(lint: &Lint<'_>) -> BTreeSet<BString> {
 fn unknown(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
     // For each class, its first use and the number of its uses.
     let mut places: BTreeMap<&BStr, (&Pos, usize)> = BTreeMap::new();
-    // If all hosts are known, `members::check` reports the members of groups.
+    // If all hosts are known (`is_closed`), `members::check` reports the members of groups, so they are skipped here.
     let mut members = BTreeSet::new();
     if lint.is_closed {
         members.extend(members::plain(lint.program).map(|member| member.pos));
@@ -145,13 +145,16 @@ fn unknown(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
         };
 
         let sees_all_definers = lint.is_whole_policy && !lint.definers.open;
-        let severity = match (&near, is_unlike_host_name(name)) {
-            (Some(_), _) => Severity::Warning,
-            _ if lint.is_closed => Severity::Warning,
+        let severity = if near.is_some() || lint.is_closed {
+            // The name looks like a misspelling, or all hosts are known and none has this name.
+            Severity::Warning
+        } else if !sees_all_definers || hosts.contains(name) {
             // Something unseen may define the class, or a group lists it as a host.
-            (None, _) if !sees_all_definers || hosts.contains(name) => continue,
-            (None, true) => Severity::Warning,
-            (None, false) => Severity::Note,
+            continue;
+        } else if is_unlike_host_name(name) {
+            Severity::Warning
+        } else {
+            Severity::Note
         };
 
         let times = if count > 1 {
@@ -200,7 +203,7 @@ fn too_late(lint: &mut Lint<'_>) {
     // The expressions that are evaluated while the policy is read, each with the number of its assignment.
     let mut asked: Vec<(usize, ClassExpr, &Pos)> = Vec::new();
     for (at, assignment) in text.assignments.iter().enumerate() {
-        // The words of some control lists keep their predicate, so it is not decided here.
+        // A bound list such as `actionsequence` evaluates its predicate later, during the run, so a late class does no harm there.
         let bound = builtin_variables::own(&assignment.name).is_some_and(|own| builtin_variables::BOUND.contains(&own));
         if !bound || assignment.groups {
             asked.push((at, assignment.class.clone(), &assignment.pos));
@@ -228,6 +231,7 @@ fn too_late(lint: &mut Lint<'_>) {
                 continue;
             }
 
+            // A definer without a number is no assignment, but for example a strategy. It is taken to come early enough.
             let is_defined_earlier = definers.iter().any(|definer| {
                 definer.when() == When::Reading && order.get(&definer.pos).is_none_or(|defined| *defined < at)
             });
@@ -281,14 +285,15 @@ fn members_too_late(lint: &mut Lint<'_>) {
             .chain([assignment.class.clone()])
         {
             for name in class.names().into_iter().filter(|name| assignment.name != **name) {
-                // This line derives its group from `name`, with all members that `name` has got so far.
+                // This line derives its group from `name`, with all members that `name` has got so far. So no earlier line for `name` is
+                // too late for that group any more.
                 if let Some(groups) = derived.get_mut(name) {
                     groups.insert(&assignment.name, &assignment.pos);
                     outdated.remove(&(BString::from(name), &assignment.name));
                 }
             }
         }
-        // It comes too late for the groups that were already derived from its own group.
+        // This line adds members to its own group. That comes too late for all groups that were already derived from that group.
         for (group, pos) in derived.entry(assignment.name.clone()).or_default().iter() {
             outdated.insert((assignment.name.clone(), *group), (&assignment.pos, *pos));
         }
@@ -313,7 +318,8 @@ fn unused(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
     }
     used.extend(uses::named_elsewhere(lint.program));
 
-    // The wizard announces the classes of its examples for rules that are yet to be written.
+    // The wizard lists classes in `AddInstallable` for rules that are yet to be written. So in the check of a whole site, an announced
+    // class counts as used.
     if lint.program.is_survey {
         used.extend(lint.definers.announced.iter().map(|(name, _)| name.clone()));
     }
@@ -345,6 +351,7 @@ fn unused(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
             } else {
                 format!("unused class '{name}' ({})", first.how)
             };
+            // In the check of a whole site, a class of `define=` or the like may be a misspelling of a class that is tested.
             let meant = used
                 .iter()
                 .find(|used| lint.program.is_survey && !is_group && is_typo(&name.to_string(), &used.to_string()));

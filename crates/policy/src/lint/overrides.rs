@@ -124,67 +124,67 @@ fn as_text<'a>(value: &Option<(BString, &'a Pos)>) -> Option<(String, &'a Pos)> 
     value.as_ref().map(|(text, pos)| (text.to_string(), *pos))
 }
 
-/// Reports that `other` undoes the work of `one`: it edits a file that `one` copies, or removes an object that `one` creates.
+/// Reports if the rule of `undoing` edits a file that the rule of `made` copies, or removes an object that it creates.
 fn report_undoing(
     lint: &mut Lint<'_>,
     object: &BString,
-    one: &DesiredState<'_>,
-    other: &DesiredState<'_>,
+    made: &DesiredState<'_>,
+    undoing: &DesiredState<'_>,
     severity: Severity,
 ) {
-    let a = one.rule;
-    let b = other.rule;
-    if b.section == Section::EditFiles && one.copied.is_some() && compares_content(a) {
+    let maker = made.rule;
+    let undoer = undoing.rule;
+    if undoer.section == Section::EditFiles && made.copied.is_some() && compares_content(maker) {
         let message = format!(
             "{object} is edited here, but the copy rule at {} compares its content",
-            a.pos
+            maker.pos
         );
         let hint = "each run copies it and edits it again; copy to another name, or edit the original";
-        lint.say("edited-copy", severity, &b.pos, message, Some(hint.into()));
+        lint.say("edited-copy", severity, &undoer.pos, message, Some(hint.into()));
     }
 
-    let makes = match a.section {
-        Section::Files => a.attrs.get("action").is_some_and(|attr| {
+    let makes = match maker.section {
+        Section::Files => maker.attrs.get("action").is_some_and(|attr| {
             attr.value.eq_ignore_ascii_case(b"touch") || attr.value.eq_ignore_ascii_case(b"create")
         }),
         Section::Copy | Section::Links | Section::Directories => true,
         Section::EditFiles => {
-            matches!(&a.body, Body::Edit(commands) if commands.iter().any(|c| c.name == "AutoCreate"))
+            matches!(&maker.body, Body::Edit(commands) if commands.iter().any(|c| c.name == "AutoCreate"))
         }
         _ => false,
     };
 
-    let warns = b
+    let warns = undoer
         .attrs
         .get("action")
         .is_some_and(|attr| attr.value.eq_ignore_ascii_case(b"warn"));
-    let removes = b.section == Section::Disable && b.attrs.get("rotate").is_none() && !warns;
+    let removes = undoer.section == Section::Disable && undoer.attrs.get("rotate").is_none() && !warns;
 
     // `type=file` ignores links, `type=link` ignores files.
-    let makes_link = a.section == Section::Links;
-    let spares_this_kind = b.attrs.get("type").is_some_and(|attr| {
+    let makes_link = maker.section == Section::Links;
+    let spares_this_kind = undoer.attrs.get("type").is_some_and(|attr| {
         let removes_links = attr.value.to_ascii_lowercase().starts_with(b"link");
         removes_links != makes_link
     });
     // Moving a file to a destination, or out of the way of a link, prepares its replacement on purpose.
-    let moved_first = b.destination().is_some() || makes_link;
+    let moved_first = undoer.destination().is_some() || makes_link;
     if makes && removes && !spares_this_kind && !moved_first {
         let message = format!(
             "{object} is removed here, but created by {} at {}",
-            a.section.name(),
-            a.pos
+            maker.section.name(),
+            maker.pos
         );
         lint.say(
             "made-and-removed",
             severity,
-            &b.pos,
+            &undoer.pos,
             message,
             Some("each run would do both".into()),
         );
     }
 }
 
-/// A copy that compares only times does not overwrite an edited file.
+/// Whether a copy compares the content of the files. Only such a copy overwrites an edited file; one that compares times does not.
 fn compares_content(rule: &Rule) -> bool {
     rule.attrs.get("type").is_some_and(|attr| {
         let kind = attr.value.to_ascii_lowercase();
@@ -278,7 +278,8 @@ fn desired_states<'a>(lint: &Lint<'_>, rule: &'a Rule) -> Vec<(BString, DesiredS
     found
 }
 
-/// The attributes that select the objects of a rule.
+/// The attributes that select the objects of a rule, as one text. It is only compared with that of another rule: equal texts mean that
+/// both rules act on the same objects.
 fn reach(rule: &Rule, is_survey: bool) -> BString {
     let mut reach = BString::default();
     let mut recurse = false;

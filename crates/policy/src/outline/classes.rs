@@ -63,7 +63,8 @@ enum ForeignNames {
 }
 
 impl ForeignNames {
-    /// A fallback that answers even for the empty name is taken to answer for any name.
+    /// Probes the fallback with the empty name, which is no class. If the fallback answers even for that, it is taken to answer for any
+    /// name, and so for the names of other hosts too.
     fn under(fallback: Fallback<'_>) -> Self {
         match fallback("".into()) {
             None => ForeignNames::AreFalse,
@@ -199,7 +200,7 @@ impl<'a> HostClasses<'a> {
 
     /// Updates the membership in a group by the members at these positions of one of its lines.
     fn apply_line(&mut self, group: &Group, positions: &[usize]) {
-        // Whether the host reads this line and has its predicate.
+        // Whether the line applies: the host imports the file of the line, and has the class before the line.
         let applies = self.passes_all(&group.guards);
         let before_line = self.groups.values[group.number].unwrap_or(Membership::No);
 
@@ -209,6 +210,7 @@ impl<'a> HostClasses<'a> {
                 let value = &group.assignment.values[*position];
                 let (holds, removes) = self.member(value);
                 if removes {
+                    // A member with a minus means "and not"; any other member means "or".
                     membership = membership.min(holds.not());
                     continue;
                 }
@@ -224,7 +226,7 @@ impl<'a> HostClasses<'a> {
             }
         }
 
-        // A change is only as certain as the line that makes it.
+        // If it is unknown whether the line applies, the result is unknown too, unless the line would change nothing.
         if applies == Membership::Unknown && membership != before_line {
             membership = Membership::Unknown;
         }
@@ -263,7 +265,7 @@ impl<'a> HostClasses<'a> {
         groups
     }
 
-    /// The classes of its aliases. They yield to groups and to the classes of systems.
+    /// The classes that the host has by its aliases. An alias gives no class if a group or a hard class has its name, or if it is `all`.
     pub fn by_alias(&self) -> impl Iterator<Item = &BStr> {
         self.by_alias
             .iter()
@@ -271,7 +273,7 @@ impl<'a> HostClasses<'a> {
             .filter(|class| self.group(class).is_none() && !Outline::is_hard_class(class) && *class != "all")
     }
 
-    /// The classes of its name.
+    /// The classes that the host has by its name.
     pub fn own(&self) -> impl Iterator<Item = &BStr> {
         self.by_name.iter().map(|class| class.as_bstr())
     }
@@ -382,7 +384,7 @@ impl<'a> HostClasses<'a> {
                 .map(|range| self.host.addresses.iter().any(|address| range.contains(address))),
             (b"hostrange", [base, range]) => {
                 let in_range = |name| ranges::host_in_range(HostName::new(name).short().as_bytes(), base, range).ok();
-                // True if any name of the host is in the range.
+                // True if any name of the host is in the range, because `Some(true)` is the greatest `Option<bool>`.
                 self.names().map(in_range).max().flatten()
             }
             _ => None,

@@ -9,6 +9,7 @@ use crate::keywords::builtin_variables;
 use crate::syntax::ast::{Assignment, Value};
 use crate::{Body, Pos, Program, Rule, Section, SiteRules};
 
+/// When a statement defines its class.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum When {
     /// When the policy is read, in text order.
@@ -54,12 +55,13 @@ impl Definer {
 #[derive(Debug, Default)]
 pub(crate) struct Definers {
     pub by_name: BTreeMap<BString, Vec<Definer>>,
-    /// Names in `AddInstallable`.
+    /// The names in `AddInstallable`, which announces that a class may be defined, but does not define it.
     pub announced: Vec<(BString, Pos)>,
-    /// A copy with `classdirs=` defines classes such as `etc_motd_changed`.
+    /// Whether the policy has a copy with `classdirs=`. Such a copy defines classes such as `etc_motd_changed`.
     pub changed_files: bool,
     site_rules: SiteRules,
-    /// A module or a variable class list may define any class.
+    /// Whether any class at all may get defined, so that `by_name` is incomplete. That is so if the policy runs a module, or has an unknown
+    /// variable in a list of classes.
     pub open: bool,
 }
 
@@ -77,6 +79,7 @@ impl Definers {
             all.rule(program, rule);
         }
 
+        // An entry such as `copy.early` defines its suffixes. What a module or an entry with a variable defines is not known.
         for entry in &program.sequence {
             all.open |= entry.text.starts_with(b"module:") || entry.text.contains(&b'$');
             if !entry.text.starts_with(b"module:") {
@@ -134,17 +137,18 @@ impl Definers {
         }
 
         match builtin_variables::own(&assignment.name) {
+            // `restart:: AutoDefine = ( /etc/x )` defines the class in its predicate when that file is copied.
             Some("autodefine") => {
                 for name in assignment.class.names() {
                     self.add(name, "autodefine".into(), DefinerKind::AutoDefine, &assignment.pos);
                 }
             }
-            Some(own @ ("addclasses" | "addinstallable")) => {
+            Some(setting @ ("addclasses" | "addinstallable")) => {
                 for value in &assignment.values {
                     let (Value::Word(text, pos) | Value::Text(text, pos)) = value else {
                         continue;
                     };
-                    if own == "addclasses" {
+                    if setting == "addclasses" {
                         self.list(program, text, "AddClasses", DefinerKind::AddClasses, pos);
                     } else {
                         let text = program.context.expand(text.as_ref());
@@ -189,6 +193,7 @@ impl Definers {
                     );
                 }
             }
+            // The other section with pairs is `filters:`.
             Body::Pairs(pairs) => {
                 for (key, value, pos) in pairs {
                     if key.eq_ignore_ascii_case(b"DefineClasses") || key.eq_ignore_ascii_case(b"ElseDefineClasses") {
@@ -224,7 +229,7 @@ impl Definers {
 }
 
 impl Program {
-    /// The classes that it defines or announces.
+    /// The classes that the policy defines, or announces with `AddInstallable`.
     pub fn defined_classes(&self) -> BTreeSet<BString> {
         let definers = Definers::of(self);
         definers

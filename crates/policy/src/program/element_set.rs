@@ -1,4 +1,5 @@
-//! Copies that have a file for each element of a list of values.
+//! Copies that have a file for each element of a list of values, such as one configuration file for each web site. When an element leaves
+//! the list, its file is removed.
 
 use std::sync::Arc;
 
@@ -7,13 +8,14 @@ use bstr::BString;
 use crate::values::origin::Origin;
 use crate::{Attrs, Body, ClassExpr, Pos, Rule, Section};
 
-/// A copy that has a destination for each element of a list, even if the list is empty.
+/// A copy rule that has one destination for each element of a list. It is recorded even if the list is empty, because files of former
+/// elements may be left.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ElementSet {
     pub class: ClassExpr,
-    /// As it is written.
+    /// The destination as the rule has it, before an element is put in.
     pub destination: BString,
-    /// Those that apply to a removal too.
+    /// The attributes of the copy that also apply to the removal of a file.
     pub attrs: Attrs,
     pub pos: Pos,
 }

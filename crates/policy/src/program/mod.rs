@@ -26,28 +26,30 @@ pub struct Program {
     /// The rules of all files in text order. Imports come after the file that imports them.
     pub rules: Vec<Rule>,
     pub sequence: Vec<SequenceEntry>,
-    /// The sections that run only because the site is strict.
+    /// The sections whose actions the policy does not list in its action sequence. They run only because the site is strict.
     pub unnamed_sections: Vec<Section>,
     /// Classes and variables after the policy is read.
     pub context: Context,
     /// The files in reading order. Empty if the entry file does not exist, which is no error.
     pub files: Vec<PathBuf>,
     pub warnings: Vec<PolicyError>,
-    /// In a world that runs no commands: the names for which a host would refuse a function, unless it knows them.
+    /// The unknown variables in commands of functions such as `ExecResult`, each with the error that a host gets if it lacks the variable
+    /// too. Filled only when the policy is read without running commands; a real run reports the error at once.
     pub unknown_in_functions: Vec<(String, PolicyError)>,
     /// The copies that have a file for each element of a list of values.
     pub sets: Vec<ElementSet>,
     /// The user variables that this host sets.
     pub(crate) assigned: Vec<(BString, Pos)>,
-    /// References that were evaluated while the policy was read, before the values of the site were known.
+    /// References that were evaluated while the policy was read. The values of the site were not known at that time, so it is an error if
+    /// such a reference names a value.
     pub(crate) early_uses: Vec<(BString, Pos)>,
     /// The sources and the statements other than rules. They are kept only with [`crate::Options::keep_text`].
     pub(crate) text: Option<Box<Text>>,
     /// Variables that may be set only once, and where they were set.
     pub(crate) declared: Vec<(&'static str, Pos)>,
-    /// Possibly misspelled control variables: the variable, the name as written, the warning.
+    /// User variables that may be misspelled control variables: the similar control variable, the name as written, and the warning.
     pub(crate) near_misses: Vec<(&'static str, BString, PolicyError)>,
-    /// Bytes of all values, for the memory limit.
+    /// The total size in bytes of all texts that were assigned to variables, for the memory limit.
     pub(crate) held: usize,
     /// See [`crate::survey()`].
     pub(crate) is_survey: bool,

@@ -7,14 +7,15 @@ use crate::{ClassExpr, Pos};
 /// The class that is defined during [`Stage::BeforePackages`].
 pub const BEFORE_PACKAGES: &str = "before_packages";
 
-/// Which promises an entry of the action sequence carries out.
+/// Which promises an entry of the action sequence carries out. A strict site runs an action in several stages; on other sites every entry
+/// has the stage `Main`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Stage {
     /// What the installation of packages depends on.
     BeforePackages,
     /// The creation of missing accounts and groups.
     Accounts,
-    /// All that are left.
+    /// All promises that no earlier stage has carried out.
     #[default]
     Main,
 }
@@ -40,7 +41,7 @@ impl SequenceEntry {
         }
     }
 
-    /// Whether it names this action, with or without classes.
+    /// Whether the entry runs this action. `copy` and `copy.x.y` both run `copy`.
     pub fn is_of(&self, action: &str) -> bool {
         let word = self.text.split(|byte| *byte == b'.').next();
         word.is_some_and(|word| word.eq_ignore_ascii_case(action.as_bytes()))

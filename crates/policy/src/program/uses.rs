@@ -52,20 +52,14 @@ pub(crate) fn assignment_texts<'a>(assignment: &'a Assignment, look: &mut dyn Fn
     };
     for value in &assignment.values {
         if let Value::Word(text, pos) | Value::Text(text, pos) = value {
-            visit(
-                text,
-                pos,
-                text.starts_with_str(if assignment.groups { "/" } else { "exec /" }),
-            );
+            let command_prefix = if assignment.groups { "/" } else { "exec /" };
+            visit(text, pos, text.starts_with_str(command_prefix));
         }
 
         for call in value.calls() {
             let name = call.name.to_ascii_lowercase();
-            visit(
-                &call.whole,
-                &call.pos,
-                name.starts_with(b"exec") || name.starts_with(b"returnszero"),
-            );
+            let runs_command = name.starts_with(b"exec") || name.starts_with(b"returnszero");
+            visit(&call.whole, &call.pos, runs_command);
         }
     }
 }
@@ -76,12 +70,12 @@ pub(crate) fn rule_texts<'a>(rule: &'a Rule, look: &mut dyn FnMut(Used<'a>)) {
         let text = text.as_bstr();
         look(Used { text, pos, reader });
     };
-    let promiser = if rule.section == Section::ShellCommands {
+    let promiser_reader = if rule.section == Section::ShellCommands {
         Reader::Shell
     } else {
         agent
     };
-    visit(&rule.promiser, &rule.pos, promiser);
+    visit(&rule.promiser, &rule.pos, promiser_reader);
     for attr in &rule.attrs.0 {
         let is_command = matches!(attr.name, "unless" | "validate" | "health" | "drain" | "undrain");
         visit(&attr.value, &attr.pos, if is_command { Reader::Shell } else { agent });
@@ -116,7 +110,8 @@ pub(crate) fn rule_texts<'a>(rule: &'a Rule, look: &mut dyn FnMut(Used<'a>)) {
 
 /// The reader of an edit command's argument: text that goes into the file is for the readers of the file.
 fn reader_of_argument(command: &EditCommand) -> Reader {
-    // Commands with these words in their name take a path, a class or a setting. Those that end in `Matching` take a pattern for lines.
+    // Commands with these words in their name take a path, a class or a setting, which only the agent reads. The exception is a
+    // command that ends in `Matching`: it takes a pattern for the lines of the file.
     let agent_words = [
         "File",
         "Class",
@@ -156,13 +151,15 @@ pub(crate) fn references(text: &[u8]) -> Vec<Reference<'_>> {
             continue;
         }
 
+        // `inner` is the text between the brackets, and `inner[..end]` is the name at its start.
         let written = &text[next..next + len];
         let inner = &written[2..len - 1];
         let end = inner
             .iter()
             .position(|byte| !(byte.is_ascii_alphanumeric() || *byte == b'_' || *byte == b'.'))
             .unwrap_or(inner.len());
-        // `${x:-y}` and `${#x}` belong to a shell; `$(x$(y))` is unknown before the run.
+        // There must be a name, and only an index may follow it. That skips `${#x}` and `${x:-y}`, which belong to a shell, and the outer
+        // reference of `$(x$(y))`, whose name is not known before the run.
         if end == 0 || !matches!(inner.get(end), None | Some(b'[')) {
             continue;
         }
@@ -222,8 +219,13 @@ pub(crate) fn member(value: &Value) -> Option<ClassExpr> {
         Value::Text(..) | Value::Call(_) => return None,
     };
     let word = word.strip_prefix(b"-").unwrap_or(word);
-    let plain = !word.is_empty() && !word.contains(&b'$') && !b"+@/".contains(&word[0]);
-    if plain { ClassExpr::parse(word).ok() } else { None }
+    // A netgroup begins with `+` or `@`, and a command with `/`.
+    let may_be_class = !word.is_empty() && !word.contains(&b'$') && !b"+@/".contains(&word[0]);
+    if may_be_class {
+        ClassExpr::parse(word).ok()
+    } else {
+        None
+    }
 }
 
 /// An assignment on one line, with shortened values.
@@ -244,8 +246,8 @@ pub(crate) fn written(assignment: &Assignment) -> String {
 /// Classes named outside of predicates: `AbortClasses`, `schedule`, `sendclasses=` and similar.
 pub(crate) fn named_elsewhere(program: &Program) -> Vec<BString> {
     let mut found = Vec::new();
-    for own in ["AbortClasses", "schedule"] {
-        for word in program.context.list(own) {
+    for setting in ["AbortClasses", "schedule"] {
+        for word in program.context.list(setting) {
             match ClassExpr::parse(&word) {
                 Ok(class) => found.extend(class.names().into_iter().map(BString::from)),
                 Err(_) => found.extend(crate::class_list(&word)),
@@ -257,9 +259,9 @@ pub(crate) fn named_elsewhere(program: &Program) -> Vec<BString> {
         for attr in rule.attrs.all("sendclasses") {
             found.extend(crate::class_list(&attr.value));
         }
-        let returns = ["ReturnClasses", "UnsetState", "ShowState"];
+        let functions_of_classes = ["ReturnClasses", "UnsetState", "ShowState"];
         if let Body::Call(args) = &rule.body
-            && returns
+            && functions_of_classes
                 .iter()
                 .any(|name| rule.promiser.eq_ignore_ascii_case(name.as_bytes()))
         {
@@ -269,29 +271,31 @@ pub(crate) fn named_elsewhere(program: &Program) -> Vec<BString> {
     found
 }
 
-/// Whether the policy reads the list of all classes, so that each class counts as used.
+/// Whether the policy reads the list of all classes, so that each class counts as used. True if the text was not kept, because
+/// then it cannot be ruled out.
 pub(crate) fn looks_at_all(program: &Program) -> bool {
     let Some(text) = &program.text else { return true };
-    let matches = |value: &Value| {
+    let calls_class_match = |value: &Value| {
         value
             .calls()
             .iter()
             .any(|call| call.name.eq_ignore_ascii_case(b"ClassMatch"))
     };
-    let classes = |source: &crate::syntax::source::Source| source.bytes.to_ascii_lowercase().contains_str("allclasses");
+    let mentions_allclasses =
+        |source: &crate::syntax::source::Source| source.bytes.to_ascii_lowercase().contains_str("allclasses");
     text.assignments
         .iter()
-        .any(|assignment| assignment.values.iter().any(matches))
-        || text.sources.iter().any(classes)
+        .any(|assignment| assignment.values.iter().any(calls_class_match))
+        || text.sources.iter().any(mentions_allclasses)
 }
 
 /// Whether the language or the machine sets this variable.
 pub(crate) fn is_special(name: &[u8]) -> bool {
-    let measured: [&[u8]; 5] = [b"value_", b"average_", b"stddev_", b"ipv4", b"env_"];
+    let machine_prefixes: [&[u8]; 5] = [b"value_", b"average_", b"stddev_", b"ipv4", b"env_"];
     builtin_variables::own(name).is_some()
         || builtin_variables::character(name).is_some()
         || name.eq_ignore_ascii_case(b"allclasses")
-        || measured.iter().any(|begin| name.starts_with(begin))
+        || machine_prefixes.iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// Shortens a text to one line for a message.

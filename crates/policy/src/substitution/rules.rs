@@ -1,4 +1,7 @@
-//! Applies values to the rules of a program.
+//! Applies values to the rules of a program. A *value* is data from the directory `values`; a *variable* is set in `control:`.
+//!
+//! A rule that refers to a list of values is repeated for each element. If the list is in the destination of a copy, the copies form a
+//! *set*: see [`ElementSet`].
 
 mod repeater;
 
@@ -45,7 +48,8 @@ pub fn instantiate(program: &Program, rules: Vec<Rule>, context: &Context) -> In
         let (instances, is_set) = repeater::repeat(&rule, context);
         match instances.and_then(|instances| checked(instances, context)) {
             Ok(instances) => {
-                // The attributes that the set takes over from the rule, if they are the same for all elements.
+                // The set takes over these four attributes from the rule, but only if they refer to no value, and so are the same for
+                // all elements.
                 let is_common = |attr: &&Attr| {
                     matches!(attr.name, "action" | "define" | "inform" | "syslog")
                         && !names_value(&attr.value, context, 0)
@@ -76,6 +80,8 @@ pub fn instantiate(program: &Program, rules: Vec<Rule>, context: &Context) -> In
 /// Validates the instances of a rule, and refuses two elements with the same destination.
 fn checked(rules: Vec<Rule>, context: &Context) -> Result<Vec<Rule>, PolicyError> {
     let mut first_error = rules.iter().flat_map(|rule| validate::rule(rule, context)).next();
+
+    // Recursive copies are left out, because several trees may be copied into one directory.
     let mut destinations = std::collections::HashSet::new();
     for rule in rules.iter().filter(|rule| rule.attrs.get("recurse").is_none()) {
         let is_set = rule.origin.as_ref().is_some_and(|origin| origin.set.is_some());
@@ -116,12 +122,13 @@ fn misuses(program: &Program, context: &Context) -> Vec<PolicyError> {
 /// Whether a text refers to a value, directly or through variables. `depth` counts the recursion; callers pass 0.
 pub(super) fn names_value(text: &[u8], context: &Context, depth: usize) -> bool {
     let is_value = |reference: &[u8]| {
+        // The text between `$(` and `)`.
         let name = &reference[2..reference.len() - 1];
         // The value may also be within the name, as in `$(port_$(db.kind))`, or in the text of the variable.
-        let is_behind = |text: &[u8]| names_value(text, context, depth + 1);
+        let leads_to_value = |text: &[u8]| names_value(text, context, depth + 1);
         context.values().has(top_name(reference))
-            || is_behind(name)
-            || context.get(name).is_some_and(|text| is_behind(&text))
+            || leads_to_value(name)
+            || context.get(name).is_some_and(|text| leads_to_value(&text))
     };
     depth < MAX_LOOKUP_DEPTH
         && text.contains(&b'$')
@@ -131,7 +138,8 @@ pub(super) fn names_value(text: &[u8], context: &Context, depth: usize) -> bool 
             .any(|(reference, _)| is_value(reference))
 }
 
-/// Replaces the variables that refer to values by their texts, and the values in the names of variables.
+/// Rewrites a text so that it refers to values only directly. With `dir = ( /srv/$(db.name) )`, `$(dir)` is replaced by the text of `dir`.
+/// A value in the name of a variable is put in: `$(port_$(db.kind))` becomes `$(port_mysql)`.
 pub(super) fn inline_variables<'v>(text: &[u8], resolver: &Resolver<'v, '_>) -> Result<BString, Stop<'v>> {
     let context = resolver.context;
     let mut text = BString::from(text);
@@ -147,10 +155,13 @@ pub(super) fn inline_variables<'v>(text: &[u8], resolver: &Resolver<'v, '_>) -> 
             let name = resolver.name(&piece[2..piece.len() - 1])?;
             match context.get(&name) {
                 // Only the name had a value in it. The variable is expanded later, like any other.
-                Some(value) if !names_value(&value, context, 0) => {
+                Some(variable_text) if !names_value(&variable_text, context, 0) => {
                     out.extend_from_slice(format!("$({name})").as_bytes())
                 }
-                Some(value) if !context.splits_itself(value.as_bstr()) => out.extend_from_slice(&value),
+                // The text of the variable refers to a value, so it is put in here. That is not supported for a list such as `a:$(b.c)`.
+                Some(variable_text) if !context.splits_itself(variable_text.as_bstr()) => {
+                    out.extend_from_slice(&variable_text)
+                }
                 Some(_) => return Err(format!("the list {name} of the policy cannot contain values").into()),
                 None => return Err(format!("{name} is not set").into()),
             }

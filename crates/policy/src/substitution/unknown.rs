@@ -1,4 +1,5 @@
-//! References that are neither to a variable nor to a value. A shell would run such a name as a command, and go on with its empty output.
+//! References that are neither to a variable nor to a value. Such a reference stays as text, which is dangerous in a command: a
+//! shell would take `$(dir)` as a call of the command `dir`, and go on with its output.
 //!
 //! A reference is "foreign" if it is meant for another program than the agent, as `${HOME}` in a shell command is.
 
@@ -42,7 +43,7 @@ pub struct UnknownReference<'r> {
     pub may_be_foreign: bool,
     /// The reference has a form that is common in a shell, as `$(hostname)` and `${HOME}` have.
     pub looks_foreign: bool,
-    /// It is a reference of the text itself, not of a variable in it.
+    /// The reference stands in the text of the rule itself, not in the text of a variable that the rule uses. False for `$( name )`.
     pub is_direct: bool,
 }
 
@@ -84,6 +85,7 @@ pub(crate) fn in_text<'r>(used: &Used<'r>, context: &Context) -> Vec<UnknownRefe
             .next()
             .unwrap_or_default();
         let is_policy_name = context.values().has(word) || (context.is_set(word) && !uses::is_special(word.as_bytes()));
+        // There is no written reference for this word, so only the tests of its name apply: is it a command, or does the shell set it?
         is_policy_name && !looks_foreign(b"", word, used.text)
     };
     let unknown = |written: BString| {
@@ -118,7 +120,7 @@ fn is_name(name: &str) -> bool {
     name.chars().all(|c| c.is_alphanumeric() || "_-".contains(c)) && name.contains(char::is_alphabetic)
 }
 
-/// The texts of the form `$( name )` or `$(name | filter)`, which are no references.
+/// Finds `$( name )` and `$(name | filter)` in a text. The blanks keep them from being references, but their author probably meant one.
 fn padded(text: &BStr) -> impl Iterator<Item = BString> {
     text.find_iter("$(").filter_map(|at| {
         let closing = text[at..].iter().take(256).position(|byte| *byte == b')')?;
@@ -141,16 +143,17 @@ pub(crate) fn shell_sets(text: &BStr, name: &str) -> bool {
     text.find_iter(name.as_bytes()).any(|at| {
         let before = &text[..at];
         let after = &text[at + name.len()..];
-        let alone = boundary(before.last()) && !before.ends_with(b"${") && !before.ends_with(b"$(");
-        alone
+        // The name begins a word of its own, and is not within a reference.
+        let begins_word = boundary(before.last()) && !before.ends_with(b"${") && !before.ends_with(b"$(");
+        begins_word
             && (after.starts_with(b"=")
                 || before.ends_with(b"for ")
                 || (before.contains_str("read ") && boundary(after.first())))
     })
 }
 
-/// For checks: whether the agent may find this name in its environment. That differs between a push, cron and a terminal, so a strict
-/// site counts only on `PATH`.
+/// For checks: whether the agent may find this name in its environment. The environment differs between a push, cron and a
+/// terminal, so a strict site counts only on `PATH`. Other sites accept any name without lower-case letters.
 pub fn may_be_in_environment(name: &str, context: &Context) -> bool {
     name == "PATH" || (!context.site_rules().refuses_unknown_names && !name.contains(|c: char| c.is_ascii_lowercase()))
 }

@@ -57,7 +57,8 @@ struct RoleScope<'a> {
     filters: Names,
 }
 
-/// `directory` is that of the role on the master. A refused statement is dropped, and its error is added to `parsed`.
+/// Adds the prefix of the role to the names that `parsed` defines. `directory` is the directory of the role on the master.
+/// A refused statement is dropped, and its error is added to `parsed`.
 pub(crate) fn confine(parsed: &mut Parsed, source: &Source, role: &str, directory: &[u8]) {
     // Collect the names first, because a name may be used before its definition.
     let mut scope = RoleScope {
@@ -116,14 +117,15 @@ fn tokens(mut text: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || text.split_off(..name_len(text).max(1)))
 }
 
-/// The names in a text that have no reference.
+/// The names in a text that contain no reference: `a` and `b` in `a.b.c_$(x)`.
 fn fixed_names(text: &[u8]) -> impl Iterator<Item = BString> {
     tokens(text)
         .filter(|token| name_len(token) > 0 && !token.contains(&b'$'))
         .map(BString::from)
 }
 
-/// The texts of a rule besides its promiser, each with the keyword before it.
+/// The texts of a rule besides its promiser, each with the keyword before it, such as the name of an attribute. A text without a
+/// keyword gets an empty one.
 fn parts_of(rule: &mut Rule) -> Vec<(&[u8], &mut BString)> {
     let mut parts: Vec<_> = rule
         .attrs
@@ -297,7 +299,7 @@ impl RoleScope<'_> {
     fn rename_in_call(&self, call: &mut Call) {
         for text in call.args.iter_mut().chain([&mut call.whole]) {
             self.rename_references(text);
-            // Its argument is the bare name of a variable.
+            // The argument of `IsDefined` is the name of a variable without `$(…)`.
             if is_among(&call.name, &["IsDefined"]) {
                 self.rename_words(text, &self.variables);
             }
@@ -307,6 +309,7 @@ impl RoleScope<'_> {
     fn rename_in_assignment(&self, assignment: &mut Assignment) {
         let has_classes = assignment.groups || announces_classes(assignment);
         self.rename_in_predicate(&mut assignment.class);
+        // The assigned variable or class belongs to the role, so it gets the prefix. `AddInstallable` is a setting, and keeps its name.
         if !announces_classes(assignment) {
             self.rename_references(&mut assignment.name);
             assignment.name = self.prefixed(&assignment.name).into();

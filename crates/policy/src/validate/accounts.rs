@@ -7,7 +7,7 @@ use bstr::{BString, ByteSlice};
 use super::is_one_of;
 use crate::{Context, Rule};
 
-/// A rule of `users:` with its variables.
+/// A rule of `users:`, with the context in which its attributes are expanded.
 #[derive(Clone, Copy)]
 pub struct AccountRule<'a> {
     pub rule: &'a Rule,
@@ -51,23 +51,28 @@ impl AccountRule<'_> {
             .collect()
     }
 
-    /// Why both rules cannot be kept, apart from their keys. The text has no values, because one may be a password hash.
+    /// Why two rules for the same account contradict each other, if they do. SSH keys are not compared. The reason names only the attribute
+    /// and not its value, because a value may be a password hash.
     pub fn conflict(&self, other: &AccountRule<'_>) -> Option<String> {
         let state = |rule: &AccountRule<'_>| rule.value("state").map(|state| state.to_ascii_lowercase());
-        if self.is("state", "absent") != other.is("state", "absent")
-            || state(self).zip(state(other)).is_some_and(|(a, b)| a != b)
-        {
+        // A rule without `state=` agrees with any state but `absent`.
+        let only_one_removes = self.is("state", "absent") != other.is("state", "absent");
+        if only_one_removes || state(self).zip(state(other)).is_some_and(|(a, b)| a != b) {
             return Some("state= differs".into());
         }
+        // If both rules remove the account, only its home directory matters.
         if self.is("state", "absent") {
             return (self.is_on("deletehome") != other.is_on("deletehome")).then(|| "deletehome= differs".into());
         }
+
+        // An attribute conflicts only if both rules set it.
         for name in ["uid", "group", "shell", "home", "comment", "password", "passwordfile"] {
             if self.value(name).zip(other.value(name)).is_some_and(|(a, b)| a != b) {
                 return Some(format!("{name}= differs"));
             }
         }
 
+        // These checks are not symmetric, so they are made in both directions.
         [(self, other), (other, self)].into_iter().find_map(|(a, b)| {
             if a.value("password").is_some() && b.value("passwordfile").is_some() {
                 return Some("both set the password".into());

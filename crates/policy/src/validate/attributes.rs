@@ -54,6 +54,7 @@ fn keyword(attr: &Attr, value: &BStr, words: &[&str]) -> Result<(), ValueError> 
 /// Checks the expanded value of an attribute.
 pub(super) fn attribute(section: Section, attr: &Attr, value: &BStr) -> Result<(), ValueError> {
     let lower = value.to_ascii_lowercase();
+    // `check(condition, message)` fails with the message unless the condition holds.
     let check = |fine: bool, message: String| if fine { Ok(()) } else { Err(message.into()) };
     match attr.name {
         "mode" if section != Section::MiscMounts => Ok(mode(value)?),
@@ -164,7 +165,8 @@ pub(super) fn attribute(section: Section, attr: &Attr, value: &BStr) -> Result<(
             value.starts_with(b"/"),
             format!("{}= must begin with an absolute path: {value}", attr.name),
         ),
-        "type" => kind(section, value),
+        "type" => type_keyword(section, value),
+        // `linktype=hard` in a copy gets an error of its own from `whole_rule`.
         "linktype" if lower != b"hard" => one_of(value, LINK_TYPES, || {
             format!("Illegal linktype={value} (symbolic, absolute, relative, copy, none)")
         }),
@@ -192,10 +194,11 @@ pub(super) fn number(text: &[u8]) -> Option<u64> {
 /// Whether a text is a size, such as `>4m` or `empty`.
 fn size(text: &[u8]) -> bool {
     let text = text.strip_prefix(b"<").or(text.strip_prefix(b">")).unwrap_or(text);
-    let unit = text.find_not_byteset(b"0123456789").unwrap_or(text.len());
+    let unit_at = text.find_not_byteset(b"0123456789").unwrap_or(text.len());
     // Only the first letter of the unit counts: `4mb` is `4m`.
-    let units = text[unit..].first().is_none_or(|byte| b"bkmg".contains(byte));
-    text == b"empty" || (number(&text[..unit]).is_some() && units && text[unit..].iter().all(u8::is_ascii_alphabetic))
+    let is_known_unit = text[unit_at..].first().is_none_or(|byte| b"bkmg".contains(byte));
+    text == b"empty"
+        || (number(&text[..unit_at]).is_some() && is_known_unit && text[unit_at..].iter().all(u8::is_ascii_alphabetic))
 }
 
 fn action(section: Section, value: &BStr) -> Result<(), ValueError> {
@@ -225,7 +228,8 @@ fn action(section: Section, value: &BStr) -> Result<(), ValueError> {
     })
 }
 
-fn kind(section: Section, value: &BStr) -> Result<(), ValueError> {
+/// Checks `type=`, whose keywords depend on the section.
+fn type_keyword(section: Section, value: &BStr) -> Result<(), ValueError> {
     let names: &[&str] = match section {
         Section::Copy => COPY_TYPES,
         Section::Tidy => &["atime", "mtime", "ctime"],
@@ -238,7 +242,7 @@ fn kind(section: Section, value: &BStr) -> Result<(), ValueError> {
     })
 }
 
-/// A mode: comma separated parts, all numeric or all symbolic.
+/// Checks a mode. Its parts are separated by commas, and are either all numeric (`644`, `+111`) or all symbolic (`u+x`).
 fn mode(value: &BStr) -> Result<(), String> {
     let wrong = || format!("Invalid mode string ({value})");
     let mut numeric = false;
@@ -279,9 +283,10 @@ fn mode(value: &BStr) -> Result<(), String> {
 
 /// Whether a value has the form `$ID$...` of crypt(5). This keeps a plain password out of shadow(5).
 pub fn is_password_hash(value: &[u8]) -> bool {
-    // The hash is the last field. Its length is fixed for each method: MD5, bcrypt, SHA-256 and its peers, SHA-512.
+    // The fields are `$METHOD$…$HASH`, with the salt in between.
     let hash_len = value.rsplit_str("$").next().unwrap_or_default().len();
-    // A hash that was cut off matches no password.
+    // A hash that was cut off matches no password, so its length is checked. The length is fixed for each method: `1` is MD5, `2…` is
+    // bcrypt, `5` is SHA-256, `7` is scrypt, `y` and `gy` are yescrypt, and `6` is SHA-512.
     let is_whole = match value.split_str("$").nth(1).unwrap_or_default() {
         b"1" => hash_len == 22,
         b"2a" | b"2b" | b"2y" => hash_len == 53,

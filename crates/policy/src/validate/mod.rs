@@ -14,7 +14,7 @@ pub use attributes::is_password_hash;
 pub(crate) use attributes::{COPY_TYPES, SWITCH, is_one_of};
 pub(crate) use undefined::{undefined, undefined_in_rules};
 
-/// The errors of a rule, without excerpts.
+/// The errors of a rule. The caller adds their source lines.
 pub(crate) fn rule(rule: &Rule, context: &Context) -> Vec<PolicyError> {
     let error = |pos, message, hint: Option<&str>| PolicyError::new(&pos, message).with_hint(hint.map(String::from));
     let mut errors = Vec::new();
@@ -138,12 +138,12 @@ fn whole_rule(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String
         }
         Section::Strategies => strategy(rule, report),
         Section::Filters => filters::check(rule, report),
-        Section::EditFiles => lists_in_groups(rule, context, report),
+        Section::EditFiles => unsupported_edit_lists(rule, context, report),
         _ => {}
     }
 }
 
-/// The object of a rule, as it is split into a list.
+/// The promiser of a rule (the path, command or name at its start), ready to be split as a list. In a command, URLs are protected.
 pub(crate) fn list_text(rule: &Rule, context: &Context) -> BString {
     if rule.section == Section::ShellCommands {
         context.command_text(rule.promiser.as_ref())
@@ -152,8 +152,8 @@ pub(crate) fn list_text(rule: &Rule, context: &Context) -> BString {
     }
 }
 
-/// Reports a list separator in a path or command if one of the parts is not a path: then the text was not meant as a list, and
-/// its other parts would name objects that nobody intended.
+/// Reports a path or command that is split at a list separator by accident. `/bin/chown root:adm /x` would become the two commands
+/// `/bin/chown root` and `adm /x`. The sign of such an accident is a part that is not an absolute path.
 fn unintended_list(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String, Option<&str>)) {
     let acts_on_paths = matches!(
         rule.section,
@@ -219,8 +219,9 @@ pub(crate) fn warn_about_rule(rule: &Rule, context: &Context, report: &mut dyn F
     }
 }
 
-/// A mode such as `rw`, whose letters do not name user, group or others.
+/// The position of `mode=`, if a part of it has permissions but does not say for whom, as `+x` in place of `a+x`.
 fn odd_mode(rule: &Rule, context: &Context) -> Option<Pos> {
+    // For a mount, `mode=rw` is a mount option.
     if rule.section == Section::MiscMounts {
         return None;
     }
@@ -228,7 +229,7 @@ fn odd_mode(rule: &Rule, context: &Context) -> Option<Pos> {
     let value = fully_expanded(context, attr.value.as_ref())?;
     let names_users = |part: &[u8]| part.first().is_none_or(|byte| b"ugoa".contains(byte));
     let has_permissions = |part: &[u8]| part.last().is_some_and(|byte| b"rwxst".contains(byte));
-    // There is one sticky bit for all.
+    // The sticky bit does not belong to user, group or others, so `+t` is complete.
     let sticky = |part: &[u8]| part.trim_start_with(|c| matches!(c, '+' | '-')) == b"t";
     let odd = value
         .split(|byte| *byte == b',')
@@ -236,7 +237,7 @@ fn odd_mode(rule: &Rule, context: &Context) -> Option<Pos> {
     odd.then(|| attr.pos.clone())
 }
 
-/// `ReturnVariables` and `ReturnClasses` need no class, unlike other alerts.
+/// Whether an alert is `ReturnVariables` or `ReturnClasses`. These two need no class, unlike other alerts.
 fn is_return_of_method(rule: &Rule) -> bool {
     matches!(rule.body, Body::Call(_))
         && (rule.promiser.eq_ignore_ascii_case(b"ReturnVariables")
@@ -263,6 +264,7 @@ pub(crate) fn iterates(section: Section) -> bool {
     )
 }
 
+/// Reports invalid weights in a rule of `strategies:`.
 fn strategy(rule: &Rule, report: &mut dyn FnMut(Pos, String, Option<&str>)) {
     if let Body::Pairs(pairs) = &rule.body {
         for (_, weight, pos) in pairs {
@@ -318,8 +320,9 @@ fn unclosed(rule: &Rule, report: &mut dyn FnMut(Pos, String, Option<&str>)) {
     }
 }
 
-/// With `EditSplit`, lists iterate in most edit commands, but not in conditions and replacements.
-fn lists_in_groups(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String, Option<&str>)) {
+/// Reports a list variable in an edit command that cannot take one. After the command `EditSplit` has chosen a separator, most commands
+/// are repeated for each element of a list, but conditions (`BeginGroup…`) and replacements are not.
+fn unsupported_edit_lists(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String, Option<&str>)) {
     let Body::Edit(commands) = &rule.body else { return };
     let mut separator = None;
     for command in commands.iter() {
@@ -339,9 +342,9 @@ fn lists_in_groups(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, S
         };
         // The argument has a list if its expansion adds separators.
         let count = |text: &[u8]| text.iter().filter(|byte| **byte == separator).count();
-        if fully_expanded(context, command.arg.as_ref()).is_some_and(|text| count(&text) > count(&command.arg))
-            && context.could_hold(&rule.class)
-        {
+        let has_list =
+            fully_expanded(context, command.arg.as_ref()).is_some_and(|text| count(&text) > count(&command.arg));
+        if has_list && context.could_hold(&rule.class) {
             let text = format!("List variables are not currently supported in {what}");
             report(
                 command.pos.clone(),

@@ -70,7 +70,7 @@ pub(crate) fn undefined_in_rules(program: &Program) -> Vec<PolicyError> {
     errors
 }
 
-/// True for `$(x` at the end of the text, or before a blank.
+/// Whether the text has a `$(` or `${` that no closing bracket of the same kind follows.
 pub(super) fn unclosed(text: &[u8]) -> bool {
     text.find_iter(b"$").any(|at| {
         let rest = &text[at..];

@@ -1,4 +1,6 @@
 //! The values of one host. Tables are merged; anything else is replaced by a more specific class.
+//!
+//! A *layer* is one file of values. Two layers *tie* if neither of their classes takes precedence; then they must agree on their values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -69,14 +71,15 @@ impl Values {
         let mut found = Vec::new();
         for (at, (.., layer)) in self.layers.iter().enumerate() {
             for (name, pos) in &layer.empty_tables {
+                // The keys that less specific layers have in this table. Layers that the host may not have at all are left out.
                 let mut inherited = self.layers[..at]
                     .iter()
                     .filter(|(rank, ..)| *rank != Rank::Possible)
                     .filter_map(|(.., other)| table_at(&other.table, name))
                     .flat_map(Table::keys);
-                if let Some(key) =
-                    inherited.find(|key| table_at(&self.root, name).is_some_and(|merged| merged.contains_key(*key)))
-                {
+                let survives_merge =
+                    |key: &&String| table_at(&self.root, name).is_some_and(|merged| merged.contains_key(*key));
+                if let Some(key) = inherited.find(survives_merge) {
                     let message = format!("the empty table has no effect: tables are merged, so {name}.{key} stays");
                     let hint = format!("add {UNSET} = [\"{name}\"] at the top of this file");
                     found.push(Finding::warning("no-effect", pos, message, Some(hint)));
@@ -151,6 +154,8 @@ fn at_path<'a>(table: &'a Table, path: &[&str]) -> Option<&'a Node> {
     }
 }
 
+/// Merges tables key by key; the least specific comes first. `prefix` is their dotted name for messages, such as `db.`, and is empty at
+/// the top.
 fn merge_tables(
     tables: &[(Rank, &str, &Table)],
     prefix: &str,
@@ -180,6 +185,7 @@ fn merge_nodes(
     errors: &mut Vec<PolicyError>,
 ) -> Option<Node> {
     let winner = candidates.last()?;
+    // The rivals are the candidates that tie with the winner.
     let rivals = precedence.rivals(candidates, |one| (one.rank, one.class.as_bytes()));
     if let Some(rival) = rivals.into_iter().find(|other| disagree(other.node, winner.node)) {
         let message = format!(

@@ -10,7 +10,7 @@ use crate::{SiteRules, canonify};
 /// The kind of a class that names golden files or values, the least specific first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rank {
-    /// For checks: a class that only the host can evaluate. Its values stand in where no other class has any.
+    /// For checks: a class that only the host can evaluate. Its values are used where no other class has any.
     Possible,
     /// What a role brings. Whatever the site says wins over it.
     Role,
@@ -40,8 +40,8 @@ const FAMILIES: [&[&str]; 3] = [
 pub struct Subgroups(BTreeSet<(BString, BString)>);
 
 impl Subgroups {
-    /// Records that the host is in `group` through `member`, a word in the list of that group. Of `a|b`, each plain name counts for which
-    /// `has` is true; names within other expressions, such as `a.b` or `!a`, do not.
+    /// Records that the host is in `group` through `member`, a word in the list of that group. If the member is `a|b`, then `a` and
+    /// `b` each count as a subgroup if the host `has` that class. Names within other expressions, such as `a.b` or `!a`, never count.
     pub(crate) fn add(&mut self, group: &BStr, member: &[u8], has: impl Fn(&BStr) -> bool) {
         self.0.extend(
             member
@@ -86,7 +86,8 @@ impl<'a> Precedence<'a> {
         self.site_rules
     }
 
-    /// Whether `one` wins over `other`. Within one rank, only a strict site has winners: a subgroup, or a narrower class.
+    /// Whether `one` wins over `other`. The higher rank wins. Within one rank there is a winner only on a strict site: a
+    /// subgroup wins over its group, and a narrower class (`debian_12`) over a wider one (`debian`).
     pub(super) fn overrides(&self, one: Ranked<'_>, other: Ranked<'_>) -> bool {
         let (rank, name) = one;
         let (other_rank, other_name) = other;
@@ -95,12 +96,14 @@ impl<'a> Precedence<'a> {
         }
 
         let names = [name, other_name];
-        let [class, other] = names.map(canonify);
+        let [class, other_class] = names.map(canonify);
         match rank {
             // Groups that contain each other tie.
-            Rank::Group => self.subgroups.is_below(&class, &other) && !self.subgroups.is_below(&other, &class),
+            Rank::Group => {
+                self.subgroups.is_below(&class, &other_class) && !self.subgroups.is_below(&other_class, &class)
+            }
             Rank::System | Rank::Alias | Rank::Host => {
-                is_narrower(&class.to_ascii_lowercase(), &other.to_ascii_lowercase())
+                is_narrower(&class.to_ascii_lowercase(), &other_class.to_ascii_lowercase())
             }
             // Only the variants of one role are compared, such as those for `debian` and `debian_12`.
             Rank::Role => match names.map(RolePath::of) {
@@ -123,7 +126,8 @@ impl<'a> Precedence<'a> {
             .collect();
         items.sort_by_cached_key(|item| {
             let (rank, name) = class_of(item);
-            // A class overrides more classes of its rank than any class that it overrides, so this count orders them.
+            // Count the classes of the same rank that this class overrides. If A overrides B, it also overrides all that B does, so A has
+            // the higher count and sorts after B.
             let below = all.iter().filter(|(other_rank, other_name)| {
                 *other_rank == rank && self.overrides((rank, name), (rank, other_name))
             });
@@ -141,6 +145,7 @@ impl<'a> Precedence<'a> {
         let can_tie = rank == Rank::Group || (self.site_rules.subgroups_win && rank != Rank::Possible);
         let is_rival = |other: &&T| {
             let (other_rank, other_name) = class_of(other);
+            // A class that has lost to any other class is out of the contest, and so does not tie with the winner.
             let is_overridden = || {
                 items
                     .iter()

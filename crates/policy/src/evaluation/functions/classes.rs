@@ -50,6 +50,7 @@ pub(super) fn class_match(call: &Call, env: &mut Env) -> Result<bool, String> {
     Ok(env.context.classes().iter().any(|class| regex.matches(class)))
 }
 
+/// `Regcmp(REGEX, TEXT)` holds if the text matches, or, taken as a list, has an element that matches.
 pub(super) fn reg_cmp(call: &Call, env: &mut Env) -> Result<bool, String> {
     let args = env.args(call, 2)?;
     let regex = regex(&args[0])?;
@@ -75,17 +76,18 @@ pub(super) fn is_defined(call: &Call, env: &mut Env) -> Result<bool, String> {
     Ok(env.context.is_set(&args[0]))
 }
 
+/// `HostRange(web, 1-32)` holds if the short name of the host, or of one of its aliases, is one of `web1` to `web32`.
 pub(super) fn host_range(call: &Call, env: &mut Env) -> Result<bool, String> {
     let args = env.args(call, 2)?;
     let host = env.context.get("host").unwrap_or_default();
     let in_range = |name: &[u8]| ranges::host_in_range(name, &args[0], &args[1]);
     let facts = env.world.host_facts();
-    let mut labels = facts
+    let mut short_aliases = facts
         .identity
         .iter()
         .flat_map(|identity| &identity.aliases)
         .map(|alias| HostName::new(alias).short());
-    Ok(in_range(&host)? || labels.any(|label| in_range(label.as_bytes()) == Ok(true)))
+    Ok(in_range(&host)? || short_aliases.any(|alias| in_range(alias.as_bytes()) == Ok(true)))
 }
 
 pub(super) fn ip_range(call: &Call, env: &mut Env) -> Result<bool, String> {
@@ -123,11 +125,13 @@ fn is_older(call: &Call, env: &mut Env, time_of: fn(&FileFacts) -> i128) -> Resu
     })
 }
 
+/// Whether the file in the argument exists, and is of a kind that `accepts` takes. A link is not followed.
 fn kind(call: &Call, env: &mut Env, accepts: fn(FileKind) -> bool) -> Result<bool, String> {
     let path = env.whole(call)?;
     Ok(env.world.lstat(path.as_ref()).is_some_and(|facts| accepts(facts.kind)))
 }
 
+/// Whether the two arguments are in the `wanted` order. They are compared as numbers if both are numbers, and otherwise as text.
 fn compare(call: &Call, env: &mut Env, wanted: std::cmp::Ordering) -> Result<bool, String> {
     let args = env.args(call, 2)?;
     let number = |text: &BString| text.trim().to_str().ok().and_then(|text| text.parse::<f64>().ok());
@@ -138,6 +142,7 @@ fn compare(call: &Call, env: &mut Env, wanted: std::cmp::Ordering) -> Result<boo
     Ok(order == Some(wanted))
 }
 
+/// `PrepModule(NAME, ARGUMENTS)` runs a module, and applies the classes and variables that it prints. It holds if the module could be run.
 pub(super) fn prep_module(call: &Call, env: &mut Env) -> Result<bool, String> {
     if call.args.is_empty() || call.args.len() > 2 {
         return Err("PrepModule takes a module name and an argument string".into());

@@ -1,5 +1,7 @@
 //! The value functions of `control:`, which return a text or fill an array. Each is one function here and one row in
-//! the table of [`functions`](super). What files, commands and connections give is data: a `$(name)` in it is text.
+//! the table of [`functions`](super).
+//!
+//! Text from a file, a command or a connection is data. Its dollar signs are escaped, so that a `$(name)` in it is never expanded.
 
 use bstr::{BString, ByteSlice};
 
@@ -14,6 +16,7 @@ const MAX_BYTES: usize = 16 << 20;
 /// The value of the variable; `None` if the function filled an array.
 type ValueResult = Result<Option<BString>, String>;
 
+/// `variable = ( A(KEY, VALUE) )` sets `variable[KEY]`.
 pub(super) fn element_of(call: &Call, variable: &BString, env: &mut Env) -> ValueResult {
     let args = env.args(call, 2)?;
     let value = env.context.expand_value(call.args[1].as_ref());
@@ -33,6 +36,7 @@ pub(super) fn random_int(call: &Call, _: &BString, env: &mut Env) -> ValueResult
     random(call, env).map(Some)
 }
 
+/// `ReadFile(FILE, MAX_BYTES)`
 pub(super) fn read_file(call: &Call, _: &BString, env: &mut Env) -> ValueResult {
     let args = env.args(call, 2)?;
     let text = read(env, &args[0], &args[1], "ReadFile")?.unwrap_or_default();
@@ -120,22 +124,22 @@ fn random(call: &Call, env: &mut Env) -> Result<BString, String> {
     }
 }
 
-/// Reads at most `limit` bytes. A missing file gives a warning and `None`.
-fn read(env: &mut Env, path: &BString, limit: &BString, what: &str) -> Result<Option<BString>, String> {
-    let limit = (number(limit, what)? as usize).min(MAX_BYTES);
+/// Reads at most `limit` bytes. A file that cannot be read as text gives a warning and `None`. `function` is for messages.
+fn read(env: &mut Env, path: &BString, limit: &BString, function: &str) -> Result<Option<BString>, String> {
+    let limit = (number(limit, function)? as usize).min(MAX_BYTES);
     match env.world.read_file(path.as_ref(), limit) {
         Ok(mut text) => {
             text.truncate(limit);
             match dsau_base::text::read(&text) {
                 Ok(text) => Ok(Some(text.into_owned().into())),
                 Err(why) => {
-                    env.warn(format!("{what}({path}), line {}: {why}", why.line()));
+                    env.warn(format!("{function}({path}), line {}: {why}", why.line()));
                     Ok(None)
                 }
             }
         }
         Err(error) => {
-            let why = format!("Could not open {what}({path}): fopen: {error}");
+            let why = format!("Could not open {function}({path}): fopen: {error}");
             env.warnings
                 .push((dsau_base::diag::plain(&why), Some(DiagnosticKind::UnreadableFile)));
             Ok(None)
@@ -143,7 +147,7 @@ fn read(env: &mut Env, path: &BString, limit: &BString, what: &str) -> Result<Op
     }
 }
 
-/// Lines without comments and blank lines.
+/// The trimmed lines of a text, each cut off at the marker `comment`. Blank lines are dropped.
 fn lines(text: &BString, comment: &BString) -> Vec<BString> {
     text.lines()
         .map(|line| match line.find(comment) {
@@ -258,6 +262,7 @@ fn partition(call: &Call, env: &mut Env) -> Result<Group, String> {
     let limit = BString::from(MAX_BYTES.to_string());
     let text = read(env, &args[0], &limit, "SelectPartition")?.unwrap_or_default();
     let mut hosts = lines(&text, &args[1]);
+    // Sorting by a hash shuffles the hosts, but in the same way on each of them. Each run of `size` hosts is then a group.
     hosts.sort_by_cached_key(|host| (name_hash(host), host.clone()));
 
     let host = env.context.get("host").unwrap_or_default();

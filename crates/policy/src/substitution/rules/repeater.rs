@@ -16,6 +16,7 @@ use crate::{Attr, Body, Context, EditCommand, PolicyError, Pos, Rule, Section, v
 
 /// The limit of rules, attributes and commands that one rule may become.
 const MAX_REPEATS: usize = 100_000;
+/// The attributes that a rule may have several times.
 const REPEATABLE: &[&str] = &[
     "exclude",
     "filter",
@@ -27,7 +28,8 @@ const REPEATABLE: &[&str] = &[
     "sshkeyfile",
     "watch",
 ];
-/// Without any of these a rule would apply to all files.
+/// The attributes that limit a rule to some files. If an empty list removed one of them, the rule would apply to all files, so the rule is
+/// dropped instead.
 const SELECTING: &[&str] = &["filter", "include"];
 
 /// The rules that `rule` becomes, and whether a list in the destination of a copy has repeated it.
@@ -47,6 +49,7 @@ pub(super) fn repeat(rule: &Rule, context: &Context) -> (Result<Vec<Rule>, Polic
     (made.map(|made| made.into_iter().flatten().collect()), repeater.is_set)
 }
 
+/// The state of turning one written rule into its instances.
 struct Repeater<'v> {
     context: &'v Context,
     rule: &'v Rule,
@@ -54,6 +57,7 @@ struct Repeater<'v> {
     count: usize,
     /// The position of the part that is being replaced, for errors.
     pos: &'v Pos,
+    /// The secrets that the current instance uses, each with the name of its environment variable.
     secrets: Vec<(String, Option<Secret>)>,
     /// A list in the destination of a copy has repeated the rule.
     is_set: bool,
@@ -97,12 +101,8 @@ impl<'v> Repeater<'v> {
         self.pos = &written.pos;
 
         // First the parts in which a list repeats the whole rule.
-        rule.promiser = self.text(
-            &written.promiser,
-            self.promiser_syntax(),
-            choices,
-            written.section == Section::ShellCommands,
-        )?;
+        let may_have_secrets = written.section == Section::ShellCommands;
+        rule.promiser = self.text(&written.promiser, self.promiser_syntax(), choices, may_have_secrets)?;
         for (attr, from) in rule.attrs.0.iter_mut().zip(&written.attrs.0) {
             if !REPEATABLE.contains(&attr.name) {
                 *attr = self.attribute(from, choices)?;
@@ -115,8 +115,9 @@ impl<'v> Repeater<'v> {
         for (attr, from) in rule.attrs.0.into_iter().zip(&written.attrs.0) {
             if REPEATABLE.contains(&attr.name) {
                 // Each part of `groups=` is repeated by itself, so that an empty list does not remove the groups beside it.
-                let parts = if attr.name == "groups" { usize::MAX } else { 1 };
-                for part in from.value.splitn_str(parts, ",") {
+                // All other attributes stay in one part.
+                let max_parts = if attr.name == "groups" { usize::MAX } else { 1 };
+                for part in from.value.splitn_str(max_parts, ",") {
                     attrs.extend(self.each(choices, &mut |this, choices| this.attribute_with(from, part, choices))?);
                 }
             } else {
@@ -185,13 +186,15 @@ impl<'v> Repeater<'v> {
             "destination" | "watch" | "home" | "shell" | "sshkeyfile" | "passwordfile" | "chdir" | "chroot"
             | "repository" => Syntax::Path,
             "pattern" | "include" | "exclude" | "ignore" => Syntax::Selector,
-            // It decides how the other values are quoted.
+            // `useshell=` decides how the other values are quoted, so it must be known before any value is put in.
             "useshell" if names_value(&attr.value, self.context, 0) => {
                 return Err("useshell= cannot be a value".to_string().into());
             }
             _ => Syntax::Plain,
         };
-        let value = self.text(text, syntax, choices, attr.name == "unless")?;
+        let may_have_secrets = attr.name == "unless";
+        let value = self.text(text, syntax, choices, may_have_secrets)?;
+        // In `validate=`, `%s` stands for the new file. A value must not add such a placeholder.
         if attr.name == "validate" && value.find_iter("%s").count() > attr.value.find_iter("%s").count() {
             return Err("a value in validate= must not contain %s".to_string().into());
         }
@@ -241,7 +244,8 @@ impl<'v> Repeater<'v> {
                 || command.name.contains("CommentLines"))
                 && !command.name.ends_with("IfNoLineMatching")
         };
-        // The other commands come first, because their lists repeat the whole rule.
+        // Try the commands that cannot be repeated, and discard the results. If one has a list, `?` passes `Stop::Choose` up, so that the
+        // whole rule is repeated.
         for command in self.edit_commands().iter().filter(|command| !is_repeatable(command)) {
             self.edit_command(command, choices)?;
         }
@@ -249,7 +253,7 @@ impl<'v> Repeater<'v> {
         let mut all = Vec::new();
         for command in self.edit_commands() {
             let made = self.each(choices, &mut |this, choices| this.edit_command(command, choices))?;
-            // Each would delete the lines that the others keep.
+            // If `DeleteLinesNot…` were repeated for each element, each copy would delete the lines that the other copies keep.
             if made.len() != 1 && command.name.starts_with("DeleteLinesNot") {
                 return Err(format!("{} cannot take a list", command.name).into());
             }
@@ -299,6 +303,7 @@ impl<'v> Repeater<'v> {
                 continue;
             };
 
+            // How a value must be quoted depends on the text around it, such as an open quotation mark.
             let [before, after] = [out.as_slice(), &text[piece_end..]].map(|text| self.context.expand(text.into()));
             let quoted = match found {
                 Found::Text(value) => {
