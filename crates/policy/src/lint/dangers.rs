@@ -90,6 +90,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
     }
 }
 
+/// Whether the attribute `name` has one of these values, in any case.
 fn has_value(rule: &Rule, name: &str, values: &[&str]) -> bool {
     let value = rule.attrs.get(name).map(|attr| attr.value.to_ascii_lowercase());
     value.is_some_and(|value| values.iter().any(|one| value == one.as_bytes()))
@@ -127,6 +128,7 @@ fn open_to_all(mode: &BString) -> bool {
             Some(b'+' | b'=') => (&part[1..], false),
             _ => (part, false),
         };
+        // A part is numeric (`777`, `+002`) or symbolic (`o+w`). Parts that remove permissions are not counted.
         if let Some(bits) = digits
             .to_str()
             .ok()
@@ -162,6 +164,7 @@ fn command(lint: &mut Lint<'_>, text: &BStr, pos: &Pos) {
     }
 }
 
+/// Whether a path is one of [`SYSTEM`]. `/etc/` and `/etc/.` count as `/etc`.
 fn is_system(path: &BString) -> bool {
     let path = match path.trim_end_with(|c| c == '/' || c == '.') {
         b"" => b"/",
@@ -174,6 +177,7 @@ fn is_deep(rule: &Rule) -> bool {
     rule.attrs.get("recurse").is_some_and(|attr| attr.value != "0")
 }
 
+/// Whether the rule has one of these attributes, which limit it to some of the files.
 fn is_narrowed(rule: &Rule, by: &[&str]) -> bool {
     by.iter().any(|name| rule.attrs.get(name).is_some())
 }

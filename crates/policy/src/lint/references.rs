@@ -23,7 +23,8 @@ pub(super) fn check(lint: &mut Lint<'_>) {
     uses::texts(lint.program, &mut |used| {
         special.extend(special_variable(&used, &is_name));
 
-        // Tags such as `{{ port }}`. An edited file may have tags of its own, so there only the names of the site and of Ansible count.
+        // Tags such as `{{ port }}`. An edited file may have tags of its own. So in the text of an edit, a tag is reported only if it has a
+        // name of the site or of Ansible.
         for (_, name) in template_tags(used.text)
             .filter(|(_, name)| used.reader != Reader::Other || is_of_ansible(name) || is_name(top_key(name)))
         {
@@ -56,14 +57,15 @@ pub(super) fn check(lint: &mut Lint<'_>) {
     }
 }
 
-/// Special variables ignore case, so the agent replaces the `${VERSION}` of a shell.
+/// Finds a reference that is meant for a shell, but that the agent replaces. Special variables ignore case, so the agent takes `${VERSION}`
+/// for its own `version`. `is_name` tells whether the site itself has a name; then the replacement is intended.
 fn special_variable(used: &Used<'_>, is_name: &dyn Fn(&str) -> bool) -> Option<Finding> {
     let written = uses::references(used.text).into_iter().find_map(|reference| {
         let name = reference.name;
-        let own = builtin_variables::own(reference.name)?;
+        let lower_case = builtin_variables::own(reference.name)?;
         // The text is for another program, has the braces of a shell, and does not spell the name in lower case as the agent does.
-        let is_foreign = used.reader != Reader::Agent && reference.written.starts_with(b"${") && name != own;
-        (is_foreign && builtin_variables::FACTS.contains(&own) && !is_name(&name.to_str_lossy()))
+        let is_foreign = used.reader != Reader::Agent && reference.written.starts_with(b"${") && name != lower_case;
+        (is_foreign && builtin_variables::FACTS.contains(&lower_case) && !is_name(&name.to_str_lossy()))
             .then_some(reference.written)
     })?;
     let message = format!("the agent replaces {written}, because its special variables ignore case");
@@ -78,7 +80,7 @@ fn is_of_ansible(name: &str) -> bool {
     name.split('.').next() == Some("item") || name.starts_with("ansible_") || name.starts_with("inventory_")
 }
 
-/// Finds the marks of a merge in a file that hosts get, and tags in one that is not a template.
+/// Checks a file that hosts get. Finds the markers of a merge conflict, and `{{ tags }}` in a file that is not a template.
 pub fn stray_text(file: &str, text: &[u8], site: &dyn SiteNames) -> Option<Finding> {
     let pos = |at: usize| Pos {
         file: file.into(),
@@ -144,7 +146,7 @@ pub(super) fn template_tags(text: &[u8]) -> impl Iterator<Item = (usize, &str)> 
             inner[name.len()..].trim_ascii_start(),
             [b'}', b'}', ..] | [b'|' | b'[', ..]
         );
-        // Go templates have these two words.
+        // `{{else}}` and `{{end}}` are keywords of Go templates, not names.
         let is_name = name.starts_with(char::is_alphabetic) && !["else", "end"].contains(&name);
         (is_name && is_closed).then_some((at, name))
     })

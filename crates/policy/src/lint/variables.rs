@@ -13,14 +13,14 @@ use crate::{Body, Pos, Scope, Section, SiteRules};
 use dsau_base::text::{did_you_mean, distance};
 
 pub(super) fn check(lint: &mut Lint<'_>) {
-    let set = set(lint);
+    let set = assigned_variables(lint);
     unset(lint, &set);
     too_late(lint);
     unused(lint, &set);
 }
 
-/// All variables that the policy sets, under any class.
-fn set(lint: &Lint<'_>) -> BTreeMap<BString, Pos> {
+/// All variables that the policy sets, under any class, each with its first assignment. The parameters of a method count too.
+fn assigned_variables(lint: &Lint<'_>) -> BTreeMap<BString, Pos> {
     let mut set = BTreeMap::new();
     for assignment in lint.program.assignments() {
         if assignment.groups {
@@ -54,7 +54,8 @@ fn unset(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
     let asked: HashSet<BString> = uses::asked_by_name(program).into_iter().collect();
     let site = lint.site;
     let is_value = |name: &str| program.context.values().has(name) || site.has_value(name) || site.sets_variable(name);
-    let known = |reference: &Reference<'_>| {
+    // Whether a reference is no cause for a warning: something sets the variable, or may set it.
+    let may_be_set = |reference: &Reference<'_>| {
         let name = reference.name;
         let is_set = uses::is_special(name)
             || set.contains_key(name)
@@ -67,7 +68,8 @@ fn unset(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
                 .is_some();
         // As `${1}` in a shell.
         let is_positional = || name.iter().all(u8::is_ascii_digit);
-        // A method, or a file that the check does not see, may set variables in a scope of its own.
+        // A reference such as `$(x.y)` has a scope. A method may set variables in any scope. And unless the check sees the whole site
+        // (`is_closed`), something unseen may provide a scope other than `main` and `update`.
         let may_be_in_other_scope = || {
             reference
                 .scope
@@ -82,7 +84,7 @@ fn unset(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
     let mut found: BTreeMap<BString, UnsetVariable> = BTreeMap::new();
     uses::texts(program, &mut |used| {
         for reference in references(used.text) {
-            if known(&reference) {
+            if may_be_set(&reference) {
                 continue;
             }
             if let Some(variable) = found.get_mut(reference.name) {
@@ -190,6 +192,7 @@ fn too_late(lint: &mut Lint<'_>) {
     }
 }
 
+/// Finds variables that are set, but that nothing uses.
 fn unused(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
     // The policy that `update.conf` fetches may use its variables.
     if !lint.is_whole_policy || lint.program.context.scope() == Scope::Update {
@@ -210,6 +213,7 @@ fn unused(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
         .map(BString::from),
     );
 
+    // In the file of a role, `$(port)` may also mean the variable with the prefix of the role, so both names count as used.
     for source in &text.sources {
         for name in mentioned(&source.bytes) {
             used.extend(crate::role_paths::local_name_in(&source.name, &name.to_str_lossy()).map(BString::from));

@@ -102,11 +102,12 @@ impl Outline {
 
         // The names of all files in `inputs`, listed when the first import with a variable needs them.
         let mut names = None;
-        // Files that every host reads. A host reads no file twice.
-        let mut common = HashSet::from([BString::from(entry)]);
+        // The files that every host reads. A host reads no file twice, so an import with a variable does not bring these in again.
+        let mut read_by_all = HashSet::from([BString::from(entry)]);
         // The pairs of pattern and file that were queued from within other imports with variables.
         let mut nested_matches = HashSet::new();
         let mut files_read = 0;
+        // Only the main policy has roles.
         if entry == "cfagent.conf" {
             outline.roles = files.roles();
         }
@@ -128,11 +129,14 @@ impl Outline {
                     outline.add_unread(&import);
                 }
 
-                // Files that match each other's imports would otherwise be read in every order.
+                // If several files each import `cf.$(x)`, they all match each other, and would be read in every possible order. So below
+                // an import with a variable, each pair of pattern and file is queued only once.
                 let is_nested = import.guards.iter().any(Guard::is_variable_import);
+                // In reverse, so that the files end up at the front of the queue in their own order.
                 for file in matching.into_iter().rev() {
                     let is_repeated = is_nested && !nested_matches.insert((import.name.clone(), file.clone()));
-                    if !is_repeated && !common.contains(file) && !import.importers.contains(file) {
+                    let is_circle = import.importers.contains(file);
+                    if !is_repeated && !read_by_all.contains(file) && !is_circle {
                         queue.push_front(import.resolved(file));
                     }
                 }
@@ -180,7 +184,7 @@ impl Outline {
                         let name = relative_import(outline.constants.expand(name.as_bstr()).as_bstr()).to_owned();
                         let guards = guards_under(&class);
                         if guards.is_empty() {
-                            common.insert(name.clone());
+                            read_by_all.insert(name.clone());
                         }
                         if !importers.contains(&name) {
                             let place = format!("{}:{}", import.name, pos.line);
@@ -194,6 +198,7 @@ impl Outline {
                             });
                         }
                     }
+                    // Only hosts evaluate the classes of a role, so just the name is kept.
                     Stmt::Assign(assignment) if assignment.groups && import.role.is_some() => {
                         Arc::make_mut(&mut outline.role_classes).insert(assignment.name);
                     }

@@ -39,9 +39,10 @@ struct Group {
     number: usize,
     /// The positions of the members that are no plain host names.
     non_hosts: Vec<usize>,
-    /// The position of the first host name in each series of added names, or of removed names: 0 and 2 for `( a b -c -d )`.
+    /// The position of the first host name in each series of added names, or of removed names: 0 and 2 for `( a b -c -d )`. For a host
+    /// whose name is unknown, all names of a series give the same result, so only these are evaluated.
     samples: Vec<usize>,
-    /// The line does more than add hosts by name.
+    /// Whether the line does more than add hosts by name.
     is_mixed: bool,
 }
 
@@ -61,7 +62,7 @@ pub struct Outline {
     class_dir_destinations: Vec<BString>,
     /// The classes in predicates.
     asked: HashSet<BString>,
-    /// The conditions of each assignment of a variable.
+    /// For each variable, the guards of each of its assignments.
     variables: HashMap<BString, Vec<Vec<Guard>>>,
     /// The texts that are assigned to each variable; `None` for the result of a function.
     texts: HashMap<BString, Vec<Option<BString>>>,
@@ -72,6 +73,7 @@ pub struct Outline {
     roles: BTreeSet<String>,
     /// The classes that `classes:` defines in roles. Only the hosts evaluate them.
     role_classes: Arc<HashSet<BString>>,
+    /// An assignment of `StrictSite` that is no constant.
     undecided_strict: Option<Pos>,
     has_variable_imports: bool,
     may_set_any_variable: bool,
@@ -132,8 +134,8 @@ impl Outline {
                 samples: Vec::new(),
                 is_mixed: false,
             }),
-            // An import with a variable stands for every file that it could name, so possibly no host reads this one. It must not unset a
-            // constant: a group that uses the constant would become unknown, and so open to every host.
+            // An import with a variable stands for every file that it could name, so possibly no host reads this assignment. It is ignored.
+            // If it unset a constant, a group that uses the constant would become unknown, and so open to every host.
             _ if guards.iter().any(Guard::is_variable_import) => {}
             [Value::Word(text, _) | Value::Text(text, _)] if guards.is_empty() => {
                 if assignment.name == PUBLIC_DIRECTORIES {
@@ -155,10 +157,11 @@ impl Outline {
         }
 
         let has = |name: &str| rule.attrs.get(name).is_some();
+        let copies_everything = !["include", "exclude", "ignore", "filter"].into_iter().any(has);
         if rule.has_class_dirs() {
             self.class_dir_destinations
                 .extend(rule.destination().map(BString::from));
-        } else if is_for_all && has("server") && !["include", "exclude", "ignore", "filter"].into_iter().any(has) {
+        } else if is_for_all && has("server") && copies_everything {
             self.common_sources.push(rule.promiser);
         }
     }

@@ -55,18 +55,20 @@ fn escape_regex(value: &str) -> String {
     escaped
 }
 
-/// Checks that the value cannot lead a path elsewhere, or widen it. Like all errors below, this one continues "cannot be used".
+/// Checks that the value cannot lead a path elsewhere, or widen it. The error, like those of the functions below, is the end
+/// of a sentence that begins with "'VALUE' cannot be used".
 fn path(value: &str, before: &[u8], after: &[u8]) -> Result<(), &'static str> {
     let start = before.rsplit_str("/").next();
     let end = after.split_str("/").next();
-    // The components to which the value contributes.
+    // The components to which the value contributes: `site-VALUE.conf` of `/etc/site-VALUE.conf/x`.
     let names = [start.unwrap_or_default(), value.as_bytes(), end.unwrap_or_default()].concat();
+    let is_only_slashes = !value.is_empty() && value.trim_matches('/').is_empty();
     if names.split_str("/").any(|name| name == b"." || name == b"..") {
         Err("in a path: it gives the component '.' or '..'")
     } else if value.contains(['*', '?', '[']) {
         Err("in a path: it has a wildcard")
-        // With "" or "/" as the value, `/home/$(user)` would be all of `/home`.
-    } else if names.is_empty() || (!before.is_empty() && !value.is_empty() && value.trim_matches('/').is_empty()) {
+    } else if names.is_empty() || (is_only_slashes && !before.is_empty()) {
+        // With "" or "/" as the value, `/home/$(user)` would be all of `/home`. At the start of a path, "/" is just the root.
         Err("in a path: it leaves a name empty")
     } else {
         Ok(())
@@ -82,7 +84,8 @@ fn introduces_code(word: &[u8]) -> bool {
         || matches!(word, b"--command" | b"--command=")
 }
 
-/// Whether the word after these is code. For a shell, further options may follow `-c`, as in `-ce` and `-c -e`.
+/// Whether the word that comes after `words` is code. In general that is so if the last word is an option like `-c`. If the command has a
+/// shell in it, `c` may be anywhere among the final options, as in `sh -ce` and `sh -c -e`.
 fn expects_code(words: &[impl AsRef<[u8]>]) -> bool {
     let backwards = words.iter().rev().map(AsRef::as_ref);
     let mut options = backwards.clone().take_while(|word| word.starts_with(b"-"));
@@ -109,9 +112,13 @@ fn open_quote(line: &[u8]) -> Result<(Option<char>, usize), &'static str> {
     let mut word_start = 0;
     while at < line.len() {
         match (open, &line[at..]) {
+            // The open quote ends.
             (Some('\''), [b'\'', ..]) | (Some('"'), [b'"', ..]) => open = None,
+            // Within single quotes nothing else is special.
             (Some('\''), _) => {}
+            // The line ends in `\` or `$`, or a here-document begins.
             (_, [b'\\'] | [b'$']) | (None, [b'<', b'<', ..]) => return Err(UNSAFE),
+            // A backslash escapes the next byte.
             (_, [b'\\', ..]) => at += 1,
             (_, [b'`', ..]) => in_backquotes = !in_backquotes,
             _ if in_backquotes => {}
@@ -140,8 +147,8 @@ fn outside_quotes(word: &str, open: Option<char>) -> String {
 fn data_quote(line: &[u8]) -> Result<Option<char>, &'static str> {
     let (open, start) = open_quote(line)?;
     let (earlier, word) = line.split_at(start);
-    // Code of several words needs a quote or a backslash. If the last word has one, it is code if the part before that is an option
-    // like `-c`, or if the earlier words end with such an option.
+    // Code of several words needs a quote or a backslash, so a last word without either is not taken for code. A last word with one is
+    // code in two cases: it begins with an option, as in `-c'echo `, or it follows an option, as in `-c 'echo `.
     let option = word.find_byteset(b"'\"\\").map(|end| &word[..end]);
     if option.is_some_and(|option| introduces_code(option) || expects_code(&Vec::from_iter(earlier.fields()))) {
         Err(CODE)
@@ -153,7 +160,7 @@ fn data_quote(line: &[u8]) -> Result<Option<char>, &'static str> {
 fn shell(value: &str, before: &[u8]) -> Result<String, &'static str> {
     let open = data_quote(before)?;
     let word = value.replace('\'', r"'\''");
-    // A command must begin with a slash.
+    // If the value begins the command, its slash stays before the quote, because a command must begin with a slash.
     Ok(match word.strip_prefix('/') {
         Some(rest) if before.is_empty() => format!("/'{rest}'"),
         _ => outside_quotes(&format!("'{word}'"), open),

@@ -62,8 +62,11 @@ fn segments(name: &[u8]) -> Vec<Segment<'_>> {
     let mut is_index = false;
     while at <= name.len() {
         let byte = name.get(at);
-        if byte.is_none() || byte == Some(&b']') || (!is_index && matches!(byte, Some(b'.' | b'['))) {
+        // A part ends at the end of the name or at `]`. Outside of an index, it also ends at `.` or `[`.
+        let ends_part = byte.is_none() || byte == Some(&b']') || (!is_index && matches!(byte, Some(b'.' | b'[')));
+        if ends_part {
             let text = &name[start..at];
+            // The empty text between `]` and a following `.` or `[` is no part.
             if is_index || !text.is_empty() {
                 all.push(Segment { text, is_index });
             }
@@ -116,13 +119,14 @@ pub(crate) fn pieces(text: &[u8]) -> Vec<(&[u8], bool)> {
     all
 }
 
+/// Looks up references in the values of `context`, with the elements in `choices` standing for their lists and tables.
 pub(crate) struct Resolver<'v, 'c> {
     pub context: &'v Context,
     pub choices: &'c [Choice<'v>],
 }
 
 impl<'v> Resolver<'v, '_> {
-    /// `None` if the reference is not to a value.
+    /// Looks up a reference, given with its `$` and its brackets. Returns `None` if the reference is not to a value.
     pub fn find(&self, reference: &[u8]) -> Result<Option<Found<'v>>, Stop<'v>> {
         let mut name = top_name(reference).to_string();
         let Some(mut node) = self.context.values().root.get(&name) else {
@@ -153,7 +157,8 @@ impl<'v> Resolver<'v, '_> {
                 return Err(Stop::Error(message, Some(hint)));
             }
 
-            // The table of a role lacks the key, both itself and in its elements: a required value is missing, or its name is misspelled.
+            // `$(nginx.port)`, where `nginx` is the table of a role and has entries, but `port` is neither one of them nor a field of one.
+            // A required value is missing, or its name is misspelled, so this case gets a message of its own.
             if let Kind::Table(table) = &node.kind
                 && self.context.roles().contains(&path)
                 && !(table.is_empty() || table.contains_key(&key) || table.values().any(has_field))
@@ -166,7 +171,8 @@ impl<'v> Resolver<'v, '_> {
                 ));
             }
 
-            // If the key is a field of the elements, go through the chosen element first.
+            // In `users.home`, `home` is a field of the elements if `users` is a list, or a table of records without an entry `home`.
+            // Then go to the chosen element first. An index, as in `users[anna]`, always names an element.
             let is_field = match &node.kind {
                 Kind::List(_) => !segment.is_index,
                 Kind::Table(table) => !segment.is_index && !table.contains_key(&key) && has_only_records(table),
@@ -206,6 +212,7 @@ impl<'v> Resolver<'v, '_> {
                         .map(|field| format!("name a field, such as $({path}.{field})"));
                     return Err(Stop::Error(message, hint));
                 }
+                // The element of a list: the next round takes its text, or descends further if it is a list itself.
                 _ => node = choice.element,
             }
         }

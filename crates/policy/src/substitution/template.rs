@@ -21,7 +21,8 @@ pub struct TemplateInput<'a> {
     pub context: &'a Context,
     /// The rule that names the template.
     pub origin: Option<&'a Origin>,
-    /// For checks: whether only the host knows the value of a name. Secrets that are still encrypted get a placeholder then.
+    /// `None` on the host itself. A check on the master passes a function that tells whether only the host knows the value of a name.
+    /// In such a check, a secret that is still encrypted gets a placeholder instead of causing an error.
     pub is_unknown: Option<&'a dyn Fn(&str) -> bool>,
 }
 
@@ -31,7 +32,7 @@ pub struct Rendering {
     pub is_secret: bool,
 }
 
-/// Whether a table has a list or table of this name with this very element.
+/// Whether `table` has a list or table under the key `name`, and `element` is one of its elements.
 fn has_element(table: &Node, name: &str, element: &Node) -> bool {
     let Kind::Table(keys) = &table.kind else { return false };
     match keys.get(name).map(|list| &list.kind) {
@@ -91,17 +92,22 @@ impl TemplateInput<'_> {
     /// The data of the host, and the elements for which the rule is repeated. `secret` gives the text that stands for a secret.
     fn data_with(&self, template: &GoldenTemplate, secret: &dyn Fn(Option<&Secret>) -> String) -> Result<Data, String> {
         let context = self.context;
+        // Converts a value. `Secret(None)` is a secret that is still encrypted, which only a check tolerates.
         let json = |node: &Node| match node.secrets().iter().find(|node| node.kind == Kind::Secret(None)) {
             Some(node) if self.is_unknown.is_none() => {
                 Err(format!("{} was not decrypted by the master", node.pos.file))
             }
             _ => Ok(node.to_json(secret, decimal)),
         };
+
+        // The rule may be one of several that were made from a list. Then the template sees its element under the name of the list.
         let mut data = self.data_of_host(template, &mut |_, node| json(node))?;
         for (name, key, element) in self.origin.iter().flat_map(|origin| &origin.elements) {
             data.set_element(name, key.as_deref(), json(element)?);
-            // In the template of a role, the element also replaces its list within the top-level table that has the list.
-            if role_of_file(template.file()).is_some_and(|role| context.roles().iter().any(|own| own == role)) {
+            // The template of a role may name the list through a top-level table, as `nginx.sites`. The element replaces it there too.
+            if role_of_file(template.file())
+                .is_some_and(|role| context.roles().iter().any(|host_role| host_role == role))
+            {
                 let mut tables = context.values().root.iter();
                 if let Some((table, _)) = tables.find(|(_, table)| has_element(table, name, element)) {
                     data.set_element_in(table, name);
@@ -167,7 +173,8 @@ impl TemplateInput<'_> {
                 || context.values().has(name)
                 || context.array(name).next().is_some()
         };
-        // A check may not know what the role defines on the host. It assumes the prefixed name if the site has no such name.
+        // A check may not know what the role defines on the host. If the prefixed name is such an unknown, and the site does not have the
+        // plain name, the check assumes that the prefixed name is meant.
         let may_be_local = || !is_known(name) && self.is_unknown.is_some_and(|is_unknown| is_unknown(&local));
         (is_known(&local) || may_be_local()).then_some(local)
     }

@@ -28,8 +28,10 @@ use dsau_base::text::DiagnosticKind;
 use dsau_base::text::{did_you_mean, is_typo};
 pub use unused::Changes;
 
+/// The values of a site, and the record of which of them its rules and templates use.
 pub struct Audit<'l> {
     layers: Vec<&'l Layer>,
+    /// The tree of the keys of all layers.
     root: Key<'l>,
     outline: &'l Outline,
     /// The classes and variables of the site.
@@ -176,6 +178,7 @@ impl<'l> Audit<'l> {
             Operand::Literal { text, is_number } => vec![sample(text.clone(), *is_number)],
             Operand::Name(path) => match resolve_name(start, path) {
                 Ok(keys) => keys.into_iter().flat_map(of_key).collect(),
+                // The name is no value. It may be `host`, which has the name of each host, or else a constant of the policy.
                 Err(missing) if missing.is_first && missing.word == "host" => self
                     .hosts
                     .iter()
@@ -186,6 +189,7 @@ impl<'l> Audit<'l> {
         }
     }
 
+    /// Whether the word is something other than a value: a class or a variable, of the site or built in.
     fn is_other_name(&self, word: &str) -> bool {
         self.other_names.contains(word) || uses::is_special(word.as_bytes()) || Outline::is_hard_class(word.into())
     }
@@ -265,11 +269,13 @@ impl<'l> Audit<'l> {
                     .map(|role| local_name(role, word))
                     .find(|name| self.role_of(pos).is_none() && self.other_names.contains(name))
             };
+            // The first of these searches that finds something gives the hint.
             hint = hint
                 .or_else(|| Some(format!("outside of its role, write '{}'", with_role_prefix()?)))
                 .or_else(|| suggest(below_role()?))
                 .or_else(|| Some(format!("did you mean '{}'?", similar_class()?)))
-                // Not in a role: its optional fields must not cause warnings just because the site has such a key elsewhere.
+                // Last, a key of this name in another table. This is not tried in the file of a role, whose optional fields must not
+                // cause warnings just because the site has such a key elsewhere.
                 .or_else(|| {
                     if self.role_of(pos).is_none() {
                         let (_, key) = in_other_table()?;
@@ -279,8 +285,10 @@ impl<'l> Audit<'l> {
                     }
                 });
         } else if missing.is_bare_field && word == "item" {
+            // `item` is what Ansible calls the element of a loop.
             hint = Some("in a loop, write the field alone, or begin it with {{#each list as |item|}}".into());
         } else if missing.tables.iter().any(|table| table.name == "members") {
+            // In `members.WORD`, the word is the name of a group.
             hint = hint.or_else(|| {
                 Some(format!(
                     "did you mean '{}'?",
@@ -292,8 +300,8 @@ impl<'l> Audit<'l> {
                 || self.other_names.contains(word)
                 || Outline::is_hard_class(word.into()))
         {
-            // Within a loop, the word is looked up in the element, but the host has something of this name. Rendering reports that too,
-            // but only on hosts where it is true.
+            // Within a loop, the word is looked up in the element, but a top-level value, variable or class has this name.
+            // Rendering reports that too, but only on the hosts that have the name.
             hint = hint.or(Some(format!(
                 "in a loop, write @root.{word} for the name of the host, or this.{word} for a field"
             )));
@@ -339,6 +347,7 @@ impl<'l> Audit<'l> {
                     .iter()
                     .any(|(word, key)| *word == ELEMENT && name.starts_with(&format!("{}.", key.name)));
                 let hint = is_in_list.then(|| "an element of a list cannot be unset; set the whole list".into());
+                // The tables above the name are not worth suggesting.
                 let similar = names.filter(|known| !name.starts_with(&format!("{known}.")));
                 found.push(Finding::warning(
                     "no-effect",

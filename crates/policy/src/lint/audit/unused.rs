@@ -29,8 +29,8 @@ pub(super) fn find(
     changes: &Changes<'_>,
     roles: &BTreeMap<&str, bool>,
 ) -> Vec<Finding> {
-    // Walk down the used keys. `unused` gets the topmost unused ones, each with its table and its last word. `read` gets the used keys
-    // that were asked for by name, or that have keys below them.
+    // Walk down the used keys. `unused` gets the topmost unused keys, each with its table and the last word of its name. `read` gets the
+    // used keys that were asked for by name, or that have keys below them; a misplaced key may have been meant as one of these.
     let mut tables = vec![root];
     let mut unused = Vec::new();
     let mut read = Vec::new();
@@ -45,6 +45,7 @@ pub(super) fn find(
                 }
                 tables.push(key);
             } else {
+                // `None` if the key does not belong to a role.
                 let role_has_hosts = roles.get(top_key(&key.name));
                 if role_has_hosts != Some(&false) {
                     unused.push((table, *word, key));
@@ -53,7 +54,8 @@ pub(super) fn find(
         }
     }
 
-    // The name that an unused key was probably meant to have.
+    // The hint at the name that an unused key was probably meant to have. There are four guesses, which are tried in the order of the
+    // last line: misspelled, unprefixed, misplaced, renamed.
     let meant = |table: &Key<'_>, word: &str, key: &Key<'_>| {
         let asked = table.asked.borrow();
         let is_new = !changes.former.contains(key.name.as_str());
@@ -67,7 +69,8 @@ pub(super) fn find(
         let is_meant_to_override =
             |other: &&&Key<'_>| is_at_other_level(&key.name, &other.name) && files(key).is_disjoint(&files(other));
         let misplaced = || Some(read.iter().find(is_meant_to_override)?.name.as_str());
-        // A name that templates miss, and that resembles this key, or that the previous revision had when it did not have this key.
+        // The key was renamed, but a template still asks for the old name. That name either resembles the key, or has vanished in the same
+        // push in which the key has appeared.
         let renamed = || {
             missing
                 .iter()
@@ -75,7 +78,7 @@ pub(super) fn find(
                 .find(|name| shares_words(word, name) || (is_new && changes.former.contains(name)))
         };
 
-        // The site has left out the name of the role whose value is missing.
+        // The site has left out the name of a role: it sets `port`, and a template misses `nginx.port`.
         let unprefixed = || {
             missing.iter().map(String::as_str).find(|name| {
                 name.split_once('.')
@@ -113,7 +116,8 @@ pub(super) fn find(
         };
         let hint = similar.or_else(stale).or_else(of_role);
 
-        // The files that set a used key of this table. Any other file was probably meant to override one of these keys.
+        // The "effective" files are those that set a used key of this table. If a file has only unused keys in the table, it was probably
+        // meant to override one of the used keys. The top level has no nodes, and gets no such hint.
         let effective: BTreeSet<_> = if table.nodes.is_empty() {
             BTreeSet::new()
         } else {
@@ -165,7 +169,9 @@ fn shares_words(key: &str, dotted: &str) -> bool {
 /// `users.alcie.shell`, it does not change `users.alice`: it adds an element, which lacks a field that all others have.
 pub(super) fn misspelled_elements(table: &Key<'_>) -> Vec<Finding> {
     let finding = |(word, key): (&&str, &Key<'_>)| {
+        // Only an element that a single file sets is suspect.
         let [node] = key.nodes[..] else { return None };
+        // Whether all other elements have the field, and this element does not.
         let only_this_lacks = |field: &&str| {
             table
                 .children
@@ -173,6 +179,7 @@ pub(super) fn misspelled_elements(table: &Key<'_>) -> Vec<Finding> {
                 .all(|(name, element)| element.children.contains_key(field) == (name != word))
         };
         let (_, meant) = table.children.iter().take(MAX_COMPARED).find(|(name, other)| {
+            // The suspect has at least one of the fields of `other`, but not all of them, and no further field.
             let has_some_of_its_fields = (1..other.children.len()).contains(&key.children.len())
                 && key.children.keys().all(|field| other.children.contains_key(field));
             let is_in_other_files = || other.nodes.iter().all(|other| other.pos.file != node.pos.file);

@@ -78,6 +78,7 @@ impl Parser<'_> {
         None
     }
 
+    /// Reads the command after `restart` in `processes:`, which is quoted or a bare absolute path.
     fn restart(&mut self, pos: Pos) {
         let at = self.cursor.at;
         self.cursor.skip_blank();
@@ -144,9 +145,11 @@ impl Parser<'_> {
         }
     }
 
+    /// Reads the arrow and the target that follow `from` in `links:`.
     fn link(&mut self, from: BString, quoted: bool, pos: Pos) {
         let after_source = self.cursor.at;
         self.cursor.skip_blank();
+        // `+>` links each child of the target, and `!` forces the link.
         let (children, force) = match self.cursor.run() {
             b"->" => (false, false),
             b"->!" => (false, true),
@@ -170,6 +173,7 @@ impl Parser<'_> {
         self.cursor.skip_blank();
         let to = match self.cursor.peek() {
             Some(byte) if is_quote(byte) => self.quoted(),
+            // A bare word is the target, unless it is an attribute or a section keyword.
             Some(_) if self.cursor.option_name().is_none() && self.cursor.keyword().is_none() => {
                 let word = self.cursor.run();
                 self.cursor.at += word.len();
@@ -209,6 +213,7 @@ impl Parser<'_> {
     pub(super) fn import(&mut self) {
         let pos = self.pos();
         if self.cursor.option_name().is_some() {
+            // An import takes no attributes. Reading one reports the error.
             let _ = self.option(Section::Import);
             return;
         }

@@ -64,6 +64,10 @@ fn any(cache: &mut ClassCache) -> ClassExpr {
     cache.entry("any".into()).or_insert_with(ClassExpr::any).clone()
 }
 
+/// The state of parsing one file.
+///
+/// Most errors go to `out.errors`, and always stop the policy. An error within a rule can be held back in `late` instead: it then travels
+/// with the rule, and stops the policy only on hosts where the rule can run.
 pub(crate) struct Parser<'a> {
     pub cursor: Cursor<'a>,
     pub section: Option<Section>,
@@ -73,9 +77,9 @@ pub(crate) struct Parser<'a> {
     pub class_valid: bool,
     /// The rule that the next attributes belong to.
     pub rule: Option<Rule>,
-    /// Errors of this rule. They stop the policy only if the rule can run here.
+    /// The errors of the current rule that are held back.
     pub late: Vec<PolicyError>,
-    /// Number of errors that were moved to `late`.
+    /// The number of all errors that were moved to `late`. They count for the limit of errors.
     moved: usize,
     /// The line of the last error that was moved.
     moved_line: Option<u32>,
@@ -99,10 +103,11 @@ impl<'a> Parser<'a> {
         self.out.errors.len() + self.moved >= MAX_ERRORS
     }
 
-    /// Moves the errors after the first `known` ones to `late`, so that they stop the policy only if the current rule can run.
-    pub fn hold_back(&mut self, known: usize) {
+    /// Moves the new errors to `late`, so that they stop the policy only if the current rule can run. `errors_before` is the number of
+    /// errors that stay.
+    pub fn hold_back(&mut self, errors_before: usize) {
         if self.rule.is_some() && self.class_valid {
-            let errors = self.out.errors.drain(known.min(self.out.errors.len())..);
+            let errors = self.out.errors.drain(errors_before.min(self.out.errors.len())..);
             self.moved += errors.len();
             self.late.extend(errors);
             self.moved_line = self.late.last().map(|error| error.pos.line);
@@ -163,7 +168,7 @@ impl<'a> Parser<'a> {
         }
 
         self.flush();
-        // A role may consist of files alone.
+        // A role may consist of golden files alone, so its `role.cf` may be empty.
         let is_of_role =
             RolePath::of(short_policy_name(&self.cursor.source.name).as_bytes()).is_some_and(|path| path.is_policy());
         if self.out.stmts.is_empty() && self.out.errors.is_empty() && !is_of_role {
@@ -205,6 +210,7 @@ impl<'a> Parser<'a> {
         true
     }
 
+    /// Skips one word if the current section is invalid. Returns whether it has done so.
     fn skip_in_invalid_section(&mut self) -> bool {
         if !self.skipping {
             return false;
@@ -215,7 +221,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Detects a predicate with blanks in it, such as `linux. !debian::`, and returns the text of the line before the cursor.
-    /// Otherwise its first parts would be read as objects, and the rules below it would get the wrong class.
+    /// Without this check, `linux.` would be read as a promiser, and the rules below would get the class `!debian`.
     fn torn_predicate(&self) -> Option<&'a [u8]> {
         let line = self.cursor.source.line_start(self.cursor.at);
         let before = self.cursor.bytes()[line..self.cursor.at].trim_with(|c| c.is_ascii_whitespace());
@@ -319,8 +325,10 @@ impl<'a> Parser<'a> {
         });
     }
 
-    /// The quoted string at the cursor; reports a missing quote and returns `None`. The missing quote may belong to an
-    /// earlier text, which then ended at the opening quote of this one: the hint names that line.
+    /// Reads the quoted string at the cursor. If its closing quote is missing, reports that and returns `None`.
+    ///
+    /// The real mistake may be earlier: a string without its closing quote runs on to the next quote, and all later quotes then pair up
+    /// wrongly. So the hint names the first string that spans lines.
     pub fn quoted(&mut self) -> Option<BString> {
         let pos = self.pos();
         let start = self.cursor.at;
@@ -330,7 +338,8 @@ impl<'a> Parser<'a> {
                 if text.contains(&b'\n')
                     && next.is_some_and(|byte| byte.is_ascii_alphanumeric() || b"/$.".contains(&byte))
                 {
-                    // The text ended at the opening quote of the next one: `"/bin/a` newline `"/bin/b"`.
+                    // The string spans lines, and a word follows its closing quote directly. So that quote really opens the next string:
+                    // `"/bin/a` newline `"/bin/b"`.
                     self.cursor.at = start;
                     self.cursor.skip_line();
                     let hint = Some("the next quote is in the middle of a later line".into());
