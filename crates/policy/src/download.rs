@@ -22,14 +22,17 @@ pub fn installed_name(path: &[u8]) -> &[u8] {
         .fold(path, |path, suffix| path.strip_suffix(*suffix).unwrap_or(path))
 }
 
-/// The path at which a download is served, for a file below the top of a site. `None` if the file cannot be one. A download must not
-/// decide who gets it, so it cannot take the place of a class directory, or of a part of a role.
+/// The path at which a download is served: `path`, which is relative to the top of a site, without its suffix.
+///
+/// `None` if no download may be at that path. The fetched content must not decide which hosts get it, so a download cannot take the
+/// place of a class directory, or of a part of a role.
 pub fn served_path(path: &[u8]) -> Option<&[u8]> {
     let served = path.strip_suffix(DOWNLOAD_SUFFIX.as_bytes())?;
     let depth = path.find_iter("/").count();
     let name = served.rsplit_str("/").next()?;
     // At least as deep as `master_files/CLASS/NAME` or `roles/ROLE/files/NAME`.
     let is_inside = (path.starts_with(b"master_files/") && depth >= 2) || (RolePath::of(path).is_some() && depth >= 3);
+    // What remains must be a real name, without a further suffix such as `.age`.
     let is_plain_name = !matches!(name, b"" | b"." | b"..") && installed_name(name) == name;
     (is_inside && is_plain_name).then_some(served)
 }
@@ -67,7 +70,8 @@ pub struct Download {
     pub address: String,
     /// A tag or branch; `None` for the default branch.
     pub reference: Option<String>,
-    /// A wildcard for each name in the path of the wanted member. Empty for all of an archive.
+    /// The wanted member of an archive or commit, as one wildcard for each part of its path: `app-*/bin` is `["app-*", "bin"]`.
+    /// The list is empty for `take = "."`, which takes everything. `None` if the file has no `take`.
     pub take: Option<Vec<String>>,
     /// The value of `sha256` or `commit` as it is written, which may be a placeholder.
     pin: Option<(String, Pos)>,
@@ -97,6 +101,7 @@ impl Download {
             return Err(error(&node.pos, format!("unexpected key '{key}'"), hint));
         }
 
+        // The string of a key with its position; `None` if the file lacks the key.
         let text = |key: &str| {
             let Some(node) = table.get(key) else { return Ok(None) };
             match &node.kind {
@@ -141,7 +146,7 @@ impl Download {
             return Err(error(&self.pos, format!("the download has no {key}"), hint));
         };
 
-        // A commit is a SHA-1 or a SHA-256 digest.
+        // A commit is a SHA-1 digest of 40 digits, or a SHA-256 digest of 64. The pin of a URL is always SHA-256.
         let digits = if self.transport == Transport::Git && pin.len() != 64 {
             40
         } else {
@@ -158,6 +163,7 @@ impl Download {
         let Some((scheme, user, rest)) = split_url(&self.address) else {
             return self.address.clone();
         };
+        // The user of ssh is only the name of an account, so it may be shown.
         let user = if scheme == "ssh" { user } else { "" };
         format!("{scheme}://{user}{}", rest.split('?').next().unwrap_or_default())
     }
@@ -211,7 +217,8 @@ fn check_address(transport: Transport, address: &str, pos: &Pos) -> Result<(), P
         ));
     }
 
-    // `HOST:PATH`, as scp has it. With two colons, git would run a remote helper.
+    // git also takes two short forms without a scheme: an absolute path, and `HOST:PATH` as scp has it. The latter must not have two
+    // colons, with which git would run a remote helper, nor begin with `-`, like an option.
     let is_for_ssh = before_path.contains(':') && !before_path.contains("::") && !address.starts_with('-');
     let is_short_form = transport == Transport::Git && url.is_none() && (is_for_ssh || address.starts_with('/'));
     if !is_short_form && !transport.schemes().contains(&scheme) {

@@ -13,7 +13,7 @@ use regex::bytes::{Regex, RegexBuilder};
 /// Memory limit of one compiled expression.
 const SIZE_LIMIT: usize = 4 * 1024 * 1024;
 
-/// Character classes `[:…:]`, as the crate writes them for bytes and for characters.
+/// The character classes `[:…:]`. Each row has the name, then the syntax of the `regex` crate for bytes, and that for characters.
 const CLASSES: &[(&str, &str, &str)] = &[
     ("alnum", "[:alnum:]", r"[\w--_]"),
     ("alpha", "[:alpha:]", r"[\w--[\d_]]"),
@@ -41,10 +41,11 @@ impl fmt::Display for EreError {
 
 impl std::error::Error for EreError {}
 
+/// A compiled expression. It always has a form that matches bytes, and may have a second form that matches characters.
 #[derive(Clone, Debug)]
 pub struct Ere {
     bytes: Compiled,
-    /// Set where a character of several bytes makes a difference.
+    /// `None` if the form for bytes serves for all texts.
     characters: Option<Characters>,
     /// The pattern has alternatives, so a longer match than that of the `regex` crate has to be tried.
     has_alternatives: bool,
@@ -96,8 +97,8 @@ impl Compiled {
 impl Ere {
     pub fn new(pattern: impl AsRef<[u8]>) -> Result<Ere, EreError> {
         let pattern = pattern.as_ref();
-        // Bytes and characters give different results if the pattern is not ASCII, can match any character, or can match the empty text,
-        // which must not happen inside a character.
+        // A form for characters is needed if the pattern is not ASCII, or if it may match a part of a character of several bytes:
+        // `.`, `[` and `\` may match a single byte, and with `*`, `?`, `{`, `|` or `(` an empty match may fall between two bytes.
         let depends_on_unit =
             pattern.is_utf8() && (!pattern.is_ascii() || pattern.find_byteset(br".[\*?{|(").is_some());
         Ok(Ere {
@@ -116,7 +117,8 @@ impl Ere {
         Ok(Ere {
             bytes: Compiled::new(pattern, Unit::Byte).map_err(refuse)?,
             characters: None,
-            // The longer match is tried on parts of the text, where `$` and `\b` would match at the wrong place.
+            // To find the longest alternative, `Search::find` matches slices of the text. `$` and escapes such as `\b` would take the
+            // end of a slice for the end of the text, so a pattern with `$` or a backslash goes without that search.
             has_alternatives: pattern.contains_str("|") && !pattern.contains_str("$") && !pattern.contains_str(r"\"),
         })
     }
@@ -341,7 +343,7 @@ fn literal(pattern: &[u8], at: usize, unit: Unit, out: &mut String) -> usize {
     at + len
 }
 
-/// A class such as `[:alpha:]`, in which the crate has ASCII only.
+/// Translates a class such as `[:alpha:]`. The classes of the `regex` crate match only ASCII, so some are spelled out for characters.
 fn class(name: &[u8], unit: Unit) -> Option<&'static str> {
     let (_, bytes, characters) = CLASSES.iter().find(|(known, ..)| known.as_bytes() == name)?;
     Some(if unit == Unit::Character { characters } else { bytes })

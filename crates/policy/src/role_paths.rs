@@ -1,7 +1,7 @@
 //! What the paths below `roles` mean. The master, the check and the agent all ask here; cfroles(5) describes roles.
 //!
-//! A role is served where it lies, so messages and the history name the files that people edit. Only a directory that has [`ROLE_RULES`]
-//! is a role, which the caller has to know.
+//! The files of a role keep their paths below `roles` when they are served, so messages and the history name the files that people edit.
+//! Only a directory that has [`ROLE_RULES`] is a role. This module looks at paths alone, so the caller has to check that.
 
 use bstr::ByteSlice;
 
@@ -22,6 +22,7 @@ pub enum RolePart<'a> {
     Other,
 }
 
+/// A path taken apart: `roles/nginx/files.debian/etc/x` has the role `nginx`, the part `Files("/etc/x")` and the variant `debian`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RolePath<'a> {
     pub role: &'a str,
@@ -40,6 +41,7 @@ impl<'a> RolePath<'a> {
     pub fn below_roles(path: &'a [u8]) -> Option<Self> {
         let (role, rest) = path.split_once_str("/").unwrap_or((path, b""));
         let role = role.to_str().ok().filter(|role| !role.is_empty())?;
+        // For `nginx/files.debian/etc/x`, `name` is `files.debian` and `place` is `/etc/x`.
         let (name, place) = rest.split_at(rest.find_byte(b'/').unwrap_or(rest.len()));
         let words: Vec<_> = name.to_str().unwrap_or_default().split('.').collect();
         let (part, variant) = match words[..] {
@@ -64,7 +66,7 @@ impl<'a> RolePath<'a> {
         self.part == RolePart::Files(b"")
     }
 
-    /// The path on a host of a golden file, with the suffix of a template.
+    /// For a golden file, its path on a host. The suffix of a template is not removed.
     pub fn place(&self) -> Option<&'a [u8]> {
         match self.part {
             RolePart::Files(place) if !place.is_empty() => Some(place),
@@ -78,7 +80,8 @@ pub fn rules_of_role(role: &str) -> String {
     format!("{ROLES}/{role}/{ROLE_RULES}")
 }
 
-/// The path below the top of the site, of a policy file that is named relative to `inputs`.
+/// Turns the name of a policy file, which is relative to `inputs`, into its path below the top of the site: `cf.main` becomes
+/// `inputs/cf.main`, and `../roles/nginx/role.cf` becomes `roles/nginx/role.cf`.
 pub fn policy_file_in_site(name: &str) -> String {
     match name.strip_prefix("../") {
         Some(path) if RolePath::of(path.as_bytes()).is_some_and(|path| path.is_policy()) => path.into(),
@@ -88,7 +91,7 @@ pub fn policy_file_in_site(name: &str) -> String {
 
 /// The shortest name that tells a policy file from the others, wherever its site lies: `cf.main`, or `roles/nginx/role.cf`.
 pub fn short_policy_name(file: &str) -> &str {
-    // The end of the path that has this many names.
+    // The last `names` parts of the path, or all of a shorter path: `last(2)` of `a/b/c` is `b/c`.
     let last = |names: usize| &file[file.rmatch_indices('/').nth(names - 1).map_or(0, |(at, _)| at + 1)..];
     // The path of a role's policy has three names.
     if RolePath::of(last(3).as_bytes()).is_some() {

@@ -1,9 +1,10 @@
 //! The behaviours that `StrictSite` selects, as cfagent.conf(5) lists them under "Strict sites".
 //!
-//! Code asks for the behaviour that it implements. Only what concerns the setting itself, such as turning it on or a peer that is too
-//! old for it, asks [`SiteRules::is_strict`].
+//! Each behaviour has a field, and the code that implements a behaviour tests that field. [`SiteRules::is_strict`] is only for code that
+//! deals with the setting as a whole, for example to turn it on, or to detect a peer that is too old for it.
 
-/// The rules of a site. The default is those of a site that is not strict.
+/// How a site behaves. All fields are true on a strict site, and false by default. Each comment describes a strict site, and
+/// "otherwise" any other site.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SiteRules {
     // The policy
@@ -23,7 +24,8 @@ pub struct SiteRules {
     pub names_from_master: bool,
     /// Files get their owners by name, and each host chooses the owner of a person's file.
     pub owners_by_name: bool,
-    /// A file that only its directory on the master keeps private is refused. Otherwise it is copied with a warning.
+    /// A file may be private on the master only because its directory is closed, so that a copy would expose it. Such a file is refused.
+    /// Otherwise it is copied with a warning.
     pub refuses_exposed_files: bool,
     /// Files that no longer apply are removed with their backups, and their units stopped, unless a package owns them.
     pub removes_former: bool,
@@ -45,8 +47,8 @@ pub struct SiteRules {
     pub single_canary: bool,
     /// A host that a rollout has skipped does not get a change that no host has tested.
     pub withholds_untested: bool,
-    /// A rollback after a refused push only discards the edits, and one after a failed rollback completes that.
-    /// Otherwise it goes back one more push.
+    /// After a refused push, a rollback only discards the edits. After a failed rollback, the next rollback completes the failed one.
+    /// Otherwise a rollback goes back one more push in both cases.
     pub rollback_undoes_last_attempt: bool,
     /// A rollback of some hosts disregards the others, and the working tree keeps a change as long as any host has it.
     pub rollback_spares_others: bool,

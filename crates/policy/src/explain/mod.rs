@@ -46,12 +46,12 @@ pub struct Mention {
     pub class: ClassExpr,
     /// Whether the predicate is true now.
     pub holds: bool,
-    /// The first entry of the action sequence, counted from 1, that carries it out. `None` if there is none or none is
-    /// needed.
+    /// The first entry of the action sequence, counted from 1, that carries the statement out. `None` if no entry does, or if the
+    /// statement takes effect without the sequence.
     pub turn: Option<usize>,
     /// One line of text.
     pub does: String,
-    /// The properties on which it has the last word: `content`, `mode`, `owner`, `group`, `existence`.
+    /// The properties of the path on which the statement has the last word: `content`, `mode`, `owner`, `group`, `existence`.
     pub decides: Vec<&'static str>,
 }
 
@@ -62,7 +62,7 @@ pub struct Explained {
     pub word: BString,
     /// Lines about the word as a whole.
     pub facts: Vec<String>,
-    /// Statements; acting ones in run order.
+    /// The statements that concern the word. Those that act on it are in the order in which they run.
     pub mentions: Vec<Mention>,
     /// False if neither the policy nor the machine knows the word.
     pub known: bool,
@@ -82,6 +82,7 @@ pub fn explain(program: &Program, word: &BStr) -> Explained {
         return words::variable(program, name.into());
     }
 
+    // A bare word is a class if that is known, or else a variable. A word that is neither is reported as an unknown class.
     let class = words::class(program, word);
     if class.known {
         return class;
@@ -109,6 +110,7 @@ fn sequence_index(program: &Program, section: crate::Section) -> Option<usize> {
     let words = crate::actions_of(section);
     let fits = |entry: &crate::SequenceEntry| {
         let text = program.context.expand(entry.text.as_ref());
+        // An entry may have classes after its action, as in `copy.first`.
         let word = text.split(|byte| *byte == b'.').next().unwrap_or_default().to_vec();
         words.iter().any(|known| word == known.as_bytes()) && program.context.holds(&entry.class)
     };

@@ -36,6 +36,7 @@ pub struct FileFacts {
     pub ctime: i128,
 }
 
+/// All that the evaluation of a policy asks of the machine.
 pub trait World {
     /// False if [`World::run`] only returns a placeholder.
     fn runs_commands(&self) -> bool {
@@ -51,7 +52,7 @@ pub trait World {
         Ok(Vec::new())
     }
 
-    /// The directory of the roles that belong to a policy.
+    /// The directory of the roles that belong to the policy whose first file is `entry`. Only `inputs/cfagent.conf` has roles.
     fn roles_beside(&self, entry: &Path) -> Option<PathBuf> {
         let values = crate::values::directory::values_beside(entry)?;
         entry

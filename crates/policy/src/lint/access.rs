@@ -39,13 +39,15 @@ pub(super) fn check(lint: &mut Lint<'_>) {
     let denies = access_paths(lint, Section::Deny);
     let mut found = Vec::new();
     for (at, admit) in admits.iter().enumerate() {
-        // An earlier rule for a parent directory decides first.
+        // The first admit rule that matches decides. So this one never applies if an earlier rule for a parent directory is active
+        // whenever this one is.
         let shadow = admits[..at].iter().find(|earlier| {
-            // All rules for one path count together.
+            // Rules for the very same path add up, so they do not shadow each other.
             earlier.path != admit.path
                 && covers(earlier.path.as_bstr(), admit.path.as_bstr())
                 && satisfy::implies(&admit.rule.class, &earlier.rule.class)
         });
+        // A shadow at the same position is another path of the same rule, and admits the same hosts.
         if let Some(earlier) = shadow.filter(|earlier| earlier.rule.pos != admit.rule.pos) {
             let message = format!(
                 "admit rule for {} never applies: the first matching rule wins ({} at {})",
@@ -111,6 +113,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
     }
 }
 
+/// One entry for each path of each rule of `admit:` or `deny:`, with variables and lists expanded.
 fn access_paths<'a>(lint: &Lint<'a>, section: Section) -> Vec<AccessPath<'a>> {
     let context = &lint.program.context;
     let split = |text: BString| -> Vec<BString> {

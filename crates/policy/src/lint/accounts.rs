@@ -13,6 +13,7 @@ const MAX_RULES: usize = 50;
 
 pub(super) fn check(lint: &mut Lint<'_>) {
     let context = &lint.program.context;
+    // The rules of each account, without those that only warn and so change nothing.
     let mut accounts: BTreeMap<BString, Vec<AccountRule<'_>>> = BTreeMap::new();
     for rule in lint.program.rules.iter().filter(|rule| rule.section == Section::Users) {
         let account = AccountRule { rule, context };
@@ -25,7 +26,8 @@ pub(super) fn check(lint: &mut Lint<'_>) {
 
     let mut by_uid = BTreeMap::new();
     for (name, rules) in &accounts {
-        // Two accounts that all hosts have must not share an ID.
+        // Two accounts must not share an ID. Only rules for all hosts are compared, because other accounts may never meet on a host.
+        // A `uid=` with `$` is not known yet. `insert` returns the account that has claimed the ID before.
         let present = rules
             .iter()
             .find(|one| one.rule.class.is_any() && !one.is("state", "absent"));
@@ -51,6 +53,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
     }
 }
 
+/// Reports `second` if it conflicts with the earlier rule `first` for the account `name`, and the classes of both can hold together.
 fn compare(lint: &mut Lint<'_>, name: &BString, first: &AccountRule<'_>, second: &AccountRule<'_>) {
     let why = first.conflict(second).or_else(|| {
         let purges = purges_keys_of(first, second) || purges_keys_of(second, first);

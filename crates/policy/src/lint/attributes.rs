@@ -10,7 +10,7 @@ use crate::validate::COPY_TYPES;
 use crate::{Body, Ere, Pos, Section, signal};
 use dsau_base::text::did_you_mean;
 
-/// What an attribute may say.
+/// The attributes that take one of a few words: the section, the name of the attribute, and the valid words.
 const WORDS: &[(Section, &str, &[&str])] = &[
     (
         Section::Copy,
@@ -39,7 +39,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
     for rule in &lint.program.rules {
         for attr in &rule.attrs.0 {
             let value = context.expand(attr.value.as_bstr());
-            // A variable that is set while rules run.
+            // The value has a variable that may be set while rules run, so it cannot be judged yet.
             if value.contains(&b'$') {
                 continue;
             }
@@ -88,6 +88,7 @@ fn wrong_patterns(lint: &Lint<'_>, found: &mut Vec<(Pos, String, String)>) {
                     check(&command.arg, &command.pos);
                 }
             }
+            // The promiser of a rule of `processes:` is a pattern, except for `SetOptionString`, where it is the options of ps.
             Body::SetOptionString => {}
             _ if rule.section == Section::Processes => check(&rule.promiser, &rule.pos),
             _ => {}
@@ -95,6 +96,7 @@ fn wrong_patterns(lint: &Lint<'_>, found: &mut Vec<(Pos, String, String)>) {
     }
 }
 
+/// The message and the hint for an invalid value, or `None` for a valid one. The next two functions return the same.
 fn unknown_word(name: &str, value: &BString, words: &[&str]) -> Option<(String, String)> {
     let hint = hint_of_words(value.as_bstr(), words)?;
     Some((format!("invalid value '{value}' for {name}="), hint))
@@ -104,6 +106,7 @@ fn unknown_signal(value: &BStr) -> Option<(String, String)> {
     if value.eq_ignore_ascii_case(b"none") || signal(value).is_some() {
         return None;
     }
+    // The names without `SIG`: `hup` for `SIGHUP`.
     let names: Vec<String> = Signal::iterator()
         .map(|signal| signal.as_str()[3..].to_ascii_lowercase())
         .collect();

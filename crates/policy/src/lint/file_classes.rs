@@ -39,8 +39,10 @@ pub(super) struct Classes<'a> {
     site: &'a dyn SiteNames,
     definers: &'a Definers,
     known: BTreeSet<BString>,
+    /// The site lists at least one host.
     has_hosts: bool,
-    /// A host that is listed by its address may have any name, and a module may define any class.
+    /// All classes that hosts can have are known. They are not if a host is listed by its address, and so may have any name, or if a
+    /// module may define any class.
     is_complete: bool,
 }
 
@@ -64,8 +66,10 @@ impl<'a> Classes<'a> {
         }
     }
 
-    /// Whether no host has this class. While not all classes are known, that is assumed only for a name that looks misspelled.
+    /// Whether no host has this class. While not all classes are known, this is true only for a name that looks misspelled.
     pub(super) fn lack(&self, class: &BString) -> bool {
+        // A name that is shaped like a hard class counts as known. One that is shaped like a domain counts only if no hosts are listed,
+        // because otherwise `known` has their domains.
         let is_hard = match hard_classes::shape(class.as_bstr()) {
             Shape::Free => false,
             Shape::Domain => !self.has_hosts,
@@ -78,6 +82,7 @@ impl<'a> Classes<'a> {
         !is_known && (self.is_complete || self.suggestion(class).is_some())
     }
 
+    /// A hint that names a known class of which `class` may be a typo, with the place of its definition if there is one.
     pub(super) fn suggestion(&self, class: &BString) -> Option<String> {
         let meant = self
             .known

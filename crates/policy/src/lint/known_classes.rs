@@ -18,6 +18,7 @@ pub(super) fn is_known(lint: &Lint<'_>, name: &BStr) -> bool {
 
 /// The class that was probably meant. Names that differ only in a number are not suggested.
 pub(super) fn near(lint: &Lint<'_>, name: &BStr) -> Option<String> {
+    // Very short names all resemble each other, so they get no hint. A survey leaves that decision to `is_typo`.
     if name.len() < 4 && !lint.program.is_survey {
         return None;
     }
@@ -53,7 +54,7 @@ pub(super) fn near(lint: &Lint<'_>, name: &BStr) -> Option<String> {
         .map(|known| format!("did you mean '{known}'?"))
 }
 
-/// Stricter than the hints for language keywords, because class names are often similar.
+/// Whether `name` may be a misspelling of `known`. This is stricter than the hints for keywords, because class names are often similar.
 fn close(known: &str, name: &BStr) -> bool {
     let max_distance = if name.len() < 9 { 1 } else { 2 };
     known.eq_ignore_ascii_case(&name.to_str_lossy())

@@ -19,7 +19,7 @@ pub(super) struct Member<'p> {
     pub pos: &'p Pos,
 }
 
-/// The members that could be host names.
+/// The members of all groups that could be host names. A word such as `web1,-web2` gives `web1` and `web2`.
 pub(super) fn plain(program: &Program) -> impl Iterator<Item = Member<'_>> {
     let groups = program.assignments().filter(|one| one.groups);
     let words = groups.flat_map(|group| {
@@ -69,16 +69,16 @@ pub(super) fn check(lint: &mut Lint<'_>, hosts: &[String]) {
     // The groups with at least one member that exists.
     let populated: BTreeSet<_> = known.iter().map(|member| member.group).collect();
 
-    // A host whose name differs in one character may be meant. Names of one or two characters are all alike, so such a host is
-    // suggested only if no group names it.
-    let named: BTreeSet<_> = known
+    // `resembling` suggests a listed host whose short name differs in at most one character. Names of one or two characters are all
+    // alike, so a host with such a name is suggested only if it is in no group yet.
+    let in_some_group: BTreeSet<_> = known
         .iter()
         .filter_map(|member| member.name.split_str(".").next())
         .collect();
     let resembling = |name: &BStr| {
         let name = name.split_str(".").next()?;
         let host = hosts.iter().map(|host| HostName::new(host).short()).find(|host| {
-            distance(name, host.as_bytes()) <= 1 && (host.len() > 2 || !named.contains(host.as_bytes()))
+            distance(name, host.as_bytes()) <= 1 && (host.len() > 2 || !in_some_group.contains(host.as_bytes()))
         })?;
         Some(format!("list it in cfrun.hosts, or remove it; did you mean '{host}'?"))
     };
@@ -92,11 +92,13 @@ pub(super) fn check(lint: &mut Lint<'_>, hosts: &[String]) {
     }
 
     for Member { group, name, pos } in unknown.into_iter().take(super::MAX_FINDINGS) {
-        // A member without a similar name is reported only if its group matters: the site has values or golden files for the group, or
-        // a predicate tests it and it has other members that exist. An incomplete survey cannot tell.
+        // A group matters if the site has values or golden files for it, or if a predicate tests it and some of its members exist.
+        // In a survey that lacks some files or hosts (not `is_closed`), the member may be among them, so no group matters.
         let has_values = (lint.is_closed || !lint.program.is_survey) && lint.site.needs_members(&group.to_string());
         let has_content = has_values || (lint.is_closed && lint.site.has_golden_files(&group.to_string()));
         let matters = has_content || (asked.contains(group) && populated.contains(group));
+
+        // A member that resembles a known class is always reported. Any other member is reported only if its group matters.
         let mut similar = near(lint, canonify(name).as_bstr());
         if similar.is_none() && matters {
             similar = resembling(name);

@@ -93,10 +93,12 @@ pub trait SiteNames {
         false
     }
 
+    /// Some template uses this name.
     fn is_in_template(&self, _name: &str) -> bool {
         false
     }
 
+    /// The site has golden files for this group.
     fn has_golden_files(&self, _group: &str) -> bool {
         false
     }
@@ -153,8 +155,8 @@ pub fn lint_in_site(program: &Program, hosts: &[String], site: &dyn SiteNames) -
     overrides::check(&mut lint);
     accounts::check(&mut lint);
 
-    // A note says that two rules contradict if both their classes hold. The check of a site needs no such guess: it calls
-    // `contradictions` with the rules of each host.
+    // The checks above give a mere note if two rules conflict, but perhaps no host has the classes of both. A survey drops these notes,
+    // because the check of a site finds out for certain: it calls `contradictions` with the rules of each host.
     lint.findings
         .retain(|one| !(program.is_survey && one.check == "contradiction" && one.severity == Severity::Note));
     access::check(&mut lint);
@@ -183,8 +185,9 @@ pub fn lint_in_site(program: &Program, hosts: &[String], site: &dyn SiteNames) -
     findings
 }
 
-/// The contradictions among rules that all apply to one host, and that have its values.
+/// The contradictions among the rules of one host. The values of that host must already be filled in.
 pub fn contradictions<'r>(rules: impl Iterator<Item = &'r Rule>, context: &Context) -> Vec<Finding> {
+    // All these rules are known to apply, so their classes are replaced by `any`.
     let any = ClassExpr::any();
     let rules = rules
         .map(|rule| Rule {

@@ -73,8 +73,8 @@ pub(super) fn check(lint: &mut Lint<'_>) {
     let Some(text) = &lint.program.text else { return };
     let mut found = Vec::new();
     for assignment in text.assignments.iter().filter(|assignment| !assignment.groups) {
-        let own = builtin_variables::own(&assignment.name);
-        let Some((_, values)) = SETTINGS.iter().find(|(name, _)| own == Some(*name)) else {
+        let builtin_name = builtin_variables::own(&assignment.name);
+        let Some((_, values)) = SETTINGS.iter().find(|(name, _)| builtin_name == Some(*name)) else {
             continue;
         };
 
@@ -99,7 +99,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
 }
 
 impl Values {
-    /// `None`: the value is one of them, or known only later.
+    /// A hint at what is valid instead of `value`. `None` if the value is valid, or has a variable and so cannot be judged yet.
     fn hint_for(&self, value: &BString) -> Option<String> {
         if value.contains(&b'$') {
             return None;
@@ -113,7 +113,7 @@ impl Values {
     }
 }
 
-/// `None`: the value is one of the words.
+/// A hint with the word that was probably meant, or else with all words. `None` if the value is one of the words.
 pub(super) fn hint_of_words(value: &BStr, words: &[&str]) -> Option<String> {
     if is_one_of(value, words) {
         return None;

@@ -36,6 +36,8 @@ fn groups_named_as_hosts(lint: &mut Lint<'_>, hosts: &[String]) {
     }
 }
 
+/// Finds a promiser with a variable whose value is a URL. By default a colon separates the elements of a list, so the rule would run
+/// once for `https` and once for `//example.org`.
 fn split_urls(lint: &mut Lint<'_>) {
     let context = &lint.program.context;
     for rule in lint

@@ -50,13 +50,13 @@ impl Statement {
         statement
     }
 
-    /// Adds a text in which only the references name something.
+    /// Adds an ordinary text, such as a path. Only its references, such as `$(dir)`, go into `names`.
     fn add_text(&mut self, text: &BStr) {
         self.text += &format!("{text:?}");
         self.names.extend(names_in(text));
     }
 
-    /// Adds a text in which any word may be a class.
+    /// Adds a class expression or a member of a group. Any of its words may be a class, so all go into `names`.
     fn add_classes(&mut self, text: &BStr) {
         self.add_text(text);
         self.names.extend(words(text));
@@ -131,7 +131,8 @@ impl Outline {
         })
     }
 
-    /// The assignments of the variables and groups in `names`, and of all that they use in turn, which are added to `names`.
+    /// The assignments of the variables and groups in `names`. The names that these assignments use are followed in turn, and are added
+    /// to `names`: for `conf = ( $(dir)/x )`, the assignments of `dir` are returned too.
     pub fn definitions(&self, names: &mut BTreeSet<String>) -> Vec<Statement> {
         let groups = self.groups.iter().map(|group| (&group.assignment, &group.guards));
         let variables = self.assignments.iter().map(|(assignment, guards)| (assignment, guards));

@@ -1,4 +1,7 @@
-//! The host names in the lines of groups. A large site has many, and each concerns only one host.
+//! An index of the host names that groups list. A large site has many such names, and each concerns only one host.
+//!
+//! A *line* of a group is one assignment, such as `web = ( web1 web2 )`; a group may have several. The *first label* of
+//! `web1.example.org` is `web1`.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -16,7 +19,8 @@ use crate::syntax::parse::{ClassCache, parse};
 #[derive(Debug, Default)]
 pub(super) struct MemberIndex {
     pub groups: Arc<GroupNames>,
-    /// Plain names, by the lower-case class of their first label: the number of the line, and the position in it.
+    /// Where each host is listed, by the [`first_class`] of its name. A pair is the index of the line in `Outline::groups`, and the index
+    /// of the member in that line.
     pub by_name: HashMap<BString, Vec<(usize, usize)>>,
 }
 
@@ -29,7 +33,7 @@ fn is_name_byte(byte: &u8) -> bool {
     byte.is_ascii_alphanumeric() || b"_-.".contains(byte)
 }
 
-/// The members of a word: people write lists with commas.
+/// Splits a word such as `web1,web2` into its members, because people write lists with commas.
 fn members_of(word: &BString) -> impl Iterator<Item = &[u8]> {
     word.split_str(",").filter(|member| !member.is_empty())
 }
@@ -93,6 +97,7 @@ impl Outline {
                     group.non_hosts.push(at);
                 }
 
+                // A sample is the first of a run of host names that all add or all remove: `a` and `-c` in `( a b -c -d )`.
                 if is_name && removes_last != Some(removes) {
                     group.samples.push(at);
                 }
@@ -122,7 +127,7 @@ impl Outline {
             .map(|group| &group.assignment.name)
             .collect();
 
-        // A final dot may be an error.
+        // A name with a final dot may be an error, so it must stay in the text for the caller to report.
         let is_plain = |member: &[u8]| self.index.is_host_name(member) && !member.ends_with(b".");
         let is_name = |value: &Value| matches!(value, Value::Word(word, _) if members_of(word).all(is_plain));
 
@@ -155,8 +160,8 @@ impl Outline {
     }
 }
 
-/// Cuts the columns `names` out of a line. The line stays whole unless only separators are between the names, and at most `)` and a
-/// comment follow them.
+/// Cuts the names at the columns `names` out of a line of the file. This is done only if nothing but separators is between the names,
+/// and at most `)` and a comment follow them. Any other line is returned whole, because a cut could lose or move a statement.
 fn without(line: &[u8], names: &[std::ops::Range<usize>]) -> Vec<u8> {
     let (Some(first), Some(last)) = (names.first(), names.last()) else {
         return line.into();

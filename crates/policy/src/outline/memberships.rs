@@ -10,7 +10,7 @@ use crate::ClassExpr;
 /// How many unknown classes of one expression are tried in all combinations. An expression with more is unknown itself.
 const MAX_UNKNOWN: usize = 8;
 
-/// Whether a class holds on a host.
+/// Whether a class holds on a host. The order is `No < Unknown < Yes`, so `min` is a logical "and", and `max` an "or".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Membership {
     No,
@@ -32,7 +32,7 @@ impl Membership {
             return Membership::Unknown;
         }
 
-        // Each bit of `bits` is the value of one unknown class.
+        // Bit `n` of `bits` is the value of `unknown[n]`, so counting from 0 up to `1 << unknown.len()` gives every combination.
         let holds_with = |bits: u32| {
             class.eval(&|name| match unknown.iter().position(|other| *other == name) {
                 Some(at) => (bits >> at) & 1 == 1,
@@ -81,7 +81,7 @@ impl GroupNames {
 #[derive(Clone)]
 pub struct Memberships {
     names: Arc<GroupNames>,
-    /// `None` before the first line of the group.
+    /// By the number of the group. `None` as long as no assignment of the group has been evaluated.
     pub(super) values: Vec<Option<Membership>>,
 }
 

@@ -1,4 +1,6 @@
-//! Questions about the rules of an outline. It has the rules of all files, also of those that a host imports only under some classes.
+//! Questions about the rules of an outline. An outline has the rules of all files, even of files that only some hosts import.
+//!
+//! Each rule comes with its *guards*: the conditions of the imports that lead to its file, followed by the class of the rule itself.
 
 use std::collections::BTreeSet;
 
@@ -39,7 +41,7 @@ impl Outline {
     /// Whether a host may read a file in which a rule has this attribute, whatever the class of that rule.
     pub fn reads_attribute(&self, name: &str, host: &HostClasses<'_>) -> bool {
         self.all_rules.iter().any(|(rule, guards)| {
-            // The class of the rule is its last guard, unless it is `any`.
+            // Only the guards of the imports count, so drop the last guard, which is the rule's own class. The class `any` has no guard.
             let imports = if rule.class.is_any() {
                 guards
             } else {
@@ -74,12 +76,13 @@ impl Outline {
             })
     }
 
-    /// A text with the variables that are the same on all hosts.
+    /// Expands those variables in a text that have the same value on all hosts.
     pub fn expand(&self, text: &BStr) -> BString {
         self.constants.expand(text)
     }
 
-    /// Whether a text expands to the same in each run of a host. `is_fixed` answers this for the names that the policy does not assign.
+    /// Whether a text expands to the same in each run of a host.
+    /// For a variable that the policy does not assign, `is_fixed` says whether its value stays the same.
     pub fn is_stable(&self, text: &BStr, host: &HostClasses<'_>, is_fixed: &dyn Fn(&BStr) -> bool) -> bool {
         self.is_stable_within(MAX_DEPTH, text, host, is_fixed)
     }
@@ -104,7 +107,7 @@ impl Outline {
                 .next()
                 .unwrap_or_default()
                 .as_bstr();
-            let is_known = match (self.variables.get(name), self.texts.get(name)) {
+            let is_name_stable = match (self.variables.get(name), self.texts.get(name)) {
                 // It must be certain which assignments the host reads, and each must assign a stable text, not the result of a function.
                 (Some(assignments), Some(texts)) => {
                     assignments
@@ -116,13 +119,14 @@ impl Outline {
                 }
                 _ => is_fixed(name),
             };
-            is_known && is_stable(inner)
+            // The references within this one, such as `$(x)` above, must be stable too.
+            is_name_stable && is_stable(inner)
         })
     }
 }
 
 impl HostClasses<'_> {
-    /// Whether the host meets all these conditions: the least certain answer counts.
+    /// Whether the host meets all these conditions: `No` if it fails any, or else `Unknown` if any is unknown, or else `Yes`.
     pub(super) fn passes_all(&self, guards: &[Guard]) -> Membership {
         guards
             .iter()

@@ -1,4 +1,7 @@
 //! Digests of values, by which a check recognizes hosts for which a template has the same result.
+//!
+//! A value is written as bytes, with a tag for the kind of each part, and these bytes are hashed. A text or number is *typical* if
+//! [`is_typical`] says so; under [`Likeness::Shape`] all typical values are written alike, as `?`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,9 +12,10 @@ use dsau_base::template::{Examined, is_typical};
 
 /// Lists and tables of this length, such as the members of a group, are digested once for all hosts that share them.
 const LONG: usize = 64;
+/// The cache of their digests is emptied when it has this many entries.
 const MAX_KNOWN: usize = 256;
 
-/// What two hosts with equal summaries have in common.
+/// What two hosts with equal digests have in common.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Likeness {
     /// Their values differ at most in typical texts and numbers that the template does not examine.

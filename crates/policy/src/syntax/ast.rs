@@ -11,8 +11,8 @@ pub(crate) enum Stmt {
     Assign(Assignment),
     /// One name under `import:`.
     Import { class: ClassExpr, name: BString, pos: Pos },
-    /// A rule, and errors that are reported only if its class can become true on this host. cfengine 2.2.10 does not
-    /// look into other rules.
+    /// A rule and its errors. The errors are reported only if the class of the rule can become true on this host, because
+    /// cfengine 2.2.10 does not look into a rule that cannot apply.
     Rule(Rule, Vec<PolicyError>),
     /// The words of `admit:` or `deny:` under one predicate. Which of them are paths is known after expansion.
     Access {
@@ -98,11 +98,12 @@ pub(crate) struct Expression {
     pub written: BString,
     /// `-EXPRESSION`: takes the class back.
     pub removes: bool,
-    /// The expression, where each call is the name that `placeholder` gives it.
+    /// The expression with a made-up class in the place of each call: `linux.!call0`.
     pub class: ClassExpr,
-    /// The expression, where each call is `any`: what it asks of classes.
+    /// The expression with `any` in the place of each call and its `!`: `linux.any`. It shows what is required of the real classes.
     pub asked: ClassExpr,
     pub calls: Vec<Call>,
+    /// The prefix of the made-up classes, such as `call`. The index in `calls` follows it.
     pub placeholder: String,
     pub pos: Pos,
 }

@@ -40,6 +40,7 @@ pub(crate) fn read(cursor: &mut Cursor) -> Option<Result<Call, String>> {
 /// arguments and references, or after a backslash, do not count.
 fn inside_len(cursor: &Cursor) -> Option<usize> {
     let text = &cursor.rest()[..cursor.rest().len().min(MAX_LEN)];
+    // Skip the quoted arguments at the start. They may span lines, so the line that matters below is the one on which they end.
     let lead = leading_quoted(text);
     let line_end = text[lead..].find_byte(b'\n').map_or(text.len(), |at| lead + at);
     let mut depth = 0usize;
@@ -81,7 +82,8 @@ fn inside_len(cursor: &Cursor) -> Option<usize> {
         }
         at += 1;
     }
-    // No bracket balances. Take the first that counts, or else any on the line.
+    // No `)` balances the opening bracket. Take the first `)` that the loop has seen, or else one on the line that it has skipped as
+    // quoted, escaped or part of a reference.
     first_close.or_else(|| text[lead..line_end].find_byte(b')').map(|at| lead + at))
 }
 

@@ -75,7 +75,7 @@ impl<'a> Cursor<'a> {
         self.at += self.rest().find_byte(b'\n').unwrap_or(self.rest().len());
     }
 
-    /// The non-blank bytes at the cursor.
+    /// The *run* at the cursor: all bytes up to the next blank. Does not move the cursor.
     pub fn run(&self) -> &'a [u8] {
         let rest = self.rest();
         let end = rest.iter().position(|byte| is_blank(*byte)).unwrap_or(rest.len());
@@ -140,7 +140,8 @@ impl<'a> Cursor<'a> {
         (len > 0 && rest.get(len) == Some(&b'=')).then(|| &rest[..len])
     }
 
-    /// The value of an attribute, up to the next blank. Quotes that close before a blank are removed.
+    /// Reads the value of an attribute. A quoted value such as `"a b"` may have blanks, and is returned without its quotes. The closing
+    /// quote must be on the same line, and end the word. Any other value is taken as it is, up to the next blank.
     pub fn option_value(&mut self) -> BString {
         let run = self.run();
         if run.first().is_some_and(|byte| *byte == b'"' || *byte == b'\'') {
@@ -225,8 +226,8 @@ impl<'a> Cursor<'a> {
         0
     }
 
-    /// A bare word inside `( … )`. An unmatched closing bracket ends it if a blank or the end of the file follows, so
-    /// `( x)` works; cfengine 2 needs a blank there.
+    /// A bare word inside `( … )`. If the word ends in an unmatched `)`, that bracket closes the list and is left unread.
+    /// So `( x)` works, although cfengine 2 needs a blank before the bracket.
     pub fn list_word(&mut self) -> &'a [u8] {
         let run = self.run();
         let mut depth = 0usize;

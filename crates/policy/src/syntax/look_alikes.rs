@@ -97,6 +97,7 @@ impl Cleaner {
         len
     }
 
+    /// Makes up for the bytes that were dropped from the word before, so that the following text keeps its columns.
     fn pad(&mut self) {
         let removed = std::mem::take(&mut self.removed);
         self.out.resize(self.out.len() + removed, b' ');
@@ -111,6 +112,7 @@ impl Cleaner {
         match found.kind {
             Kind::Blank => {
                 self.pad();
+                // The character becomes as many blanks as it has bytes. For a line separator, the first of them is a newline.
                 let end = self.out.len() + found.len;
                 if text::line_break(rest) > 0 {
                     self.out.push(b'\n');
@@ -125,12 +127,14 @@ impl Cleaner {
     }
 
     /// Text in typographic quotes becomes quoted text, so that one error is reported and not one for each word.
+    /// `rest` begins with the opening quote, which has `len` bytes and is called `name`. Returns the number of bytes consumed.
     fn quote(&mut self, rest: &[u8], len: usize, name: &str) -> usize {
         self.pad();
         self.quotes.push((
             self.out.len(),
             format!("syntax error: {name} is not a valid quote character"),
         ));
+        // The plain quotes are shorter. The padding goes outside of them, so that the quoted text stays the same.
         self.out.resize(self.out.len() + len - 1, b' ');
         self.out.push(b'"');
 

@@ -48,7 +48,7 @@ fn put(out: &mut Vec<u8>, parts: &[&[u8]]) {
 
 /// A rule without braces: the promiser, then one attribute a line.
 fn entry(rule: &Rule, out: &mut Vec<u8>) -> Option<()> {
-    let members = matches!(rule.section, Section::Admit | Section::Deny | Section::MiscMounts);
+    let takes_members = matches!(rule.section, Section::Admit | Section::Deny | Section::MiscMounts);
     let object = promiser(rule)?;
     match (rule.section, &rule.body) {
         (Section::Links, Body::Link { to, children, force }) => {
@@ -66,18 +66,19 @@ fn entry(rule: &Rule, out: &mut Vec<u8>) -> Option<()> {
             }
             put(out, &[b"  ", &rule.promiser, b"(", &args, b")\n"]);
         }
-        (_, Body::Members(words)) if members => {
+        (_, Body::Members(words)) if takes_members => {
             put(out, &[b"  ", &object, b"\n"]);
             for (member, _) in words {
                 put(out, &[b"    ", &word(member), b"\n"]);
             }
         }
         (Section::Processes, Body::Restart(_)) => put(out, &[b"  ", &object, b"\n"]),
-        (section, Body::None) if section != Section::Links && !members => put(out, &[b"  ", &object, b"\n"]),
+        (section, Body::None) if section != Section::Links && !takes_members => put(out, &[b"  ", &object, b"\n"]),
         _ => return None,
     }
 
     for Attr { name, value, .. } in &rule.attrs.0 {
+        // In a section without attributes, no text can express this rule.
         attr::allowed(rule.section)?;
         put(out, &[b"    ", name.as_bytes(), b"=", &attribute(value)?, b"\n"]);
     }
@@ -117,7 +118,8 @@ fn braces(rule: &Rule, out: &mut Vec<u8>) -> Option<()> {
         _ => return None,
     }
 
-    // A bare name that ends in `}` is read correctly only if the closing brace of an empty group follows.
+    // The parser takes an unmatched `}` at the end of a bare name for the end of the group. So the name `a}` can only be written as
+    // `{ a}}`, with the real closing brace directly after it, and such a group cannot have a body.
     if !rule.quoted && closes_group(&name) {
         let has_body = out.len() > name_end + "\n".len();
         if has_body {

@@ -17,12 +17,13 @@ pub struct Rule {
     pub class: ClassExpr,
     /// The object: a path, command, regular expression or name.
     pub promiser: BString,
+    /// The promiser is written in quotes.
     pub quoted: bool,
     /// In text order, with full names.
     pub attrs: Attrs,
     pub body: Body,
     pub pos: Pos,
-    /// Set for a rule that refers to values of the site. Its texts have these values in place of the references.
+    /// Set for a rule that refers to values of the site. In the texts of such a rule, the values are already filled in.
     pub origin: Option<Arc<Origin>>,
 }
 

@@ -26,6 +26,7 @@ impl Source {
         let mut marks = Vec::new();
         for at in bytes.find_iter(b"#line ") {
             let line = lines.partition_point(|start| *start as usize <= at) - 1;
+            // A directive counts only at the start of a line.
             if lines[line] as usize == at {
                 let text = bytes[at + "#line ".len()..].lines().next().unwrap_or_default();
                 marks.extend(mark(text, &name).map(|(number, file)| (line as u32 + 1, number, file)));
@@ -58,6 +59,7 @@ impl Source {
         let line = self.line_of(at);
         let col = (at - self.lines[line] as usize) as u32 + 1;
         let line = line as u32;
+        // After a `#line` directive, lines are counted on from its number, in the file that it names.
         match self.marks.iter().rev().find(|(from, ..)| *from <= line) {
             None => Pos {
                 file: Arc::clone(&self.name),
@@ -74,8 +76,8 @@ impl Source {
 
     /// The source line of a position, cut at 200 bytes.
     pub fn line(&self, pos: &Pos) -> BString {
-        // The real number of the line, from 1. A directive may have changed the number in `pos`.
-        let index = self
+        // The real number of the line in this file, from 1. If a `#line` directive covers `pos`, its renumbering is undone.
+        let real_line = self
             .marks
             .iter()
             .rev()
@@ -83,7 +85,7 @@ impl Source {
                 (*file == pos.file && *number <= pos.line).then(|| from + (pos.line - number))
             })
             .map_or(pos.line as usize, |line| line as usize + 1);
-        let start = self.lines[index.clamp(1, self.lines.len()) - 1] as usize;
+        let start = self.lines[real_line.clamp(1, self.lines.len()) - 1] as usize;
         let rest = &self.bytes[start..];
         let end = rest.find_byte(b'\n').unwrap_or(rest.len()).min(200);
         rest[..end].trim_end_with(|c| c == '\r').into()

@@ -19,7 +19,7 @@ pub enum ValueFile<'a> {
     Toml {
         class: &'a str,
     },
-    /// On a host it is decrypted, and lacks the suffix `.age`.
+    /// `web/db/password.age` is the secret `["db", "password"]` of the class `web`. On a host the file is decrypted, and lacks `.age`.
     Secret {
         class: &'a str,
         name: Vec<&'a str>,
@@ -60,7 +60,7 @@ impl<'a> ValueFile<'a> {
     }
 }
 
-/// The directory of values that belongs to a policy file: only one in a directory `inputs` has any.
+/// The directory of values that belongs to a policy file: `values` beside `inputs`. `None` if the file is not in `inputs`.
 pub fn values_beside(policy_file: &Path) -> Option<PathBuf> {
     let file = std::path::absolute(policy_file).ok()?;
     let inputs = file.parent().filter(|dir| dir.ends_with("inputs"))?;
@@ -74,6 +74,7 @@ type List<'a> = &'a dyn Fn(&Path) -> io::Result<Vec<(BString, bool)>>;
 /// `top` has no files.
 pub fn files_below(top: &Path, list: List<'_>) -> io::Result<Vec<BString>> {
     let mut files = Vec::new();
+    // The directories still to list, relative to `top` and with a final slash. The empty path is `top` itself.
     let mut pending = vec![BString::default()];
     while let Some(dir) = pending.pop() {
         let names = match list(&top.join(dir.to_path_lossy())) {

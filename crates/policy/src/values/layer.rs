@@ -36,7 +36,7 @@ pub(crate) type Table = BTreeMap<String, Node>;
 pub(crate) enum Kind {
     /// A string, number or Boolean.
     Single(Value),
-    /// A number that would be printed in another way, such as the version `1.10`.
+    /// A number that is kept as it is written, because printing would change it: the version `1.10` would become `1.1`.
     Decimal(String),
     /// `None` while it is encrypted.
     Secret(Option<Secret>),
@@ -161,7 +161,7 @@ impl Layer {
         })
     }
 
-    /// The defaults of a role, which are all below its name.
+    /// The defaults of a role. All keys are put below the name of the role: `port` of the role `nginx` becomes `nginx.port`.
     pub fn defaults(role: &str, file: &str, bytes: &[u8]) -> Result<Layer, PolicyError> {
         let Layer { table, unset, .. } = Layer::parse(file, bytes)?;
         if let Some((_, pos)) = unset.first() {
@@ -170,6 +170,7 @@ impl Layer {
                 format!("the defaults of a role cannot have {UNSET}"),
             ));
         }
+        // A table `[nginx]` in the defaults of the role `nginx` is a mistake: the name of the role is added below.
         if let Some(node) = table
             .get(role)
             .filter(|node| matches!(&node.kind, Kind::Table(keys) if !keys.is_empty()))
@@ -181,7 +182,8 @@ impl Layer {
         }
 
         let mut layer = Layer::default();
-        // A rule would take an empty table for a list without elements, and be skipped instead of asking for its value.
+        // A file without keys must not give the role an empty table. A rule that uses a value of the role would take that table for a
+        // list without elements, and be skipped, whereas it should report the missing value.
         if !table.is_empty() {
             let kind = Kind::Table(Arc::new(table));
             let pos = start_of(file);
@@ -355,7 +357,8 @@ pub(crate) fn top_key(name: &str) -> &str {
     name.split_once('.').map_or(name, |(top, _)| top)
 }
 
-/// Finds a dotted name, and returns the keys on the way with its node. A key may contain dots itself.
+/// Finds a dotted name such as `db.port`, and returns the keys that lead to it, `["db", "port"]`, and its node.
+/// A key may contain dots itself, so the name is not split; instead each key is tried as a prefix of the name.
 pub(crate) fn find<'a>(table: &'a Table, name: &str) -> Option<(Vec<&'a str>, &'a Node)> {
     table
         .iter()

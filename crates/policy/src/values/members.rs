@@ -25,12 +25,14 @@ fn uses(text: &[u8], is_template: bool) -> Vec<Option<String>> {
         let before = &text[..at];
         let rest = &text[at + "members".len()..];
         let is_used = if is_template {
-            // The word is within a tag if the last `{{` before it is not closed yet.
+            // The word is within a tag if the last `{{` before it comes after the last `}}`; `None` is less than any position.
+            // It must not be the end of a longer name, such as `old_members`.
             before.rfind("{{") > before.rfind("}}") && !before.last().is_some_and(is_name)
         } else {
             before.ends_with(b"$(") || before.ends_with(b"${")
         };
         if is_used && !rest.first().is_some_and(is_name) {
+            // The group follows as `members.[web]`, `members.web` or `members[web]`.
             let name = [".[", ".", "["]
                 .iter()
                 .find_map(|start| rest.strip_prefix(start.as_bytes()))

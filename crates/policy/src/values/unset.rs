@@ -19,9 +19,9 @@ pub(super) fn apply<'l>(
     errors: &mut Vec<PolicyError>,
 ) -> Vec<Cow<'l, Table>> {
     let mut tables: Vec<_> = layers.iter().map(|(.., layer)| Cow::Borrowed(&layer.table)).collect();
-    // The most specific class comes first. If a host unsets a name, it is then gone before two groups could tie over it.
+    // Go from the most specific class to the least. A name that a host unsets is then gone before two groups could tie over it.
     for (rank, class, layer) in layers.iter().rev() {
-        // The host may not have this class at all.
+        // It is not certain that the host has this class, so the class must not remove anything.
         if *rank == Rank::Possible {
             continue;
         }

@@ -22,7 +22,8 @@ pub(crate) struct Function {
 pub(crate) enum FunctionKind {
     /// For `groups:`. A `!` before the name negates the result.
     Class(fn(&Call, &mut Env) -> Result<bool, String>),
-    /// For `control:`. `None` if the function filled an array and the variable itself stays unset.
+    /// For `control:`. The second argument is the name of the variable that is assigned.
+    /// The result is `None` if the function filled an array and the variable itself stays unset.
     Value(fn(&Call, &BString, &mut Env) -> Result<Option<BString>, String>),
 }
 
@@ -138,7 +139,8 @@ impl Env<'_> {
     }
 }
 
-/// Requires an absolute program path. A path with unknown references is checked later.
+/// Requires that a command begins with an absolute path. A command that begins with an unknown reference, such as `$(bin)/ls`, is
+/// checked later. With a shell, the command may also begin with the `(` of a subshell.
 pub(crate) fn absolute(command: &BStr, shell: bool) -> Result<(), String> {
     if command.starts_with(b"/") || command.starts_with(b"$") || (shell && command.starts_with(b"(")) {
         return Ok(());

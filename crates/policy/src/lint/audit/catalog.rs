@@ -10,6 +10,7 @@ use dsau_base::text::is_typo;
 /// The key under which all elements of a list are kept. No real key has a control character.
 pub(super) const ELEMENT: &str = "\0";
 
+/// A node of the tree: one key, with all that any file of values has under it. The root has an empty name.
 #[derive(Default)]
 pub(super) struct Key<'l> {
     /// The full dotted name, such as `db.port`.
@@ -45,6 +46,7 @@ impl<'l> Key<'l> {
     fn add(&mut self, word: &'l str, node: &'l Node) {
         let child = self.children.entry(word).or_insert_with(|| Key {
             name: match (self.name.as_str(), word) {
+                // An element goes by the name of its list, and a key of the root has no prefix.
                 (name, ELEMENT) | ("", name) => name.into(),
                 (parent, _) => format!("{parent}.{word}"),
             },
@@ -70,6 +72,7 @@ impl<'l> Key<'l> {
             .collect()
     }
 
+    /// The key `word` below this one. A number that is no key is an index, and gives the elements of the list.
     fn child(&self, word: &str) -> Option<&Key<'l>> {
         match self.children.get(word) {
             None if word.parse::<usize>().is_ok() => self.children.get(ELEMENT),
@@ -90,7 +93,10 @@ impl Layer {
     }
 }
 
-/// The keys that a name may stand for; they are marked as used. `start` are the tables in which the name may begin.
+/// The keys that the name `path` may stand for; they are marked as used. `start` are the tables in which the name may begin.
+///
+/// A word that a key lacks is also looked for one level deeper, in the elements of that key: `sites.port` finds the field `port` of
+/// the elements of `sites`. This does not apply to the first word of a name.
 pub(super) fn resolve<'k, 'l>(start: &[&'k Key<'l>], path: &[Step]) -> Result<Vec<&'k Key<'l>>, Missing<'k, 'l>> {
     resolve_with(start, path, |before| before.iter().any(|step| *step != Step::This))
 }
@@ -104,20 +110,22 @@ pub(super) fn resolve_in_role<'k, 'l>(
     resolve_with(start, path, |before| matches!(before.last(), Some(Step::Key(_))))
 }
 
-/// `may_be_list` gets the steps before a key, and says whether that key may also be a field of the elements of a list.
+/// Follows `path` step by step. `may_be_list` gets the steps before a word, and says whether the word may be looked for one level deeper.
 fn resolve_with<'k, 'l>(
     start: &[&'k Key<'l>],
     path: &[Step],
     may_be_list: fn(&[Step]) -> bool,
 ) -> Result<Vec<&'k Key<'l>>, Missing<'k, 'l>> {
     let elements = |keys: &[&'k Key<'l>]| Vec::from_iter(keys.iter().flat_map(|key| key.children.values()));
+    // The keys that the steps so far may stand for.
     let mut keys = start.to_vec();
     for (at, step) in path.iter().enumerate() {
         keys = match step {
             Step::This => keys,
             Step::Element => elements(&keys),
             Step::Key(word) => {
-                // A repeated rule names the field of an element as `list.field`.
+                // A rule that is repeated for each element of a list writes `list.field`. So if no key has the word itself, also
+                // search those of their elements that have fields.
                 if may_be_list(&path[..at]) && keys.iter().all(|key| key.child(word).is_none()) {
                     keys.extend(elements(&keys).into_iter().filter(|key| !key.children.is_empty()));
                 }

@@ -7,14 +7,14 @@ use dsau_base::hosts::HostName;
 use dsau_base::template::{Comparison, Operand, Step};
 use dsau_base::text::{is_typo, versions};
 
-/// Values of one operand that are paired with those of the other.
+/// How many values of each operand are compared with those of the other operand.
 const MAX_PAIRED: usize = 100;
 
 /// A value that an operand has.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Sample {
     pub text: String,
-    /// It is written as a number, and its name is not that of a version.
+    /// The value is written as a number, and its key is not named like a version. So it is meant to be ordered as a number.
     pub is_quantity: bool,
 }
 
@@ -30,13 +30,14 @@ pub(super) fn check(comparison: &Comparison, sides: &[BTreeSet<Sample>; 2]) -> O
     }
 }
 
-/// Finds a literal that no host has as its value, but that resembles such a value.
-/// Short words and those with a short suffix, such as `zone_a`, are often alike on purpose.
+/// Finds a misspelled literal, as in `eq stage "prodution"`. The operand at `side` is the literal, and `values` are those that the other
+/// operand has on any host. The literal is reported if it is none of these values, but resembles one.
 fn misspelled_literal(comparison: &Comparison, side: usize, values: &BTreeSet<Sample>) -> Option<Finding> {
     let [Operand::Literal { text, .. }] = comparison.operands[side].as_slice() else {
         return None;
     };
 
+    // Short words and those with a short suffix, such as `zone_a`, are often alike on purpose, so they do not count as typos.
     let may_be_typo = text
         .rsplit(|c: char| !c.is_alphanumeric())
         .next()
@@ -45,7 +46,7 @@ fn misspelled_literal(comparison: &Comparison, side: usize, values: &BTreeSet<Sa
         return None;
     }
 
-    // `host` is the short name, so it never equals a full one.
+    // The variable `host` is the short name, so `eq host "web1.example.org"` is never true. Then `web1` is suggested.
     let is_host = comparison.operands[1 - side] == [Operand::Name(vec![Step::Key("host".into())])];
     let meant = values.iter().find(|value| {
         (may_be_typo && is_typo(text, &value.text)) || (is_host && HostName::new(text).short() == value.text)
@@ -87,7 +88,7 @@ fn text_order(Comparison { helper, pos, .. }: &Comparison, sides: &[BTreeSet<Sam
         number(sample).is_none() && !is_date && versions::compare(&sample.text, "0").is_some()
     };
 
-    // 1.10 is less than 1.9 as a number, but greater as a version.
+    // A pair is ambiguous if its two orders differ: 1.10 is less than 1.9 as a number, but greater as a version.
     let is_ambiguous = |(one, other): &(&Sample, &Sample)| {
         if one.is_quantity && other.is_quantity {
             return false;

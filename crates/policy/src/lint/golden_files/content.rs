@@ -40,8 +40,10 @@ impl Flaw {
         }
         if let Some(program) = encrypting_program(text) {
             let is_intended = |part: &[u8]| ENCRYPTED_NAMES.iter().any(|word| part == word.as_bytes());
-            return (!name.split_str(".").skip(1).any(is_intended)).then_some(Flaw::Ciphertext(program));
+            let is_named_as_encrypted = name.split_str(".").skip(1).any(is_intended);
+            return (!is_named_as_encrypted).then_some(Flaw::Ciphertext(program));
         }
+        // `#!` after a byte order mark, in UTF-8, UTF-16LE and UTF-16BE.
         let marks: [&[u8]; 3] = [b"\xef\xbb\xbf#!", b"\xff\xfe#\0!\0", b"\xfe\xff\0#\0!"];
         if marks.iter().any(|mark| text.starts_with(mark)) {
             return Some(Flaw::ByteOrderMark);
@@ -70,6 +72,7 @@ fn encrypting_program(text: &[u8]) -> Option<&'static str> {
 
 /// Whether a text has a private key of PEM, OpenSSH, OpenPGP, PuTTY, age or WireGuard. A script that only names the header has none.
 pub fn has_private_key(text: &[u8]) -> bool {
+    // Whether a text begins with enough digits of Base64 to be a key.
     let is_base64 = |text: &[u8]| {
         let is_digit = |byte: &&u8| byte.is_ascii_alphanumeric() || b"+/".contains(byte);
         text.iter().take_while(is_digit).count() >= 40
@@ -78,10 +81,11 @@ pub fn has_private_key(text: &[u8]) -> bool {
         if let Some((_, header)) = line.split_once_str("-----BEGIN ")
             && let Some((label, rest)) = header.split_once_str("-----")
         {
-            // In JSON the key follows on the same line.
+            // A real header ends its line. In JSON, however, the key follows on the same line, after an escaped line break.
             let has_body = rest.is_empty() || rest.strip_prefix(b"\\n").is_some_and(is_base64);
             return label.contains_str("PRIVATE KEY") && has_body;
         }
+        // The keys of WireGuard and age are on one line, and a file of PuTTY is known by its header.
         let value = line
             .strip_prefix(b"PrivateKey")
             .or(line.strip_prefix(b"AGE-SECRET-KEY-"));
@@ -89,6 +93,7 @@ pub fn has_private_key(text: &[u8]) -> bool {
             || line.starts_with(b"PuTTY-User-Key-File-")
     };
 
+    // Binary files are skipped. The search for these words only saves the slower look at each line.
     let words = ["PRIVATE KEY", "PrivateKey", "AGE-SECRET-KEY-", "PuTTY-User-Key-File-"];
     !text.contains(&0)
         && words.iter().any(|word| text.contains_str(word))

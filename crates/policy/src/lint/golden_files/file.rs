@@ -9,8 +9,8 @@ use crate::{Flaw, canonify, changed_classes, has_private_key};
 /// Bytes at the beginning of a golden file that the checks look at.
 pub const LINTED_BYTES: u64 = 64 * 1024;
 
-/// Whether any check could find something in the beginning of a golden file, on any site. The checks get no other text, and a push
-/// relies on that to skip them.
+/// Whether any check could find something in the beginning of a golden file, on any site. If not, the checks never see the
+/// text of the file, and a push relies on that to skip them.
 pub fn may_have_finding(text: &[u8]) -> bool {
     may_have_stray_text(text) || Flaw::of(b"", text).is_some() || has_private_key(text)
 }
@@ -42,7 +42,7 @@ impl GoldenFile {
         changed_classes(&host_path).collect()
     }
 
-    /// Whether it is a download, one of whose members may have this class.
+    /// Whether this file is a download, and a change of one of the files that it unpacks to may define `class`.
     pub fn may_have_member(&self, class: &[u8]) -> bool {
         if !self.path.ends_with(DOWNLOAD_SUFFIX.as_bytes()) {
             return false;

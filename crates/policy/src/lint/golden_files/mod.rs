@@ -125,6 +125,7 @@ impl Check<'_> {
 
     /// Finds predicates such as `etc_motd_changed` that no golden file can define. A copy defines that class when it changes `/etc/motd`.
     fn changed_classes(&mut self, program: &Program, definers: &Definers, files: &[GoldenFile]) {
+        // The classes that golden files can define, and then those that predicates test, each with its first place.
         let made: BTreeSet<BString> = files
             .iter()
             .filter(|file| !file.is_dir)
@@ -138,6 +139,7 @@ impl Check<'_> {
         });
 
         for (class, pos) in asked {
+            // Report a class that nothing defines: no golden file, no member of a download, no statement, and not the rest of the site.
             if class.ends_with(b"_changed")
                 && !made.contains(&class)
                 && !files.iter().any(|file| file.may_have_member(&class))
@@ -160,6 +162,7 @@ impl Check<'_> {
             kept.entry(host_path).or_default().push(file);
         }
         for rule in &program.rules {
+            // The path on the host that the rule changes. A copy with class directories is the copy of the golden files itself.
             let path = match rule.section {
                 Section::EditFiles => program.context.expand(rule.promiser.as_bstr()),
                 // With one of these attributes, the rule may leave the file alone.
@@ -179,6 +182,7 @@ impl Check<'_> {
             };
             let mut candidates = kept.get(&path).into_iter().flatten();
 
+            // A golden file of that path conflicts only if some host may get both the file and the rule.
             if let Some(file) = candidates.rfind(|file| {
                 let (class_dir, _) = file.parts();
                 self.site.overlaps(class_dir, &rule.class)

@@ -14,7 +14,7 @@ use crate::{Body, EditCommand, Pos, Section};
 const MAX_EDIT_ERRORS: usize = 100;
 
 impl<'a> Parser<'a> {
-    /// `name = ( value … )`.
+    /// Reads `name = ( value … )`. `groups` is true in `groups:`, and false in `control:`.
     pub(super) fn assignment(&mut self, groups: bool) {
         let pos = self.pos();
         let rest = self.cursor.rest();
@@ -63,6 +63,7 @@ impl<'a> Parser<'a> {
     fn no_assignment(&mut self, pos: Pos, len: usize) {
         let run = self.cursor.run();
         let word: BString = run.into();
+        // `whole` is the length of what was meant as the name. For `my-var=(`, it is 6, while `len` is 2.
         let whole = run.find_byteset(b"=(").unwrap_or(run.len());
         if whole > len && !word.ends_with(b":") && self.list_follows(whole) {
             // A list follows, so this is a name with a character that names do not have.
@@ -79,6 +80,7 @@ impl<'a> Parser<'a> {
 
             let open = self.pos();
             self.cursor.at += 1; // '('
+            // The list is read only to skip it.
             let _ = self.values(&open, &name, false);
             return;
         }
@@ -137,6 +139,7 @@ impl<'a> Parser<'a> {
                 self.cursor.at += 1;
                 continue;
             }
+            // The value is the first of these that fits: an expression with calls (only in groups), a single call, or a word.
             let expression = if groups {
                 member::expression(&mut self.cursor)
             } else {
@@ -170,7 +173,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Whether the next statement begins here, which means that the closing bracket is missing.
+    /// Whether the next statement begins here, which means that the closing bracket is missing. That is so if a line begins with a
+    /// section keyword, with a predicate such as `web::`, or with `name = (`.
     fn next_statement(&mut self) -> bool {
         if let Some(word) = self.cursor.keyword()
             && Section::from_keyword(word).is_some()
@@ -243,7 +247,8 @@ impl<'a> Parser<'a> {
             Section::Acl => self.word_body(&open),
             _ => self.pair_body(&open),
         };
-        // The errors of the body belong to the new rule, so keep `begin` from flushing them with the previous one.
+        // `late` has the errors of the body. `begin` first finishes the previous rule, and would give them to that rule, so they are
+        // set aside for the call.
         let late = std::mem::take(&mut self.late);
         self.begin(name, quoted, body, pos);
         self.late = late;
@@ -274,19 +279,21 @@ impl<'a> Parser<'a> {
             }
             None => {}
             Some(b'{') => {
+                // A lone `{` at the start of a line opens the next group. Any other `{` belongs to this group.
                 let next = self.cursor.peek_at(1);
                 if next.is_some_and(|byte| !is_blank(byte)) || !self.cursor.first_on_line() {
                     return true;
                 }
             }
             Some(_) => {
-                let keyword = self.cursor.first_on_line()
+                // A section keyword begins the next section only if it is alone on its line, apart from a comment.
+                let begins_section = self.cursor.first_on_line()
                     && self.cursor.keyword().is_some_and(|word| {
                         let rest = &self.cursor.rest()[word.len() + 1..];
                         let line = &rest[..rest.find_byte(b'\n').unwrap_or(rest.len())];
                         Section::from_keyword(word).is_some() && line.trim_start().first().is_none_or(|b| *b == b'#')
                     });
-                if !keyword {
+                if !begins_section {
                     return true;
                 }
             }
@@ -337,6 +344,7 @@ impl<'a> Parser<'a> {
                     if self.cursor.peek().is_some_and(is_quote) {
                         let _ = self.quoted();
                     }
+                    // Beyond the limit the error is dropped, so the search for a hint is saved.
                     let hint = if self.late.len() < MAX_EDIT_ERRORS {
                         edit::hint(&word)
                     } else {
@@ -377,7 +385,8 @@ impl<'a> Parser<'a> {
         !word.is_empty() && !word.starts_with(b"{") && edit::find(word).is_none()
     }
 
-    /// What follows a command without an argument. False after `"false"`, which switches the command off.
+    /// Reads the quoted word that may follow a command without an argument, and returns whether to keep the command. Some commands are
+    /// switches, which `"false"` turns off. Any other quoted word than such a setting is an error.
     fn edit_switch(&mut self, name: &str, pos: &Pos) -> bool {
         let at = self.cursor.at;
         self.cursor.skip_blank();

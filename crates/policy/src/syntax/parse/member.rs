@@ -14,8 +14,8 @@ enum Term {
     Call(usize),
 }
 
-/// Reads the expression at the cursor, if it has a function call. `None`: the cursor did not move, and a word or a call by itself
-/// begins here. The error is one sentence.
+/// Reads the expression at the cursor, if it has a function call. Returns `None`, without moving the cursor, if the member
+/// has no call or is just one call. The error is one sentence.
 pub(super) fn expression(cursor: &mut Cursor) -> Option<Result<Value, String>> {
     let start = cursor.at;
     let pos = cursor.source.pos(start);
@@ -39,6 +39,7 @@ pub(super) fn expression(cursor: &mut Cursor) -> Option<Result<Value, String>> {
             break;
         }
 
+        // The length of the next term. It is 0 at a byte that cannot be part of the member, such as the `)` that closes the list.
         let len = match byte {
             b'(' => {
                 depth += 1;
@@ -71,8 +72,9 @@ pub(super) fn expression(cursor: &mut Cursor) -> Option<Result<Value, String>> {
     }
 
     // A member without a call, or a single call with at most `!` before it, is left to the caller.
-    let is_call_or_not = |term: &Term| matches!(term, Term::Call(_)) || matches!(term, Term::Text(text) if text == "!");
-    let is_lone_call = !removes && calls.len() == 1 && terms.iter().all(is_call_or_not);
+    let is_call_or_negation =
+        |term: &Term| matches!(term, Term::Call(_)) || matches!(term, Term::Text(text) if text == "!");
+    let is_lone_call = !removes && calls.len() == 1 && terms.iter().all(is_call_or_negation);
     if calls.is_empty() || is_lone_call {
         cursor.at = start;
         return None;
@@ -96,7 +98,7 @@ pub(super) fn expression(cursor: &mut Cursor) -> Option<Result<Value, String>> {
             }
             Term::Call(number) => {
                 text.extend_from_slice(format!("{placeholder}{number}").as_bytes());
-                // A call may be true or false, so its negation may hold, too.
+                // A negated call may be true too, but `!any` never is. So the `!` before a call is dropped.
                 while asked.ends_with(b"!") {
                     asked.pop();
                 }
