@@ -1,5 +1,11 @@
 //! Calls hosts in parallel. A *call* connects to the `cfservd` of a host, asks it to run the agent, and collects the output and the report
 //! of that run.
+//!
+//! A *generation* is a revision as one push gave it to a host. The host keeps a journal for each generation, and reverts that journal
+//! when the master says that the generation is *withdrawn*.
+//!
+//! Hosts may run older versions of dsau. A test such as `remote.supports_strict()` asks for the version that brought the feature, so it
+//! also stands for the other options of that version.
 
 mod connector;
 pub mod events;
@@ -48,20 +54,21 @@ pub fn default_parallel(hosts: usize) -> usize {
     (hosts / 10).clamp(16, 80)
 }
 
-/// The calls of one `cfrun`. Hosts are named by their index.
+/// The calls of one `cfrun`. The methods name a host by its `number`, which is its index in `hosts`.
 pub struct Run<'a> {
     pub hosts: &'a [&'a CfrunHost],
     /// For each host: whether an unknown key is accepted.
     pub trusted: Vec<bool>,
     pub options: Vec<BString>,
     pub classes: Vec<BString>,
-    /// The classes are set by the policy, so that only the agent can tell whether they hold.
+    /// Whether `classes` are set by the policy. Then only the agent can tell whether they hold, and cfservd cannot.
     pub soft_classes: bool,
-    /// Only hosts whose agent evaluates the policy of the master are asked.
+    /// Whether the calls are a preview. A host whose dsau is too old for a preview is then not run, and fails as [`FailureKind::Unable`].
     pub preview: bool,
-    /// With staging: dry runs read the revision that they are called with, not that of their host.
+    /// With staging: a dry run reads the revision that is passed to [`Run::call`], instead of the target of its host.
     pub offers_revisions: bool,
-    /// This is no push, so a host that is ahead of a restored master keeps its revision.
+    /// Whether a host keeps a revision that is newer than the master knows, as after a restore of the master. Set for calls that are no
+    /// push.
     pub keeps_newer: bool,
     pub paths: Paths,
     pub list: &'a CfrunHosts,
@@ -290,7 +297,9 @@ impl Run<'_> {
     /// connected from, but everything else goes by its name.
     fn note_stale_name(&self, host: &CfrunHost, reached: SocketAddr) {
         let location = Location::read(&self.paths, &normalized_host_name(&host.name));
-        if location.is_some_and(|location| location.address == reached.ip() && location.previous != location.address)
+        let is_at_new_address =
+            location.is_some_and(|location| location.address == reached.ip() && location.previous != location.address);
+        if is_at_new_address
             && let Ok(resolved) = sync::resolve(&host.name, reached.port())
             && let Some(stale) = resolved.first()
             && !resolved.contains(&reached)
@@ -338,19 +347,21 @@ impl Run<'_> {
                 args.extend(["--candidate", &revision.id].map(BString::from));
             }
 
-            // A generation is a revision as one push gave it to a host. The call names those that the host must revert, because a host
-            // that can no longer fetch would not learn them from the server.
+            // `--withdraw-to` and `--keep-newer` have nothing to do with strict sites, but came with the same version of dsau.
+            let knows_newer_options = remote.supports_strict();
+            // The call names the generations that the host must revert. A host whose change has broken its fetching would not learn
+            // them from the server.
             if let Some(revision) = revision
                 && !revision.withdrawn.is_empty()
                 && !result.lacks_generations
             {
                 let generations: Vec<String> = revision.withdrawn.iter().map(u64::to_string).collect();
                 args.push(format!("--withdraw={}", generations.join(",")).into());
-                if remote.supports_strict() {
+                if knows_newer_options {
                     args.push(format!("--withdraw-to={}", revision.generation).into());
                 }
             }
-            if keeps_newer && remote.supports_strict() {
+            if keeps_newer && knows_newer_options {
                 args.push("--keep-newer".into());
             }
             self.exec(number, &mut remote, args, &mut result).map(Some)
@@ -371,8 +382,8 @@ impl Run<'_> {
         result
     }
 
-    /// Has a host prove a revision and keep it, on a new connection. Returns the failure, if any. An older version of dsau proves
-    /// only that it can be reached.
+    /// Ends the trial of a host: on a new connection, its agent checks that the revision works, and then keeps the revision. Returns the
+    /// failure, if any. Of a host with an older version of dsau, this shows only that it can be reached.
     pub fn confirm(&self, number: usize, revision: u64) -> Option<(FailureKind, String)> {
         let (kind, why) = self.ask(number, "--confirm", revision, Remote::supports_revisions)?;
         let name = &self.hosts[number].name;

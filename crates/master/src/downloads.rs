@@ -71,7 +71,8 @@ pub(crate) struct Pinned {
     pub download: Download,
     /// The checksum or commit that the fetched content must have.
     pub pin: String,
-    /// The name of its index. Another address with the same pin is another download, so that a forgotten pin is noticed.
+    /// The file name of the index. It depends on the address as well as on the pin. So if somebody changes the address and forgets the pin,
+    /// the download is fetched again, and the wrong pin is noticed.
     pub key: String,
 }
 

@@ -86,7 +86,7 @@ pub(crate) struct Record {
 pub(crate) struct FormerHost {
     pub name: String,
     keys: BTreeSet<String>,
-    /// As it was at the removal, with its name among the aliases, and without the names that other hosts have got since.
+    /// The record of the host at its removal, with its name among the aliases, and without the names that other hosts have got since.
     #[serde(default)]
     last: Record,
 }
@@ -205,11 +205,12 @@ impl Registry {
 impl FormerHost {
     /// The record with which an added host takes the place of this one.
     fn inherited_by(mut self, name: &str, observed: &Observed) -> Record {
-        // An address passes from machine to machine without anybody's decision.
+        // An address can pass to another machine without anybody's decision. So a host that is listed by its address inherits nothing,
+        // unless it has the key of the former host.
         if names::is_address(name) && !observed.has_own_key_in(name, &self.keys) {
             return Record::default();
         }
-        // The short name is checked again.
+        // Have the names recorded again, which also decides anew whether the host gets its short name.
         self.last.lacks_short_name = false;
         self.last.is_provisional = true;
         self.last

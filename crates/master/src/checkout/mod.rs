@@ -117,6 +117,7 @@ impl Checkout {
                 let work_tree = WorkTree::read(&repository, dir)?;
                 // A repository above the site supplies the commit only if it tracks files of the site.
                 let is_tracked = top == dir || work_tree.is_tracked;
+                // The empty path is the top of the site.
                 checkout.add(b"", work_tree);
                 checkout.repository = is_tracked.then_some(repository);
             }
@@ -130,7 +131,8 @@ impl Checkout {
         Ok(checkout)
     }
 
-    /// Adds the repositories below the top. A directory that cannot be read fails the snapshot later.
+    /// Adds the repositories below the top, and notes the empty directories. A directory that cannot be read is no error here, because the
+    /// snapshot fails on it later.
     fn add_nested(&mut self, top: &Path) -> Result<(), GitError> {
         let mut pending = vec![BString::default()];
         while let Some(path) = pending.pop() {

@@ -58,7 +58,7 @@ impl WorkTree {
             BString::from(rest.trim_with(|c| c == '/'))
         };
 
-        // Each submodule is read by itself, as its own owner.
+        // Edits within submodules are ignored here, because each submodule is read separately, with git running as its owner.
         let query =
             "status --porcelain -z --no-renames --untracked-files=all --ignored=matching --ignore-submodules=dirty";
         let status = ask(query)?;

@@ -17,11 +17,11 @@ use dsau_transfer::state::{Pause, Store};
 use outages::Outages;
 
 const FILE: &str = "alerts";
-/// A file of its own, because members of a cluster that run 0.3.0 read and rewrite [`FILE`].
+/// The failures that were reported. They have a file of their own, because members of a cluster that run 0.3.0 read and rewrite [`FILE`].
 const FAILURES_FILE: &str = "alerted-failures";
 /// Likewise for the pauses that were reported, each as its host, user and beginning.
 const PAUSES_FILE: &str = "alerted-pauses";
-/// Seconds after which a pause without an end may have been forgotten.
+/// Seconds after which a pause without an end is reported, because the administrator may have forgotten it.
 const LONG_PAUSE: i64 = 24 * 3600;
 /// Causes that one message lists.
 const MAX_CAUSES: usize = 50;
@@ -37,7 +37,7 @@ struct Failures {
     described: BTreeSet<String>,
     /// A report describes only the first failures, and counts the rest.
     undescribed: u64,
-    /// By the digest of a promise: its failed objects after the first.
+    /// For the digest of each promise: the number of its failed objects besides the first.
     more: BTreeMap<String, u64>,
 }
 
@@ -228,6 +228,8 @@ fn compose(
     overview: &Overview,
     fold: Fold,
 ) -> Option<Alert> {
+    // `new` are the hosts that have become failing or silent. Of those that were reported so before, `worse` have new failures, and
+    // `still` have none.
     let mut worse = Vec::new();
     let mut new = Vec::new();
     let mut recovered = Vec::new();

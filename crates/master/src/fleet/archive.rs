@@ -51,11 +51,11 @@ pub struct StoredReport {
     pub received: i64,
     /// Milliseconds to add to `received`.
     pub received_millis: u16,
-    /// Its place among the reports and calls of this master; 0 in a record of version 0.3.
+    /// The number that orders this report among the reports and calls of this master. It is 0 in a record of version 0.3.
     pub sequence: i64,
     /// Seconds between reports.
     pub interval: RunningAverage,
-    /// The first report of the failures that last until now; 0 if there are none.
+    /// The arrival of the first report in the present series of failed runs, as in `received`. It is 0 if the last run did not fail.
     pub failing_since: i64,
     /// The last run that changed something.
     pub last_change: Option<LastChange>,
@@ -354,7 +354,7 @@ impl Archive {
         Ok(files)
     }
 
-    /// Keeps the number of files beside a new one within its limit.
+    /// Makes room for the file `new`: if its directory is full, the file that has not been written for the longest time is removed.
     fn make_room(&self, new: &str) -> io::Result<()> {
         let files = self.files_in(new.rsplit_once('/').map_or(FOLDER, |(folder, _)| folder))?;
         if files.len() < MAX_FILES {
@@ -383,6 +383,7 @@ fn is_name_of(recorded: &str, host: &str, reports: &[&StoredReport]) -> bool {
     };
     let of_recorded = addresses(recorded);
     let of_host = addresses(host);
+    // Each address of the one name with each of the other. The report of a push has an empty address.
     let pairs = || of_recorded.iter().flat_map(|a| of_host.iter().map(move |b| (a, b)));
     let shares_address = pairs().any(|(a, b)| a == b && !b.is_empty());
     // Two names are two hosts if they report from different addresses, or if both answer pushes, which leave no address.

@@ -16,7 +16,7 @@ use dsau_transfer::fsx::{Entry, Kind, Local, Select, Source};
 /// The largest policy file.
 const MAX_POLICY: u64 = 16 << 20;
 
-/// What clients should have. Each part is read once, when the first report names it.
+/// The files that clients should have. Each part of the tree is read once, when the first report names it, and is then cached here.
 #[derive(Debug)]
 pub struct MasterTree {
     root: PathBuf,
@@ -88,8 +88,8 @@ impl MasterTree {
         };
         // `deny` hides objects from a client, whose digest then never equals the master's. So a client that saw fewer objects counts as
         // up to date if nothing has changed since its run started.
-        let is_hidden = source.objects < objects && listing.changed_at < started;
-        (digest != source.digest && !is_hidden).then(|| (listing.changed_at, listing.changed_path.clone()))
+        let may_be_denied = source.objects < objects && listing.changed_at < started;
+        (digest != source.digest && !may_be_denied).then(|| (listing.changed_at, listing.changed_path.clone()))
     }
 
     /// Lists a selection. Returns `None` for a root outside the tree, because a report must not make the master read other files.

@@ -89,7 +89,7 @@ impl NewestReports {
 /// The record with the last run, among those of one host. `now` is in milliseconds since the epoch.
 pub(super) fn last_run<'a>(records: &[&'a StoredReport], now: i64) -> Option<&'a StoredReport> {
     // The record that was filed last need not have the last run: cfrun files its copy of a report after the confirmation, by which
-    // time the host may have run again. So records whose run another record knows to be superseded rank lowest.
+    // time the host may have run again. So a record ranks lowest if another record has both its run and a later one.
     let is_superseded = |stored: &StoredReport| records.iter().any(|other| other.has_run_since(&stored.report));
     let newest = records
         .iter()

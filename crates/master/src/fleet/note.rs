@@ -101,7 +101,7 @@ impl PromiseNote {
         self
     }
 
-    /// The first error, and the number of failed objects after it.
+    /// The first error, and the number of failed objects after it. This splits a text of the form `ERROR (and 3 more)`.
     pub(super) fn first_and_more(&self) -> (&str, u64) {
         self.text
             .strip_suffix(" more)")
@@ -160,12 +160,14 @@ impl PromiseNote {
             text => text,
         };
         match action {
+            // A note without a promise concerns the whole run, or a place in the policy.
             "" if self.rule.is_empty() => "the run did not complete".into(),
             "" => "error in the policy".into(),
             _ if FILE_ACTIONS.contains(&action) => joined([object, text]),
             "editfiles" if text.starts_with("Cannot ") => joined([object, text]),
             "editfiles" => joined([object, fallback]),
             _ => {
+                // The object may be a command line, so only its first word is shown.
                 let mut words = object.split(|c: char| c.is_whitespace() || "=;&|<>(".contains(c));
                 format!("{action} {}: {fallback}", words.next().unwrap_or_default())
             }

@@ -92,7 +92,7 @@ pub struct HostView {
     /// The services that were drained at the end of its last run.
     #[serde(default)]
     pub drained: Vec<String>,
-    /// Those of its last report, with their spans brought up to now.
+    /// The facts in its last report. Their durations are increased by the age of the report.
     #[serde(default)]
     pub facts: Option<Facts>,
     /// The oldest first.
@@ -242,7 +242,7 @@ pub struct Sources {
     pub expected: Vec<ExpectedHost>,
     /// The last change of `cfrun.hosts`, in milliseconds since the epoch.
     pub list_changed: i64,
-    /// From both archives.
+    /// The reports that the hosts have sent to cfservd, and those that cfrun has collected.
     pub reports: Vec<StoredReport>,
     /// Clients that were in touch, by address.
     pub contacts: BTreeMap<String, Contact>,
@@ -273,6 +273,7 @@ impl Sources {
     /// The state of every expected host, in the order of the list; then hosts that send reports without being expected.
     pub fn overview(&self) -> Vec<HostView> {
         let index = self.index();
+        // For each report: whether it has been matched with a host.
         let mut taken = vec![false; self.reports.len()];
         let mut all = Vec::with_capacity(self.expected.len());
         for host in &self.expected {
@@ -467,7 +468,8 @@ impl HostView {
             self.failures = report.failures.iter().chain(&report.owed).cloned().collect();
             self.failed = report.failed.max(self.failures.len() as u64);
 
-            // The record may know of an earlier beginning than the runs that are kept.
+            // The failures began with the first of the failed runs at the end of the list. Only recent runs are kept, so the record may
+            // know of an earlier beginning. That one counts unless a good run has followed it.
             let failed = |run: &&PastRun| run.outcome == RunOutcome::Failed;
             let first_failed = self.runs.iter().rev().take_while(failed).last().map(|run| run.at);
             let last_good = self.runs.iter().rfind(|run| !failed(run)).map_or(0, |run| run.at);

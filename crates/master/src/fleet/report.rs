@@ -81,7 +81,7 @@ pub struct RunReport {
     /// The host is a cluster node, and has the unit of a package that does not run on it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_standby: bool,
-    /// Why it cannot tell yet whether to keep a change of such a unit.
+    /// Why such a standby cannot tell yet whether to keep a change of that unit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub awaits_owner: Option<String>,
     /// The revision that the run was served; none without staging.
@@ -96,7 +96,7 @@ pub struct RunReport {
     /// The classes that select directories for `classdirs=true`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub classes: Vec<String>,
-    /// None from versions that cannot revert a revision exactly.
+    /// What the host says about its revisions and their journals. None from versions that cannot revert a revision exactly.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub generations: Option<super::GenerationsReport>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -303,7 +303,7 @@ impl RunReport {
 
     /// Reads a report of another host. `None` if it is not one. Its texts and lists are cut to the limits.
     pub fn decode(bytes: &[u8]) -> Option<RunReport> {
-        // A list would be read as the members in their order.
+        // A report must be a JSON object. serde would also accept an array, and take its elements as the fields in their order.
         if bytes.len() > MAX_REPORT || !bytes.starts_with(b"{") {
             return None;
         }

@@ -17,7 +17,7 @@ use dsau_transfer::fsx::Dir;
 use dsau_transfer::state::Store;
 
 const FILE: &str = "fleet.sequence";
-/// Added to a counter that another member of the cluster wrote: it may have used further numbers before it crashed.
+/// Added to a counter that another member of the cluster wrote, because that member may have used further numbers before it crashed.
 const TAKEOVER_STEP: i64 = 60_000;
 /// Milliseconds that a time may be ahead of the clock without proving that the clock was set back.
 const CLOCK_TOLERANCE: i64 = 2_000;
@@ -31,6 +31,7 @@ pub(super) fn is_future(time: i64, now: i64) -> bool {
 /// recorded before the clock was corrected.
 pub(super) fn position(sequence: i64, time: i64, now: i64) -> i64 {
     match sequence {
+        // The subtraction makes the key negative, and keeps the order among such times.
         0 if is_future(time, now) => time.saturating_sub(i64::MAX),
         0 => time,
         _ => sequence,
@@ -40,7 +41,8 @@ pub(super) fn position(sequence: i64, time: i64, now: i64) -> i64 {
 /// Takes the next number from the counter in `own`. `other` is the directory of the other archive. A new or damaged counter starts
 /// above the `highest` record in these directories.
 pub(super) fn next(own: &Path, other: Option<&Path>, now: i64, highest: fn(&Path) -> i64) -> io::Result<i64> {
-    // Read before the own lock is taken: the other writer locks the two files in the opposite order.
+    // The other counter is read before this one is locked. The writer of the other archive needs the two files in the opposite order, so
+    // holding both locks could deadlock.
     let last_of_other = other.and_then(last_in).unwrap_or_default();
     Store::open(own)?;
     let file = Dir::open(own)?.open_or_create(FILE.as_bytes().as_bstr(), 0o600)?;
@@ -50,7 +52,7 @@ pub(super) fn next(own: &Path, other: Option<&Path>, now: i64, highest: fn(&Path
         None => [own].into_iter().chain(other).map(highest).max().unwrap_or_default(),
     };
     let number = now.max(last.max(last_of_other).saturating_add(1));
-    // Not synced: after a power cut the clock has passed the numbers that were lost.
+    // The file is not synced. A power cut may lose some numbers, but by the time of the next start the clock has passed them.
     file.write_all_at(format!("{number} {}\n", kernel_host_name()).as_bytes(), 0)?;
     Ok(number)
 }

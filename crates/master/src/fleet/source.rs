@@ -94,10 +94,11 @@ pub(super) fn relevant<'e, E: Into<EntryRef<'e>> + Copy>(
     entries: impl IntoIterator<Item = E>,
     classes: Option<&[String]>,
 ) -> impl Iterator<Item = E> {
-    // The last entry that was ignored. If it is a directory, its entries follow it directly.
+    // The last entry that was ignored. If it is a directory, its entries follow it directly, and are ignored too.
     let mut ignored: Option<&[u8]> = None;
     entries.into_iter().filter(move |entry| {
         let entry: EntryRef<'e> = (*entry).into();
+        // With `classdirs=true`, only the directory `all` and those of the host's classes count.
         if let Some(classes) = classes {
             let canonical = |byte: &u8| if byte.is_ascii_alphanumeric() { *byte } else { b'_' };
             let class: Vec<u8> = entry.path.iter().map(canonical).collect();

@@ -84,11 +84,11 @@ impl Evidence<'_> {
     /// The state, and its reason in one clause. The reason is empty where the failures of the report say it.
     pub fn state(&self) -> (HostState, String) {
         let reported = self.stored.map_or(i64::MIN, |stored| stored.position(self.now));
-        let is_last = |attempt: &Attempt| position(attempt.sequence, attempt.ended(), self.now) >= reported;
+        let is_after_report = |attempt: &Attempt| position(attempt.sequence, attempt.ended(), self.now) >= reported;
         // A failed call counts only if its time is known, and no report has arrived since to show that the host is back.
         let attempt = self
             .attempt
-            .filter(|attempt| attempt.result != AttemptResult::Done && attempt.at > 0 && is_last(attempt));
+            .filter(|attempt| attempt.result != AttemptResult::Done && attempt.at > 0 && is_after_report(attempt));
         if let Some(reason) = self.refusal() {
             return (HostState::Silent, format!("refused by this master: {reason}"));
         }
@@ -143,7 +143,8 @@ impl Evidence<'_> {
         match self.lag(stored) {
             Ok(Some(why)) => (HostState::Behind, why),
             Err(why) => (HostState::Unknown, why),
-            // The host would otherwise stay in sync without a report until the clock has caught up.
+            // A negative age means that the report is dated in the future. Such a report would not grow old until the clock has caught
+            // up, and the host would stay in sync all that time without reporting.
             Ok(None) if -age > patience => (HostState::Unknown, "its last report is dated in the future".into()),
             Ok(None) => (HostState::InSync, String::new()),
         }
@@ -206,12 +207,13 @@ impl Evidence<'_> {
             .find_map(|has| match self.revisions.edits_since(has) {
                 Edits::None => None,
                 Edits::Path(path) => Some(changed(path)),
-                // The host copies from this master, and from another one with staging.
+                // The host also copies from the working tree of this master, so the revision is that of another master, and does not count.
                 Edits::Unknown if self.revisions.unstaged_source(report).is_some() => None,
                 Edits::Unknown => Some("has not run since staging was disabled".into()),
             });
 
-        // A time of another clock cannot be compared with those of files.
+        // An arrival in the future was read from a wrong clock, and cannot be compared with the times of files. With the start 0,
+        // every file counts as changed after it.
         let started = if is_future(arrival, self.now) {
             0
         } else {

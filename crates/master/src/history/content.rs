@@ -45,7 +45,8 @@ pub(crate) struct Contents {
     added: Arc<Mutex<Added>>,
 }
 
-/// What a [`Contents`] and its clones have added. It spares a push the listing of the whole history.
+/// What a [`Contents`] and its clones have added. With this list, a push can update the size of the store and remove its own contents
+/// without listing the whole directory.
 #[derive(Debug, Default)]
 struct Added {
     /// The stamp of the directory before the first content was added.
@@ -153,7 +154,8 @@ impl Contents {
         self.files().filter_map(|file| Some(file.metadata().ok()?.len())).sum()
     }
 
-    /// As [`Contents::size`], but from the last call if nobody else has changed the directory since. `cache` keeps that result.
+    /// As [`Contents::size`], but without listing the directory if no other process has changed it since the last call. `cache` keeps the
+    /// result of each call.
     pub fn estimated_size(&self, cache: &Store) -> u64 {
         let cached = cache
             .cached(SIZE)
@@ -225,6 +227,7 @@ impl Writer {
         let mut hasher = blake3::Hasher::new();
         let mut piece = read_piece(reader, &mut self.buffer)?;
         hasher.update(piece);
+        // A short piece is the whole content. Its digest is known at once, so it need not be written if it is stored already.
         if piece.len() < PIECE {
             let digest = hasher.finalize().to_hex();
             if has_exactly(stored, &digest, piece) {

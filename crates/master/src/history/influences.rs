@@ -20,6 +20,7 @@ use dsau_transfer::state::key_of;
 /// Each influence is the escaped path of a file of the site, and a text that changes with what that file contributes.
 pub(super) type Influences = BTreeSet<(String, String)>;
 
+/// Collects the influences on one path in `found`.
 struct Search<'a> {
     tree: &'a TreeState,
     contents: &'a Contents,
@@ -72,6 +73,7 @@ impl TreeState {
     /// Returns a test of whether some host may get a path of the tree. Other paths only lie in the repository, as its README does.
     pub(crate) fn delivered(&self, contents: &Contents) -> impl Fn(&[u8]) -> bool + use<> {
         let outlines = ["update.conf", "cfagent.conf"].map(|entry| self.outline(entry, contents));
+        // The sources of all copies. Every path of a host lies below the empty path.
         let sources: Vec<_> = outlines
             .iter()
             .flat_map(|outline| outline.rules_for(b""))
@@ -97,7 +99,8 @@ impl TreeState {
     }
 }
 
-/// The path of a file of the site below the destination of a copy; `None` if the pattern `source` does not cover the file.
+/// The part of the path of `file` that a copy of `source` appends to its destination: `/a/b` for the file `extra/a/b` and the source
+/// `extra`. Returns `None` if the pattern `source` does not cover the file.
 fn below_source<'p>(file: &'p [u8], source: &[u8], is_class_dirs: bool) -> Option<&'p [u8]> {
     let plain = file.strip_suffix(SECRET_SUFFIX.as_bytes()).unwrap_or(file);
     let is_source = |end: &usize| {
@@ -122,7 +125,8 @@ impl Search<'_> {
         let rules: Vec<_> = outlines.iter().flat_map(|outline| outline.rules_for(&path)).collect();
         self.path = path;
         // The files of the class directories count whether or not a rule for them is found.
-        self.add_copy(b"master_files", b"", true);
+        let is_class_dirs = true;
+        self.add_copy(b"master_files", b"", is_class_dirs);
         let mut read = Vec::new();
         for rule in rules {
             read.extend(rule.inserts.iter().filter_map(|file| fixed_part(file)));

@@ -174,6 +174,7 @@ fn resolve(tree: &TreeState, name: &[u8]) -> Option<BString> {
         }
 
         let target = path_of(&object.target);
+        // A relative link goes on from its directory. An absolute link into the master's tree starts again at the top of the tree.
         if !target.starts_with(b"/") {
             here.pop();
             rest.extend(reversed(&target));

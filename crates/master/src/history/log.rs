@@ -1,4 +1,7 @@
 //! The list of pushes, with the tree of each.
+//!
+//! Every push has a number. A tree is stored once, under the number of the push that had it first, and that number is its *revision*. If
+//! push 9 sends the same files as push 8, its entry has `number` 9 and `tree` 8.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs::File;
@@ -78,7 +81,8 @@ pub struct Push {
     pub moves: Option<Vec<HostMove>>,
     /// The tree is that of this earlier push; 0: it is not a rollback.
     pub restores: u64,
-    /// What the moves changed, or without them what differs from the push before: letter and path. The paths are escaped.
+    /// The changes, each as its letter ([`TreeChange::letter`]) and its escaped path. With `moves` they are what the moves changed, and
+    /// otherwise what differs from the push before.
     pub changes: Vec<(char, String)>,
     /// The number of changes that `changes` does not list.
     pub left_out: usize,
@@ -219,8 +223,8 @@ impl PushLog {
         TreeState::freeze(&self.tree, || self.newest(), &self.contents, retention)
     }
 
-    /// Appends a push of a frozen tree. Its numbers and changes are filled in; returns its number. If `push` names a revision that has
-    /// this tree, it keeps that one.
+    /// Appends a push of a frozen tree, fills in its numbers and changes, and returns its number. If `push.tree` already names a revision
+    /// with this tree, the push keeps that revision.
     pub fn record(&self, mut push: Push, frozen: &TreeState) -> io::Result<u64> {
         let pushes = self.pushes()?;
         let last = pushes.last().map_or(0, |push| push.tree);
@@ -423,8 +427,8 @@ impl PushLog {
         Ok(tree)
     }
 
-    /// Gives a tree the name of the master and the domains of its clients, as another tree or the working tree has them. Clients
-    /// could not reach the master under an earlier name.
+    /// Gives `tree` the name of the master and the domains of its clients, because clients could not reach the master under an earlier
+    /// name. These settings are taken from the tree `from`, or with `None` from the working tree.
     pub fn with_site(&self, tree: &mut TreeState, from: Option<&TreeState>) -> io::Result<()> {
         let current = |file: &str| match from {
             Some(from) => from.outline(file, &self.contents),
@@ -433,7 +437,7 @@ impl PushLog {
         keep_site(tree, &current, &self.contents)
     }
 
-    /// The working tree, and what a restore makes of it.
+    /// The working tree as it is, and as a restore of `wanted` would leave it. The restore keeps the files that only the master reads.
     fn restoration(&self, wanted: &TreeState) -> io::Result<(TreeState, TreeState)> {
         let now = TreeState::read(&self.tree, &self.newest()?)?;
         let mut wanted = wanted.clone().without_clients();

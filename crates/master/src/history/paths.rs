@@ -179,8 +179,8 @@ impl Search<'_> {
         }
 
         let (Some(old), Some(new)) = (&self.influences[&step.from], &self.influences[&step.to]) else {
-            // Without the trees, every change may matter. Only a file in a class directory is known to be for another path. Even that is
-            // kept if the list is incomplete, because it then stands for the changes that are left out.
+            // Without the trees, every change may matter, except that of a file in a class directory, which is known to be for another
+            // path. If the list is incomplete, even such a file is kept, so that the push is shown: a change that was left out may matter.
             let mut changes = push.changes.clone();
             changes.retain(|(_, key)| {
                 let is_in_class_directory = key.starts_with("master_files/") && place_of(key.as_bytes()).is_some();

@@ -17,8 +17,8 @@ use dsau_transfer::fsx::{
 };
 use dsau_transfer::state::key_of;
 
-/// Keeps what connects the master and its clients in a tree that is about to be restored or pushed: the name of the master, and the domains
-/// of clients that were added since. `current` reads a policy file that has them.
+/// Edits the tree `wanted`, which is about to be restored or pushed, so that the master and its clients stay connected. The tree gets the
+/// current name of the master, and the domains of clients that were added since. `current` reads a policy file with the current settings.
 pub(super) fn keep_site(
     wanted: &mut TreeState,
     current: &dyn Fn(&str) -> Arc<Outline>,
@@ -135,7 +135,7 @@ pub(super) fn restore(
         let (batch, later) = rest.split_at(count);
         rest = later;
         match put_files(&top, batch, contents) {
-            // If the files are replaced one by one, each frees the room for the next.
+            // The disk has no room for the whole batch. So replace the files one by one, because each then frees the room for the next.
             Err(error) if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {
                 batch.chunks(1).try_for_each(|file| put_files(&top, file, contents))?;
             }
@@ -145,7 +145,7 @@ pub(super) fn restore(
     Ok(changes.into_iter().map(|(path, _)| path).collect())
 }
 
-/// Fails unless the history has what a path has now, and what it is to get.
+/// Fails unless the history has both contents of a path: the present one, which would otherwise be lost, and the one that is restored.
 fn check_contents(path: &BString, now: &TreeState, wanted: &TreeState, contents: &Contents) -> io::Result<()> {
     let file = |state: &TreeState| {
         let object = state

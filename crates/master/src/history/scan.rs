@@ -15,6 +15,7 @@ use dsau_base::sys::threads::{FILES_PER_PART, both, map_parts};
 use dsau_transfer::fsx::{self, Dir, Entry, Kind, Manifest, Select, Stamp, WORK_FILES, split_name};
 use dsau_transfer::state::key_of;
 
+/// The listing of a directory tree, and the time at which the listing began.
 struct Scan {
     entries: Manifest,
     began: i128,
@@ -93,8 +94,8 @@ impl TreeState {
         Ok(object.with_content(content))
     }
 
-    /// Looks at the tree without what is at or below the paths `left_out`, and has `read` read each file. One that is being written is
-    /// an error.
+    /// Looks at the tree, except for what is at or below the paths `left_out`. Each file is passed to `read`. A file that is being written
+    /// is an error.
     pub(super) fn read_with(tree: &Path, left_out: &BTreeSet<BString>, read: &ReadFile<'_>) -> io::Result<TreeState> {
         let (mut state, mut files) = TreeState::list(Scan::of(tree)?, &TreeState::default(), |_| false);
         let is_wanted = |path: &[u8]| {

@@ -107,9 +107,11 @@ impl TreeObject {
         self.has_content_of(other) && self.permissions() == other.permissions()
     }
 
-    /// Whether hosts see a difference between two objects at this path, which must be known to be unequal. Hosts do not get the modes and
-    /// owners of the policy or of `master_files` itself. If content and mode are equal, the owners differ, which counts only if both
-    /// objects have real ones: a file from a checkout may have the placeholder [`PERSON`].
+    /// Whether hosts see a difference between two objects at this path. The caller must know that the objects are unequal.
+    ///
+    /// Another content always counts. Modes and owners do not count for the policy and for `master_files` itself, because hosts do not get
+    /// them. Elsewhere another mode counts. If the mode is equal too, the owners must be what differs. That counts only if both objects
+    /// have real owners: a file from a checkout may have the placeholder [`PERSON`].
     pub fn differs_on_hosts(&self, other: &TreeObject, path: &[u8]) -> bool {
         let has_owners = self.uid != PERSON && other.uid != PERSON;
         let keeps_permissions = !path.starts_with(b"inputs") && path != b"master_files";
@@ -244,7 +246,7 @@ impl TreeState {
         }
     }
 
-    /// The tree without [`MASTER_ONLY`] and [`MEMBERS`].
+    /// The tree without the files about the clients that the master keeps itself: [`MASTER_ONLY`] and [`MEMBERS`].
     #[must_use]
     pub(crate) fn without_clients(mut self) -> TreeState {
         self.objects

@@ -74,9 +74,10 @@ impl Prepared<'_> {
         // Remember the check for the next push, if it has passed before, or has now found nothing in a tree that nobody has edited.
         let has_passed_before = passed.is_some();
         let closed = passed.or_else(|| operator.closed_by_rules());
+        let whole_tree = "";
         if let Some(input) = input
             && let Some(closed) = &closed
-            && (has_passed_before || (operator.is_check_conclusive() && !is_edited("")))
+            && (has_passed_before || (operator.is_check_conclusive() && !is_edited(whole_tree)))
         {
             // Without this record, the next push only takes longer.
             let _ = input.remember(self.master, closed);

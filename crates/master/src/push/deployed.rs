@@ -87,6 +87,7 @@ impl<'a> Deployed<'a> {
     /// with `-dirty`, which no tree contains. That mark is removed if the tree has these edits too, or if no host gets them.
     fn required_commit(&self, revision: u64, title: &str) -> String {
         let edits = self.first_with(revision).map_or(&[][..], |push| &push.edits);
+        // Whether a path is at or below one of the uncommitted edits.
         let is_edit = |path: &BString| {
             edits.iter().map(|key| path_of(key)).any(|edit| {
                 path.strip_prefix(edit.as_slice())
@@ -129,7 +130,7 @@ impl<'a> Deployed<'a> {
     }
 
     /// The doubt about pushing the stored revision `number` again. Its repository is not available, so it is taken to lack the commit of
-    /// every later revision.
+    /// every later revision. For an earlier revision, the history says what git found when `number` was pushed.
     fn doubt_revision(&self, number: u64) -> Option<Doubt> {
         self.replaced().into_iter().find_map(|revision| {
             let ancestry = if revision > number {

@@ -79,7 +79,8 @@ impl Causes {
             .into_iter()
             .any(|(path, _)| path.ends_with(TEMPLATE_SUFFIX) && place_of(&path).is_some_and(is_of_service));
 
-        // The files of class directories count one by one, not through their rule.
+        // The rules that write a file of the service. The rule that copies the class directories is left out, because each of its files
+        // is a change of its own.
         let writers: Vec<_> = outline
             .all_rules()
             .filter(|rule| !rule.has_class_dirs())
@@ -116,6 +117,7 @@ fn may_interrupt(rule: &Rule, service: &str) -> bool {
         Some((start, _)) => service.as_bytes().starts_with(start),
         None => rule.promiser.strip_suffix(b".service").unwrap_or(&rule.promiser) == service.as_bytes(),
     };
+    // Whether the rule sets an attribute to something other than its default.
     let differs = |name, default: &str| {
         rule.attrs
             .get(name)

@@ -61,7 +61,7 @@ pub enum Kind {
     Push,
     /// With staging: the hosts run the revisions that they have.
     Rerun,
-    /// The last push is withdrawn, or all after this one.
+    /// With `None`, the last push is withdrawn. With the number of a push, all pushes after that one are.
     Rollback(Option<u64>),
 }
 
@@ -254,13 +254,13 @@ pub struct Prepared<'a> {
     plan: Option<Plan>,
     /// The number in the history.
     number: Option<u64>,
-    /// In a dry run: the contents that are stored after this are removed again.
+    /// In a dry run: marks the state of the content store before the run. What is stored later is removed again when this value is dropped.
     contents: Option<Mark>,
     /// The rules of the pushed tree, or for a rollback those of the newest revision.
     rules: SiteRules,
     /// If this rollback fails, the next one completes it.
     is_repeatable: bool,
-    /// This is a rollback that changes hosts.
+    /// Whether this is a rollback and no preview. Such a rollback keeps to the [`DrainLimit`] even without batches.
     limits_drains: bool,
 }
 
@@ -311,12 +311,12 @@ impl<'a> Prepared<'a> {
         let prepared = push.prepare_staged(&mut staging, source, request, operator);
         let is_refused = !matches!(prepared, Ok(()) | Err(PushError::Staging(StagingError::Unsynced(_))));
         if is_refused && request.kind == Kind::Push && request.pace != Pace::Preview {
-            // The cause of the refusal, such as a full disk, is the error to report.
+            // An error here is ignored: the cause of the refusal, such as a full disk, is the error to report.
             let _ = staging.note_refusal(request.named());
         }
         prepared?;
         push.staging = Some(staging);
-        // The threads that call the hosts would not reuse what the preparation has freed.
+        // The threads that call the hosts would not reuse the memory that the preparation has freed, so return it to the system.
         release_free_heap();
         Ok(push)
     }
@@ -351,6 +351,8 @@ impl<'a> Prepared<'a> {
         batches: Option<&Batches<'_>>,
         observe: &mut dyn FnMut(Event<'_>),
     ) -> Result<Option<Stopped>, RolloutError> {
+        // A *standby* is a cluster node that waits for the owner of a package. It is called again after all other hosts, so the result
+        // of its first call is withheld from `observe`. If the rollout fails, there is no second call, and the results are released.
         let mut standbys = standbys::Standbys::default();
         let ended = self.call_once(run, batches, &mut |event| match event {
             Event::Call(progress) => {
@@ -404,6 +406,7 @@ impl<'a> Prepared<'a> {
                 rules: self.rules,
                 spares_last: !self.limits_drains && !batches.accepts_outage,
             };
+            // The skipped hosts that keep their revisions, because they would get a change that no host has tested.
             let mut withheld = HashSet::<usize>::new();
             let ended = rollout.run(staging, &mut |event| {
                 if let Event::Unproved {

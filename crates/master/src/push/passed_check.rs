@@ -42,6 +42,7 @@ pub(super) struct CheckInput<'a> {
     digest: String,
 }
 
+/// `key` is an escaped path. A file that is installed under another name is a template, a secret or a download, and so is not plain.
 fn is_plain(key: &str) -> bool {
     let is_read = key.starts_with("inputs/")
         || key.starts_with("values/")
@@ -93,7 +94,7 @@ impl<'a> CheckInput<'a> {
             stamp_of(Path::new("/proc/self/exe")).ok()
         );
 
-        // The hosts are taken to run the system of this machine.
+        // The check assumes that the hosts run the system of this machine, so that system is part of its input.
         let system = HostFacts::of_system();
         let former_values = BTreeSet::from_iter(replaced.map(|tree| tree.below("values").id()));
 

@@ -33,6 +33,7 @@ impl Prepared<'_> {
         operator: &mut dyn Operator,
     ) -> Result<(), PushError> {
         self.rules = staging.site_rules();
+        // On a strict site, and for hosts that are deployed from checkouts, a command for other hosts has no bearing on this rollback.
         if self.rules.rollback_spares_others || !staging.targets().of_checkouts(request.hosts).is_empty() {
             staging.ignore_others(request.named());
         }
@@ -77,7 +78,8 @@ impl Prepared<'_> {
             operator.tell(Notice::BeyondJournals(rollback.restores));
         }
 
-        // A tree that is new to the hosts gets a whole review when it is recorded.
+        // Review the moves, and fetch the downloads of all trees that hosts return to. A tree that is new to the hosts is not reviewed
+        // here, because `record_rollback` gives it a whole review.
         let mut returning = vec![rollback.tree.clone()];
         if !rollback.is_new {
             self.review_moves(staging, &moves, request, operator)?;
@@ -147,6 +149,7 @@ impl Prepared<'_> {
         request: &Request<'_>,
         operator: &mut dyn Operator,
     ) -> Result<(), PushError> {
+        // `destination` is needed only if the hosts return to revisions that they have had, while the working tree does not follow them.
         let destination = if is_restored || rollback.is_new {
             None
         } else {

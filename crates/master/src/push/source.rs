@@ -34,6 +34,7 @@ pub enum Origin {
     Revision(u64),
 }
 
+/// The tree that is to be pushed, with what git knows about it.
 pub struct Source {
     origin: Origin,
     /// `None`: the working tree is read in place.
@@ -88,7 +89,8 @@ impl Source {
 
     /// The revision with this number, or that of the push with this number.
     pub fn revision(master: &Master, number: u64) -> Result<Source, SourceError> {
-        // A revision that is in use is kept even after its entry has left the history.
+        // A revision that is in use is kept even after its entry has left the history. So a tree without an entry is taken as it is.
+        // Otherwise the number is that of a push, whose entry says which tree it had.
         let read = |log: PushLog| match log.tree(number)? {
             Some(tree) if log.pushes()?.iter().all(|push| push.number != number) => Ok(tree),
             _ => log.tree_at(number),
@@ -112,7 +114,8 @@ impl Source {
         export().map_err(|error| SourceError::Revision(push, error))
     }
 
-    /// The revision of a push without its files, for the history alone.
+    /// A source that only describes the revision of a push: its number and commit, but no files. That is enough for an entry in the
+    /// history.
     pub(super) fn described(master: &Master, push: u64) -> io::Result<Source> {
         let log = master.push_log()?;
         let revision = log

@@ -33,7 +33,8 @@ impl Request<'_> {
             return Ok(());
         };
 
-        // A change that has failed always needs consent, and others if the site has that rule. A mere part of a change is only reported.
+        // A change whose rollout has failed always needs consent. One that was rolled back or interrupted needs it if the site has that
+        // rule. If `tree` has only a part of the change, that is merely reported.
         let needs_consent = rules.confirms_repeated_changes || found.cause == StopCause::Failure;
         if found.is_whole && needs_consent {
             return self.settle(Doubt::Stopped(found), operator);
@@ -66,7 +67,8 @@ impl Prepared<'_> {
             return Err(SourceError::from(refusal.clone()).into());
         }
 
-        // The members of groups need the current address of every host.
+        // If the last tree lists the members of groups, this push will too. That list needs the current address of every host, so all
+        // managed hosts are then looked up, and not only those of the push.
         let newest = self.master.push_log().and_then(|log| log.newest());
         let has_members = request.kind == Kind::Push && newest.is_ok_and(|tree| tree.get(MEMBERS.as_bytes()).is_some());
         let called = if has_members { request.managed } else { request.hosts };
@@ -80,7 +82,8 @@ impl Prepared<'_> {
         }
 
         if request.kind == Kind::Rerun || request.hosts.is_empty() {
-            // With a full disk, hosts can still run the revisions that they have.
+            // No target changes, so only the registration is saved. A failure is no error: with a full disk, hosts can still run the
+            // revisions that they have.
             if request.pace != Pace::Preview
                 && let Err(error) = staging.save()
             {
@@ -163,6 +166,7 @@ impl Prepared<'_> {
         if source.is_from_checkout() {
             plan.set_checkout(number);
         }
+        // From here on, a stopped change that this push carries out as a whole does not count as stopped.
         if !request.is_partial {
             staging.forgive(&mut plan, &frozen)?;
         } else if request.pace == Pace::Batches {

@@ -22,7 +22,7 @@ pub(crate) struct Site<'a> {
     known_networks: RefCell<HashMap<BString, bool>>,
 }
 
-/// What one host is, in one revision.
+/// The directories and groups of one host, in one revision.
 pub(crate) struct Access {
     /// Its own directories, as class names in lower case.
     pub own: Vec<String>,
@@ -107,7 +107,7 @@ impl<'a> Site<'a> {
         has_known_host.then_some(Membership::No)
     }
 
-    /// Whether a name is served only to hosts that have it among [`Access::own`].
+    /// Whether a directory is served only to the hosts that own it, as `web1` owns `master_files/web1`; see [`Access::own`].
     pub fn is_for_owners(&self, directory: &BStr) -> bool {
         let is_group = self.groups.contains(&*canonify(directory).to_str_lossy());
         directory != "all"
@@ -116,7 +116,8 @@ impl<'a> Site<'a> {
             && !self.outline.is_declared_public(directory)
     }
 
-    /// The aliases of a host together with the names that it was refused; `None` if there are none of those.
+    /// The aliases of a host, together with the names that it was refused as aliases because of a conflict. Returns `None` if it was
+    /// refused no name.
     fn all_aliases(&self, host: KnownHost<'_>) -> Option<Vec<String>> {
         let conflicts = &self.registry.identities.get(host.name)?.conflicts;
         (!conflicts.is_empty()).then(|| host.aliases.iter().chain(conflicts).cloned().collect())
@@ -270,7 +271,8 @@ fn is_shared(directory: &BStr, outline: &Outline) -> bool {
     MACHINE_DIRECTORIES.iter().any(|name| directory == name) || outline.is_declared_public(directory)
 }
 
-/// How the set of private directories names that of a domain or network. The directory of the host `b.c` must not be served to `a.b.c`.
+/// The key of the directory of a domain or network in the set of private directories. The dot keeps it apart from the key of a host with
+/// the same name: the directory of the host `b.c` must not be served to `a.b.c`, as that of the domain `b.c` would be.
 pub(crate) fn network_key(class: &str) -> String {
     format!(".{class}")
 }

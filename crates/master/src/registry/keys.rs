@@ -113,8 +113,8 @@ impl Registry {
             }
 
             let found = by_address(&store, resolved);
-            // A key that is trusted at the address of the host may be that of another one. It is if that other host is listed, or has
-            // since connected from a new address.
+            // The key that is trusted at the address of this host may belong to another host. That is so if the key file has the name of
+            // another listed host, or of a host that has left this address and connected from a new one.
             let has_left = |other: &NamedKey| {
                 Location::read(paths, &other.name)
                     .map(|location| location.address)
@@ -130,7 +130,7 @@ impl Registry {
                     "{name} has an address at which the key of {} is trusted; remove one of them, or add {name} with csync_wizard",
                     other.name
                 ),
-                // A name server that is down does not make a host a stranger.
+                // The name did not resolve, perhaps because the name server is down. A known host then keeps its record.
                 None if resolved.is_empty() && known.is_some() => {}
                 None => unnamed.push((name.clone(), found)),
             }
@@ -174,8 +174,8 @@ impl Registry {
         renamed
     }
 
-    /// Debian and cloud-init give a machine's own name a loopback address. The master then has the address from which it reaches
-    /// its hosts.
+    /// Gives the master a real address. Debian and cloud-init resolve a machine's own name to a loopback address, so the master also gets
+    /// the local addresses from which it reaches its hosts.
     fn locate_master(&self, store: &KeyStore, observed: &mut Observed) {
         let is_loopback = |host: &Found| !host.addresses.is_empty() && host.addresses.iter().all(IpAddr::is_loopback);
         if !observed.hosts.values().any(is_loopback) {

@@ -11,7 +11,7 @@ use dsau_base::hosts::HostName;
 use dsau_policy::KnownHost;
 use dsau_transfer::dns;
 
-/// How long the master waits for name servers that answer about no host.
+/// How long the master waits for the name servers when they give no answer about any host.
 pub(super) const LOOKUP_TIME: Duration = Duration::from_secs(3);
 const LOOKUP_THREADS: usize = 16;
 

@@ -12,7 +12,7 @@ use dsau_base::hosts::BatchSizes;
 /// A change may have no effect on any host. Each time that it has had none on this many hosts, a batch may try it on one more host.
 const MISSES_PER_HOST: usize = 10;
 
-/// What is tried on few hosts first, by its number in [`Changes`].
+/// A *subject* is what must be proved on a few hosts before many get it. The numbers are those of changes and kinds in [`Changes`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Subject {
     /// One change.
@@ -21,7 +21,7 @@ enum Subject {
     Kind(usize),
 }
 
-/// Hosts are indices into `names`.
+/// What a rollout has proved so far. Hosts are indices into `names`.
 pub(super) struct Canaries<'a> {
     changes: Changes<'a>,
     names: Vec<&'a str>,
@@ -37,8 +37,10 @@ pub(super) struct Canaries<'a> {
     good: Vec<usize>,
 }
 
-/// The size of the batch with this index, after `done` of all `hosts`. The first batch is repeated with other hosts until one has tested
-/// the revision, which may never happen. So it grows by one host for every [`MISSES_PER_HOST`] that are done, up to the size of the second.
+/// The size of the batch with this index. `hosts` is the number of all hosts, of which `done` have had their batch.
+///
+/// The first batch is repeated with other hosts until one has tested the revision, which may never happen. So the first batch grows by
+/// one host for every [`MISSES_PER_HOST`] hosts that are done, up to the size of the second batch.
 pub(super) fn batch_size(sizes: &BatchSizes, index: usize, hosts: usize, done: usize) -> usize {
     let size = sizes.size(index, hosts);
     match index {
@@ -91,6 +93,7 @@ impl<'a> Canaries<'a> {
             open.retain(|subject| !self.proved.contains(subject));
         }
 
+        // For each unproved subject: how many hosts of this batch get it.
         let mut tried = HashMap::<Subject, usize>::new();
         let mut batch = Vec::new();
         rest.retain(|host| {
@@ -128,7 +131,8 @@ impl<'a> Canaries<'a> {
         }
         self.good.push(host);
         let is_proved = |number: &usize| self.proved.contains(&Subject::Change(*number));
-        // A revision may change something that the master cannot attribute to any host.
+        // A revision may change something that the master cannot attribute to any host. If no change is known at all, any effect
+        // therefore counts as a test. Otherwise one of the changes of this host must be proved.
         has_effect && (self.changes.all.is_empty() || self.changes.kinds[kind].iter().any(is_proved))
     }
 

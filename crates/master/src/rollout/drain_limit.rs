@@ -44,15 +44,18 @@ fn hosts_of_rules(staging: &Staging<'_>, plan: &Plan, names: &[&str]) -> BTreeMa
     pools
 }
 
-/// Hosts are indices into [`Run::hosts`]. The other hosts of the list follow those.
+/// The pools, and which of their hosts are *out* of service.
+///
+/// Hosts are indices into [`Run::hosts`]. The hosts of `cfrun.hosts` that the push does not call count too, and get the indices after
+/// those.
 #[derive(Default)]
 pub(crate) struct DrainLimit {
     /// The pools by the names of services in reports.
     of_services: BTreeMap<String, BTreeSet<usize>>,
     /// The pools of the rules in the policy.
     of_rules: Vec<BTreeSet<usize>>,
-    /// The hosts of rules that name their services by a variable, which may be an empty list. They become a pool when one of them
-    /// reports a new service.
+    /// The hosts of each rule that names its services by a variable. The variable may be an empty list, so these hosts become a pool only
+    /// when one of them reports a new service.
     of_variables: Vec<BTreeSet<usize>>,
     /// The hosts that are drained or unhealthy, or have not answered.
     out: BTreeSet<usize>,
@@ -101,7 +104,7 @@ impl DrainLimit {
     /// Asks the hosts for their health, because a host may have been drained, or its service may have crashed, since its last report. The
     /// first `called` hosts of `run` are those that the push calls.
     fn survey(&mut self, run: &Run<'_>, called: usize) {
-        // Only the pools with a called host matter. Pools are sorted, so their first host tells.
+        // Only the pools with a called host matter. A pool is sorted and called hosts have the lowest indices, so its first host tells.
         let hosts = Vec::from_iter(
             self.of_services
                 .values()
@@ -121,6 +124,7 @@ impl DrainLimit {
             }
 
             self.out.insert(host);
+            // The push cannot bring back a host that is absent, or that it does not call.
             if health.worst == Availability::Absent || host >= called {
                 self.absent.insert(host);
             }
@@ -179,7 +183,7 @@ impl DrainLimit {
         hosts.sort_by_key(|host| !self.out.contains(host));
     }
 
-    /// Whether a host may be called together with these. The first host of a pool always may.
+    /// Whether `host` may be called together with the hosts in `batch`. The first host of a pool in a batch always may.
     pub fn admits(&self, host: usize, batch: &[usize]) -> bool {
         self.pools_of(host).all(|pool| {
             let called: Vec<_> = batch.iter().filter(|other| pool.contains(other)).collect();
@@ -222,6 +226,7 @@ impl DrainLimit {
         !self.out.contains(&host) && self.is_last_without(host, &self.absent)
     }
 
+    /// Whether some pool of several hosts has only `host` left when the hosts in `out` are taken away.
     fn is_last_without(&self, host: usize, out: &BTreeSet<usize>) -> bool {
         self.pools_of(host)
             .any(|pool| pool.len() > 1 && pool.difference(out).eq([&host]))

@@ -49,7 +49,8 @@ pub enum Event<'a> {
     /// As `Untested`, if one of the hosts waits for the owner of a package.
     Standbys(&'a [usize]),
     Call(Progress<CallResult>),
-    /// These skipped hosts would get this change, which no host has tested. On a strict site they keep their revisions.
+    /// The skipped `hosts` would get `change`, which no host has tested. With `is_withheld`, as on a strict site, they keep their
+    /// revisions.
     Unproved {
         hosts: &'a [usize],
         change: &'a str,
@@ -113,6 +114,7 @@ impl Rollout<'_> {
         observe: &mut dyn FnMut(Event<'_>),
     ) -> Result<Option<Stopped>, RolloutError> {
         let mut drains = DrainLimit::new(staging, self.plan, self.run);
+        // `rest` has the clients that wait for their batch. The master goes last and alone, and is taken out of `master` for that.
         let (mut rest, mut master) = self.probe(&mut drains, observe)?;
         let sizes = &self.batches.sizes;
         let clients = rest.len();
@@ -128,6 +130,7 @@ impl Rollout<'_> {
         self.spare_last(staging, &last, &drains)?;
 
         let site = staging.master().clone();
+        // The most hosts of a batch that may get a change before some host has proved it.
         let limit = if self.rules.single_canary {
             1
         } else {
@@ -136,12 +139,13 @@ impl Rollout<'_> {
         let mut canaries = Canaries::new(Changes::new(&site, self.plan, MAX_NOTES), self.names(&all), limit);
         let mut proofs = Proofs::new(self, &site);
         let standbys = self.read_last_runs(&site, &mut proofs);
-        // The revisions have been compared, and the proofs read only the new one.
+        // The revisions have been compared, and the proofs read only the new one. So the cache of trees can give up its memory.
         site.recent_trees.shrink();
         release_free_heap();
         // Standbys, the cluster nodes that do not run a package, go last, because they cannot try a change of its unit.
         rest.sort_by_key(|host| standbys.contains(host));
 
+        // The hosts of all batches so far. They go back if a batch fails.
         let mut touched = Vec::new();
         let mut index = 0;
         while !rest.is_empty() || master.is_some() {
@@ -169,7 +173,7 @@ impl Rollout<'_> {
                 observe(event);
             });
             if !paused.is_empty() {
-                // From here on they are like hosts that did not answer.
+                // A paused host has not applied the revision, so from here on it is treated like a host that did not answer.
                 staging.leave_out(self.plan, &self.names(&paused))?;
                 batch.retain(|host| !paused.contains(host));
             }
@@ -187,9 +191,10 @@ impl Rollout<'_> {
                 std::thread::sleep(self.batches.wait);
             }
             if bad.is_empty() {
-                // A batch that has just been confirmed need not be asked again.
-                let fresh = if self.batches.wait.is_zero() { batch.len() } else { 0 };
-                bad = proofs.check_again(&touched[..touched.len() - fresh], observe);
+                // Without a wait, the hosts of this batch have only just been confirmed, and need not be asked again. They are the last
+                // ones in `touched`.
+                let just_confirmed = if self.batches.wait.is_zero() { batch.len() } else { 0 };
+                bad = proofs.check_again(&touched[..touched.len() - just_confirmed], observe);
                 for host in &bad {
                     drains.set_out(*host);
                 }
@@ -215,7 +220,7 @@ impl Rollout<'_> {
 
     /// Gives `proofs` the last report of each host, and returns the hosts that are standbys.
     fn read_last_runs(&self, master: &Master, proofs: &mut Proofs<'_>) -> BTreeSet<usize> {
-        // Without the reports no failure is excused.
+        // Unreadable reports are no error. No earlier failure is known then, so every failure counts as new.
         let newest = NewestReports::read(master).unwrap_or_default();
         let mut standbys = BTreeSet::new();
         for host in 0..self.run.hosts.len() {
@@ -305,6 +310,7 @@ impl Rollout<'_> {
 
         let master = self.batches.master.filter(|master| answered.contains_key(master));
         let clients: Vec<usize> = answered.keys().copied().filter(|host| Some(*host) != master).collect();
+        // The master may be the only host that answers only if it is the only host of the rollout.
         if answered.is_empty() || (clients.is_empty() && all.len() > 1) {
             return Err(RolloutError::NoHost);
         }

@@ -19,8 +19,7 @@ pub(super) struct Proofs<'a> {
     rollout: &'a Rollout<'a>,
     master: Master,
     trees: Mutex<Revisions>,
-    /// The last reports of the hosts that failed before. A failure with the new revision is excused only by an agent that knows the
-    /// failures of the one before.
+    /// The last reports of the hosts that failed already before the rollout. A failure that is in such a report does not make its host bad.
     failing_before: HashMap<usize, RunReport>,
     good: BTreeMap<usize, Good>,
 }
@@ -35,7 +34,7 @@ struct Good {
 }
 
 impl Good {
-    /// An older agent does not say what the revision did, only what its run did.
+    /// An older agent does not say what the revision did, only what its run did. So for such an agent any change counts as an effect.
     fn of(host: usize, result: &CallResult, canaries: &mut Canaries<'_>) -> Good {
         let report = result.report.as_ref();
         let generations = report.and_then(|report| report.generations.as_ref());
@@ -43,7 +42,7 @@ impl Good {
             Some(generations) => generations.has_effect,
             None => report.is_none_or(RunReport::has_changed),
         };
-        // A standby has only stored the files.
+        // A standby, a cluster node that does not run the package, has only stored the files. That is no effect.
         let is_standby = report.is_some_and(|report| report.awaits_owner.is_some());
         let has_effect = has_changed && !is_standby;
         Good {
@@ -120,6 +119,7 @@ impl<'a> Proofs<'a> {
         let run = self.rollout.run;
         let revision = self.rollout.plan.revision_of(self.rollout.name(host));
         let is_master = Some(host) == self.rollout.batches.master && self.rollout.moves(host);
+        // The witnesses are clients that must still be able to fetch after the master has changed itself.
         let first_good = self.good.keys().next().copied();
         let witnesses = is_master.then(|| Witnesses::find(self.rollout, &self.master, host, first_good));
 
@@ -140,7 +140,7 @@ impl<'a> Proofs<'a> {
 
     /// Returns a failure if the host has run other policy files than those of the revision, and so has not tried it.
     fn stale_policy(&self, host: usize, revision: u64, result: &CallResult) -> Option<Failure> {
-        // An older agent does not say which of its files come from elsewhere.
+        // An older agent does not say which of its policy files come from elsewhere, so its files cannot be compared.
         let report = result.report.as_ref().filter(|report| report.policy_copies.is_some())?;
         let trees = self.trees.lock().unwrap_or_else(PoisonError::into_inner);
         let why = match trees.stale_policy_file(revision, report) {
@@ -194,6 +194,7 @@ fn knows_earlier_failures(report: &RunReport) -> bool {
 /// Whether a run has a failure that the host did not have before. Rules are not compared: their line numbers change.
 fn has_new_failure(result: &CallResult, before: Option<&RunReport>) -> bool {
     let report = result.run();
+    // Without both reports nothing can be compared, so every failure counts as new.
     let (Some(before), Some(_)) = (before, &result.report) else {
         return report.has_failed();
     };

@@ -28,6 +28,7 @@ pub struct Stopped {
 
 /// Whether a host has run the revision `previous`, or has at least reverted the generation `tried`.
 fn is_back(result: &CallResult, previous: &Revision, tried: u64) -> bool {
+    // An older agent sends no report, so a call without a failure has to be enough.
     let Some(report) = &result.report else {
         return result.failure.is_none();
     };
@@ -62,7 +63,7 @@ impl Rollout<'_> {
         };
         staging.take_back(self.plan, &self.names(touched), &self.names(failed))?;
 
-        // The master goes first: with the revision it may not serve the others.
+        // The master goes back first, because with the failed revision it might be unable to serve the other hosts.
         let (master, clients): (Vec<usize>, _) = touched
             .iter()
             .filter(|host| self.moves(**host))

@@ -50,12 +50,12 @@ impl<'a> Witnesses<'a> {
         let has_new_rules =
             rules(rollout.plan.revision_before(name).number) != rules(rollout.plan.revision_of(name).number);
 
-        let only = if has_new_rules {
+        let sole_witness = if has_new_rules {
             None
         } else {
             good.map(|host| rollout.name(host))
         };
-        let is_asked = |client: &usize| only.is_none_or(|only| only == clients.hosts[*client].name);
+        let is_asked = |client: &usize| sole_witness.is_none_or(|witness| witness == clients.hosts[*client].name);
         let mut before = rehearse(clients, &Vec::from_iter((0..clients.hosts.len()).filter(is_asked)));
         before.retain(|_, result| result.failure.is_none());
 
@@ -73,6 +73,7 @@ impl<'a> Witnesses<'a> {
     /// Repeats the dry runs after the run of the master, and returns the first new failure.
     pub fn failure(&self) -> Option<(FailureKind, String)> {
         let master = self.master;
+        // New access rules could lock the clients out. So they need a witness, unless the site has no clients.
         if self.before.is_empty() && self.has_new_rules && !self.clients.hosts.is_empty() {
             let text = format!("no client is responding, so the new cfservd.conf of {master} cannot be tested");
             return Some((FailureKind::Failed, text));

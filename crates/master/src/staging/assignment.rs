@@ -95,7 +95,8 @@ impl Snapshot {
         Arc::clone(indexes.entry(id.into()).or_insert_with(build))
     }
 
-    /// The name of a client. Members of a cluster share a key, and hosts behind one address may too: only a single match counts.
+    /// The name of a client. Members of a cluster share a key, and hosts may share an address. So a client is recognized only if exactly
+    /// one host matches.
     fn identify(&self, client: Client<'_>) -> Option<&str> {
         let identities = &self.targets.registry.identities;
         match client {

@@ -14,7 +14,8 @@ use dsau_base::text::normalized_host_name;
 /// By group: the hosts that have left it.
 pub type Departures = BTreeMap<String, Vec<String>>;
 
-/// Whether git has shown that a revision is on another branch than an earlier one, as a hotfix is. What it lacks was then not removed.
+/// Whether git has shown that `revision` is on another branch than `earlier`, as a hotfix is. A host that is missing from a group in
+/// `revision` has then not been removed from it: the branch may never have had that host.
 fn is_other_branch(pushes: &[Push], revision: u64, earlier: u64) -> bool {
     let first_push = pushes.iter().find(|push| push.tree == earlier);
     let has_clean_commit = first_push.is_some_and(|push| hash_of(&push.commit).is_some());
@@ -121,6 +122,7 @@ impl Targets {
                 continue;
             }
 
+            // The groups can differ only if the policy does.
             let old = master.tree_or_empty(revision);
             if old.below("inputs").differing_files(&tree.below("inputs")).is_empty() {
                 continue;

@@ -41,6 +41,7 @@ impl FrozenTree {
     pub fn load(master: &Master, revision: &Revision) -> Result<FrozenTree, StagingError> {
         let pushes = master.history_dir();
         let path = match revision.number {
+            // Revision 0 is the tree that a preview offers, which is not in the history.
             0 => pushes.join(CANDIDATE),
             number => pushes.join(file_of(number)),
         };
@@ -96,6 +97,7 @@ impl FrozenTree {
         // A directory alone stands for itself, and not for the secrets below it.
         let top = top.filter(|top| part.len() > 1 || top.kind != Kind::Dir);
         top.map(|top| top.path).into_iter().flat_map(|top| {
+            // The secrets are sorted by path, so those that start with `top` are adjacent. The filter drops `etc2` for the top `etc`.
             self.secrets
                 .0
                 .range(top.to_owned()..)

@@ -25,7 +25,8 @@ impl LocalRevision {
     pub fn open(paths: &Paths, candidate: Option<&str>, outside: Local) -> Result<Option<Self>, SourceError> {
         let view = || -> Result<Option<RevisionView>, StagingError> {
             let catalog = Catalog::new(paths);
-            // This finds out whether staging is on before the facts of this machine are detected.
+            // Without staging there is no assignment. Ask for an unknown client first, so that the facts of this machine are detected only
+            // if they are needed.
             if catalog.assign(Client::Unknown)?.is_none() {
                 return Ok(None);
             }

@@ -54,6 +54,7 @@ struct Grouping<'a> {
 impl<'a> Grouping<'a> {
     /// The clients that are in all of these groups; if there are none, those in any of them; if there are none, all.
     fn peers(&self, groups: &[String]) -> Vec<&'a str> {
+        // The clients that are in at least `least` of the groups.
         let sharing = |least: usize| {
             let shares =
                 |client_groups: &[String]| groups.iter().filter(|group| client_groups.contains(group)).count() >= least;
@@ -100,7 +101,8 @@ impl Staging<'_> {
                 });
             }
 
-            // The hosts may have run the default revision already, so they return from it.
+            // The new hosts may have run the default revision already. So they get their first revision as a return from the default
+            // one, which makes them revert what that has changed.
             if let Some(first) = first.filter(|first| first.revision != self.targets.default.revision) {
                 for name in &names {
                     self.targets.target_mut(name).return_to(&first);
@@ -108,7 +110,7 @@ impl Staging<'_> {
             }
         }
 
-        // Otherwise each refused push would record another placeholder.
+        // Save the targets at once, because this push may still be refused. Each refused push would then record another placeholder.
         if !is_dry && !in_doubt.is_empty() {
             self.save()?;
         }

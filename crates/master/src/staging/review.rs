@@ -36,7 +36,7 @@ pub use refusal::AudienceRefusal;
 /// A push that deletes more than half of the golden files needs a confirmation if they are at least this many.
 const MANY_DELETIONS: usize = 10;
 
-/// A file that is less protected than it seems.
+/// A file that is less protected than it seems. In the variants, "it" is that file, and *private* means not readable by every user.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Warning {
     /// Its mode now lets everybody read it.
@@ -126,7 +126,8 @@ pub struct Review {
     pub warnings: Vec<Warning>,
     /// Doubts about who may read a directory. With any, the tree must be neither pushed nor previewed.
     pub refusals: Vec<AudienceRefusal>,
-    /// How many golden files are deleted, and of how many, if they are all or most. Of several revisions, the one that loses most.
+    /// If all or most golden files are deleted: the number of the deleted ones, and of all. If the tree replaces several revisions, these
+    /// are the numbers of the revision that loses most.
     pub mass_deletion: Option<(usize, usize)>,
     /// The tree is not strict, and replaces a revision that is.
     pub ends_strict: bool,
@@ -136,8 +137,8 @@ pub struct Review {
     pub lost_group: Option<String>,
     /// A directory that is no longer a role.
     pub lost_role: Option<String>,
-    /// The files that have become readable on the master, and that a rule keeps private on the hosts. This is first what the last push
-    /// recorded, and after [`Review::opened`] what holds for this push.
+    /// The files that have become readable on the master, and that a rule keeps private on the hosts. At first the set has the files that
+    /// the last push recorded as such. [`Review::opened`] then brings it up to date for this push.
     private_by_rule: BTreeSet<BString>,
     /// Those of `private_by_rule` that are new paths, and have the content of a file that only a rule has ever kept private.
     only_ruled: BTreeSet<BString>,
@@ -192,7 +193,7 @@ fn newly_personal(old: &TreeState, new: &TreeState, persons: &PersonalIds) -> Op
         .map(|(key, _)| path_of(key))
 }
 
-/// What follows the directory of the class; the whole path if it has none.
+/// What follows the directory of the class: `etc/motd` for `master_files/web/etc/motd`. The whole path if it has no such directory.
 fn below_class(path: &BString) -> &[u8] {
     match RolePath::of(path).and_then(|path| path.place()) {
         Some(place) => &place[1..],
@@ -237,13 +238,13 @@ impl Review {
         let deleted = gone.iter().filter(|path| !is_in_download(path)).cloned().collect();
         review.mass_deletion = mass_deletion(old, new, &deleted);
 
-        // Find the private files that have moved from a restricted directory to one that all hosts get.
-        let is_private = |class: String| {
+        // Find the private files that have moved from a *restricted* directory, which only some hosts get, to one that all hosts get.
+        let is_restricted_class = |class: String| {
             targets.registry.private.contains(&class) || targets.registry.private.contains(&network_key(&class))
         };
         let is_restricted = |path: &BString| {
             old.role_path(path).or(new.role_path(path)).is_some()
-                || class_of(path.as_bstr()).is_some_and(|name| is_private(class_name(name)))
+                || class_of(path.as_bstr()).is_some_and(|name| is_restricted_class(class_name(name)))
         };
         let is_secret =
             |path: &BString| old.is_private(path) || path.ends_with(SECRET_SUFFIX.as_bytes()) || known.has(path);
@@ -298,12 +299,13 @@ impl Staging<'_> {
         let privacy = Privacy::new(frozen, Site::new(&outline, &groups, &self.targets.registry), &inputs);
         for (path, content) in &secrets.0 {
             let class = class_of(path.as_bstr()).unwrap_or_default();
+            // A secret must decrypt. If it holds values or a template, it must also parse.
             let cause = match content {
                 Err(cause) => Some(format!("cannot decrypt it: {cause}")),
                 Ok(text) if path.starts_with(b"values/") => {
                     Layer::secret("", &[], Some(text)).err().map(|error| error.message)
                 }
-                // The message could quote the secret.
+                // The message of a template error could quote the secret, so only the line is reported.
                 Ok(text) if path.ends_with(TEMPLATE_SUFFIX) => match GoldenTemplate::compile("", text) {
                     Ok(_) => None,
                     Err(TemplateError::Bad { line, .. }) => Some(format!("the template has an error in line {line}")),
@@ -354,6 +356,7 @@ impl Staging<'_> {
         let targets = &self.targets;
         let mut revisions: BTreeSet<u64> = hosts.iter().map(|host| targets.revision_of(host).number).collect();
         if hosts.is_empty() {
+            // No host has the empty name, so it gives the default revision.
             revisions.insert(targets.revision_of("").number);
         }
 
@@ -383,7 +386,7 @@ impl Staging<'_> {
 
         let names: Vec<_> = hosts.iter().map(|host| normalized_host_name(host)).collect();
         for number in revisions {
-            // A push is the remedy for a lost revision, so that must not prevent it.
+            // A lost revision counts as an empty tree. A push is the remedy for the loss, so the loss must not prevent the push.
             let old = log.tree(number).ok().flatten().unwrap_or_default();
             let mut change = Review::of_change(&old, frozen, targets, &known);
             let old_outline = old.outline("cfagent.conf", &contents);

@@ -13,12 +13,16 @@ use crate::history::{Outcome, TreeState};
 /// Rolled-back revisions that are remembered.
 const MAX_ROLLED_BACK: usize = 32;
 
+/// The revision that only a dry run has. Its tree is not in the history, but in [`Plan::candidate`].
+const UNRECORDED: u64 = 0;
+
+/// A planned rollback: the new targets of the hosts, and the files of the working tree.
 pub struct Rollback {
     pub plan: Plan,
     /// The revision that the working tree returns to, and its files.
     pub restores: u64,
     pub tree: TreeState,
-    /// Some host gets the tree as a new revision, because it has never had it.
+    /// Some host has never had `tree`, and so gets it as a new revision.
     pub is_new: bool,
     /// The tree is older than the stack of some host, which therefore cannot revert all that came after it.
     pub is_beyond_stack: bool,
@@ -35,7 +39,7 @@ impl Rollback {
             .filter(|revision| *revision > 0)
     }
 
-    /// The newest revision of the listed hosts, if it was rolled back on others.
+    /// The newest revision that a listed host has after this rollback, if that revision was rolled back on other hosts.
     pub fn still_in_use(&self) -> Option<u64> {
         let wanted = &self.plan.wanted;
         let top = wanted
@@ -119,9 +123,10 @@ impl Staging<'_> {
     /// Plans a plain `--rollback`, which withdraws one revision from those of the hosts that have it. Normally that is the most recently
     /// pushed revision that one of them has.
     ///
-    /// If the last rollout or rollback did not finish, its revision is the one. If the last push was refused on a strict site, the rollback
-    /// is meant for that push, so nothing is withdrawn. A dry run records no revision for the wizard's settings.
+    /// If the last rollout or rollback did not finish, its revision is withdrawn instead. If the last push was refused on a strict site,
+    /// the rollback is meant for that push, so nothing is withdrawn. A dry run records no revision for the wizard's settings.
     pub fn plan_rollback(&self, hosts: Option<&[&str]>, is_dry: bool) -> Result<Rollback, RollbackError> {
+        // The origin to withdraw, if the last command has left one. An unfinished return to a certain push is planned again instead.
         let unfinished = match &self.targets.rollback {
             Some(UnfinishedRollback::Return(to, None)) => return self.plan_return(hosts, *to, is_dry),
             Some(UnfinishedRollback::Return(to, Some(named))) => {
@@ -175,8 +180,9 @@ impl Staging<'_> {
             .newest(|entry| !wanted.rolled_back.contains(&entry.origin))
             .or_else(|| wanted.newest(|_| true))
             .ok_or(RollbackError::NoEarlier)?;
+        // Only the tree of an entry with old settings needs the current ones put in.
         let tree = match &plan.candidate {
-            Some(candidate) if entry.revision == 0 => candidate.clone(),
+            Some(candidate) if entry.revision == UNRECORDED => candidate.clone(),
             _ if entry.has_old_settings => {
                 let (tree, _) = self.with_settings(entry.revision, self.targets.default.revision)?;
                 tree
@@ -185,7 +191,7 @@ impl Staging<'_> {
         };
         Ok(Rollback {
             plan,
-            restores: if entry.revision == 0 {
+            restores: if entry.revision == UNRECORDED {
                 entry.origin
             } else {
                 entry.revision
@@ -219,6 +225,7 @@ impl Staging<'_> {
         let mut withdrawn = Vec::new();
         let mut is_new = false;
         let mut is_beyond_stack = false;
+        // An entry has the wanted tree if it comes from that push, from that revision, or from another revision with the same content.
         let is_wanted =
             |old: &Entry| old.push == to || old.origin == revision || self.targets.ids.get(&old.revision) == Some(&id);
 
@@ -271,7 +278,8 @@ impl Staging<'_> {
     /// Checks that the revisions which hosts return to are still kept, and gives them the current settings of the wizard.
     fn update_settings(&self, plan: &mut Plan, is_dry: bool) -> Result<(), RollbackError> {
         let before = &plan.before;
-        // The resulting revision by the original one and whether that has old settings, so that each is recorded only once.
+        // A cache, so that each amended revision is recorded only once. The key is the revision that a host returns to, and whether it
+        // has old settings. The value is the revision that the host gets.
         let mut amended = BTreeMap::new();
         let wanted = &mut plan.wanted;
         let mut ids = BTreeMap::new();
@@ -306,11 +314,11 @@ impl Staging<'_> {
                         ids.insert(new.number, new.id);
                         new.number
                     }
-                    // A dry run can offer only one tree that is not recorded, as revision 0.
+                    // A dry run can offer only one tree that is not recorded. Further revisions keep their old settings.
                     (tree, has_changed) if has_changed && plan.candidate.is_none() => {
-                        ids.insert(0, tree.id());
+                        ids.insert(UNRECORDED, tree.id());
                         plan.candidate = Some(tree);
-                        0
+                        UNRECORDED
                     }
                     _ => revision,
                 },

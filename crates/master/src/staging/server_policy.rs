@@ -42,6 +42,7 @@ impl Master {
 
         let files = files(Inputs::frozen(&tree, &Contents::of(&pushes)));
         let path = format!("inputs/{ENTRY}");
+        // If the revision has content for `cfservd.conf` but nothing could be read, the content is damaged.
         if files.is_empty()
             && tree
                 .get(path.as_bytes())

@@ -34,6 +34,7 @@ pub fn enable(master: &Master) -> Result<u64, StagingError> {
         return Ok(targets.default.revision);
     }
 
+    // `disable` has saved the registry in these two files, if staging has been on before.
     let path = master.records().join(PRIVATE);
     let private = Store::peek(&path).map_err(|source| StagingError::Read { path, source })?;
     let path = master.records().join(KNOWN_HOSTS);
@@ -62,7 +63,7 @@ pub fn enable(master: &Master) -> Result<u64, StagingError> {
     staging.targets.default.stack = vec![Entry::new(revision.number, revision.number)];
     staging.targets.ids.insert(revision.number, revision.id);
     staging.save()?;
-    // If the targets are damaged later, these claims would be outdated.
+    // The targets hold the hosts from here on. Remove the saved copy, or a later repair of damaged targets would start from outdated hosts.
     Store::open(master.records())?.remove(KNOWN_HOSTS)?;
     Ok(revision.number)
 }
@@ -95,6 +96,7 @@ pub fn read(master: &Master, host: Option<&str>, path: &str) -> Result<Option<Ve
         return Ok(None);
     };
 
+    // No host has the empty name, so it gets the default target.
     let number = targets.target_of(host.unwrap_or_default()).revision;
     let log = master.push_log()?;
     let tree = log.tree(number)?.ok_or_else(|| lost("the tree", number))?;

@@ -2,6 +2,9 @@
 //!
 //! Each entry of the stack is a *generation*: one revision as one push gave it to the host. The host keeps a journal for each generation,
 //! and reverts that journal when the master tells it that the generation is *withdrawn*.
+//!
+//! The wizard can *amend* a revision: it changes only the master's own settings in it, which gives a revision with a new number. The
+//! *origin* of an entry is the number of its revision before all amendments.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -30,7 +33,7 @@ pub(super) struct Entry {
     pub revision: u64,
     /// The revision before any change of the master's own settings. Entries with the same origin are withdrawn together.
     pub origin: u64,
-    /// The wizard has changed its settings since. The host must not return to the old ones.
+    /// The wizard has changed the master's settings since this revision was made. The host must not return to the old settings.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_old_settings: bool,
     /// The revision came from a checkout, so the working tree may be older.
@@ -43,7 +46,8 @@ pub(super) struct Entry {
 
 impl Entry {
     pub fn new(push: u64, revision: u64) -> Entry {
-        // A generation is the time in microseconds. If the clock is far off, it is a random number above the ordered ones.
+        // A generation is the time in microseconds, so that hosts can tell which of two is later. If the clock is so far off that the time
+        // lies outside `Revision::ORDERED`, the generation is a random number above that range.
         let now = u64::try_from(clock::now() / 1000)
             .ok()
             .filter(|now| Revision::ORDERED.contains(now));
@@ -156,6 +160,7 @@ impl Target {
         let was_there = |entry: &Entry| before.stack.iter().any(|old| old.generation == entry.generation);
         self.truncate(self.stack.iter().take_while(|entry| was_there(entry)).count());
 
+        // The new entry serves only to get a generation for the present time.
         let mut next = self.next_generation(Entry::new(0, 0).generation);
         self.stack = before.stack.clone();
         for entry in &mut self.stack {
@@ -213,6 +218,7 @@ impl Target {
                 None if is_amended => self.stack.len().checked_sub(1),
                 same => same,
             };
+            // The new entry inherits the push and the origin of the entry that it replaces. That entry and all above it are dropped.
             let push = replaced.map_or(restored.unwrap_or(revision), |at| self.stack[at].push);
             let origin = replaced.map_or(revision, |at| self.stack[at].origin);
             self.stack.retain(|entry| entry.push < push);

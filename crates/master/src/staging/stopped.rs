@@ -38,7 +38,7 @@ pub struct StoppedChange {
 }
 
 impl Plan {
-    /// Marks what a rollback takes from hosts.
+    /// Records each change that this rollback takes from a host as a stopped change, so that a later push does not bring it back unnoticed.
     pub(super) fn mark_rolled_back(&mut self) {
         let withdrawn_moves = self.before.registry.identities.keys().filter_map(|host| {
             let [from, to] = [&self.before, &self.wanted].map(|targets| targets.target_of(host));
@@ -102,7 +102,8 @@ impl Stopped {
                 .all(|object| object.kind == ObjectKind::Dir)
         };
 
-        // What no host gets, and the directories that git does not store, must not make the change seem partial.
+        // Only the paths that count are kept, or the change would seem partial although `tree` has all that matters. A path that no host
+        // gets does not count. Nor does a directory, which git does not store, unless the change has only directories.
         let base_delivers = base.delivered(&log.contents);
         let stopped_delivers = stopped.delivered(&log.contents);
         paths.retain(|path| base_delivers(path) || stopped_delivers(path));
@@ -125,8 +126,8 @@ impl Stopped {
 }
 
 impl Staging<'_> {
-    /// What a tree would bring to these hosts of the changes that were stopped for one of `causes`: a whole change if there is one,
-    /// else a part.
+    /// Finds a stopped change that a push of `tree` would bring to `hosts`. Only the changes that were stopped for one of `causes` count.
+    /// If there are several, a change that `tree` has as a whole is preferred to one that it has in part.
     pub fn stopped_change(
         &self,
         tree: &TreeState,
@@ -206,6 +207,7 @@ impl Staging<'_> {
         })
     }
 
+    /// Makes the plan forget each stopped change that `is_settled` accepts and that `tree` contains as a whole.
     fn unmark(
         &self,
         plan: &mut Plan,

@@ -54,9 +54,9 @@ pub struct UnfinishedRollout {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum UnfinishedRollback {
-    /// It withdraws the revision with this origin.
+    /// The rollback withdraws the revision with this origin.
     Withdraw(u64),
-    /// It returns these hosts, or all, to this push.
+    /// The rollback returns to the push with this number. It is for the named hosts, or with `None` for all.
     Return(u64, Option<Vec<String>>),
 }
 
@@ -98,7 +98,7 @@ pub struct Targets {
     pub(super) rollback: Option<UnfinishedRollback>,
     /// The last push was refused, and reached no host.
     pub(super) was_refused: bool,
-    /// The hosts of that push, or of the unfinished rollout or rollback, unless it was for all.
+    /// The hosts of the refused push, or of the unfinished rollout or rollback. `None` if that command was for all hosts.
     pub(super) unfinished_hosts: Option<BTreeSet<String>>,
     /// On a site that is deployed from checkouts: the hosts whose last deployment was refused or stopped, and was followed by a command
     /// for others.
@@ -286,8 +286,8 @@ impl Targets {
             .copied()
     }
 
-    /// Records `revision` as a stopped change. The change is recorded from each of `bases`, which the failed hosts had, and from the newest
-    /// other revision.
+    /// Records `revision` as a stopped change. A change is the difference from a base revision, and hosts may have had different ones. So
+    /// there is a record for each of `bases`, which the failed hosts had, and one for the newest other revision that was not rolled back.
     pub(super) fn mark_stopped(
         &mut self,
         revision: u64,
@@ -346,7 +346,7 @@ impl Targets {
         self.was_refused || self.rollout.is_some() || self.rollback.is_some()
     }
 
-    /// Drops what nothing refers to.
+    /// Drops what is not needed: the hosts of a finished command, targets that equal the default, and the IDs of revisions in no target.
     pub(super) fn tidy(&mut self) {
         if !self.is_unfinished() {
             self.unfinished_hosts = None;

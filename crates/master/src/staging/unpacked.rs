@@ -1,4 +1,8 @@
-//! The downloads of a revision as they are served: the members of each take the place of the file that names it.
+//! The downloads of a revision as they are served.
+//!
+//! In the tree, a download is only a small *source file* that says where to fetch it: the path of the download with [`DOWNLOAD_SUFFIX`].
+//! Hosts are served the *members* of the download in place of that file. These are the *top*, which is the file or directory at the
+//! path of the download itself, and all that lies below the top.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
@@ -13,43 +17,58 @@ use dsau_policy::download::{DOWNLOAD_SUFFIX, installed_name};
 use dsau_transfer::fsx::{Entry, Kind, Manifest};
 use dsau_transfer::wire::manifest_order;
 
-/// By the path at which it is served: whether a download is a directory, or why it cannot be served.
+/// What a download is served as.
+#[derive(Debug, PartialEq)]
+enum Shape {
+    Single,
+    Directory,
+}
+
+/// For each download, by the path at which it is served: its shape, or the reason why it cannot be served.
 #[derive(Debug, Default)]
-pub(super) struct Unpacked(BTreeMap<BString, Result<bool, String>>);
+pub(super) struct Unpacked(BTreeMap<BString, Result<Shape, String>>);
 
 impl Unpacked {
-    /// Replaces the file of each download in `entries` by the members of the download. A download that cannot be served becomes an empty
-    /// directory.
+    /// Replaces the source file of each download in `entries` by the members of the download. A download that cannot be served becomes an
+    /// empty directory.
     pub fn apply(master: &Master, tree: &TreeState, outline: &Outline, entries: &mut Manifest) -> io::Result<Unpacked> {
         let store = DownloadStore::of(master);
         let mut unpacked = Unpacked::default();
         // An entry that exists already is not replaced, so a download within another one is added first.
         for (path, pinned) in downloads::of_tree(master, tree, outline).into_iter().rev() {
-            let name = [&path, DOWNLOAD_SUFFIX.as_bytes()].concat();
-            let file = entries.position(name.as_bstr()).ok_or(io::ErrorKind::NotFound)?;
-            let file = Entry {
+            let source_path = [&path, DOWNLOAD_SUFFIX.as_bytes()].concat();
+            let position = entries.position(source_path.as_bstr()).ok_or(io::ErrorKind::NotFound)?;
+            // The entry of the source file, moved to the path of the download, is the template for the entries of the members.
+            let template = Entry {
                 path: path.clone(),
-                ..entries.at(file).to_entry()
+                ..entries.at(position).to_entry()
             };
-            entries.retain(|entry| entry.path != name.as_bstr());
+            entries.retain(|entry| entry.path != source_path.as_bstr());
 
-            let index = pinned.map_err(|error| error.to_string()).and_then(|pinned| {
-                let index = store
+            let fetched = pinned.map_err(|error| error.to_string()).and_then(|pinned| {
+                let members = store
                     .index(&pinned.key)
                     .ok()
                     .flatten()
                     .ok_or("the master does not have this download; the next push fetches it")?;
-                // A download that is not unpacked is executable if the file that names it is.
-                let is_program = pinned.download.take.is_none() && file.mode & 0o100 != 0;
-                Ok((index, is_program))
+                // A download that is not unpacked is executable if its source file is.
+                let is_program = pinned.download.take.is_none() && template.mode & 0o100 != 0;
+                Ok((members, is_program))
             });
 
-            let placeholder = (Index::from([(String::new(), Stored::Directory)]), false);
-            let (members, is_program) = index.as_ref().unwrap_or(&placeholder);
-            add(entries, &file, members, *is_program)?;
-            // The index always has the download itself, so further members make it a directory.
-            let is_directory = index.map(|(members, _)| members.len() > 1);
-            unpacked.0.insert(path, is_directory);
+            let empty_directory = (Index::from([(String::new(), Stored::Directory)]), false);
+            let (members, is_program) = fetched.as_ref().unwrap_or(&empty_directory);
+            add(entries, &template, members, *is_program)?;
+
+            // The top is always a member, so only further members make the download a directory.
+            let shape = fetched.map(|(members, _)| {
+                if members.len() > 1 {
+                    Shape::Directory
+                } else {
+                    Shape::Single
+                }
+            });
+            unpacked.0.insert(path, shape);
         }
         Ok(unpacked)
     }
@@ -62,24 +81,25 @@ impl Unpacked {
         self.0.values().filter(|download| download.is_err()).count()
     }
 
-    /// Whether two served downloads are directories for one path of a host.
+    /// Whether two downloads that a host is served are directories for the same path on that host, for example `/opt/app` from both
+    /// `master_files/all` and `master_files/web`.
     pub fn has_rivals(&self, is_served: impl Fn(&BStr) -> bool) -> bool {
         let mut places = HashSet::new();
         self.0
             .iter()
-            .filter(|(path, download)| **download == Ok(true) && is_served(path.as_bstr()))
+            .filter(|(path, download)| **download == Ok(Shape::Directory) && is_served(path.as_bstr()))
             .filter_map(|(path, _)| place_of(path))
             .any(|place| !places.insert(place))
     }
 }
 
-/// Adds the members of a download at the path of `file`, and with its times. Where the site has an object or another download at the same
-/// path, that replaces the member. `is_program` makes a download of a single file executable.
-fn add(entries: &mut Manifest, file: &Entry, members: &Index, is_program: bool) -> io::Result<()> {
+/// Adds the members of a download to `entries`. `template` gives the path of the download and the times of its members. A member is left
+/// out where `entries` has an object of the site or of another download already. `is_program` makes a single file executable.
+fn add(entries: &mut Manifest, template: &Entry, members: &Index, is_program: bool) -> io::Result<()> {
     // What the site already has at and below the download, by the names under which it is installed.
     let of_site: HashMap<BString, Entry> = entries
         .iter()
-        .filter(|entry| entry.path.starts_with(&file.path))
+        .filter(|entry| entry.path.starts_with(&template.path))
         .map(|entry| (installed_name(entry.path).into(), entry.to_entry()))
         .collect();
     // A member is left out if something above it is no plain directory of the site: a file, a link, or another download.
@@ -93,16 +113,18 @@ fn add(entries: &mut Manifest, file: &Entry, members: &Index, is_program: bool) 
     let gid = nix::unistd::getegid().as_raw();
     let mut added = Vec::with_capacity(members.len());
     for (key, member) in members {
+        // A key is the path of the member below the top.
+        let is_top = key.is_empty();
         let mut entry = Entry {
             uid,
             gid,
             mode: 0o755,
             size: 0,
             digest: None,
-            ..file.clone()
+            ..template.clone()
         };
-        if !key.is_empty() {
-            entry.path = bstr::join("/", [&file.path, &path_of(key)]).into();
+        if !is_top {
+            entry.path = bstr::join("/", [&template.path, &path_of(key)]).into();
         }
 
         match member {
@@ -120,7 +142,7 @@ fn add(entries: &mut Manifest, file: &Entry, members: &Index, is_program: bool) 
                 let digest = blake3::Hash::from_hex(digest).map_err(io::Error::other)?;
                 entry.size = *size;
                 entry.digest = Some(*digest.as_bytes());
-                entry.mode = if *executable || (is_program && key.is_empty()) {
+                entry.mode = if *executable || (is_program && is_top) {
                     0o755
                 } else {
                     0o644
@@ -128,16 +150,20 @@ fn add(entries: &mut Manifest, file: &Entry, members: &Index, is_program: bool) 
             }
         }
 
-        match of_site.get(&entry.path) {
-            // The top keeps the mode that the site gives it, which may keep the site's files private.
-            Some(twin) if key.is_empty() && twin.kind == Kind::Dir => {
-                entries.retain(|entry| entry.path != twin.path);
-                entry = twin.clone();
+        if let Some(existing) = of_site.get(&entry.path) {
+            // The site has an object at this path, which wins over the member.
+            let is_top_directory = is_top && existing.kind == Kind::Dir;
+            if !is_top_directory {
+                continue;
             }
-            None if !is_covered(&entry.path) => {}
-            _ => continue,
+            // The site's directory becomes the top of the download: it is taken out here, and added again below with the mark of a
+            // download. So it keeps its mode, which may keep the site's files private.
+            entries.retain(|entry| entry.path != existing.path);
+            entry = existing.clone();
+        } else if is_covered(&entry.path) {
+            continue;
         }
-        let depth = entry.path[file.path.len()..].find_iter("/").count();
+        let depth = entry.path[template.path.len()..].find_iter("/").count();
         entry.mark_download(depth as u64);
         added.push(entry);
     }

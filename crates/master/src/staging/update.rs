@@ -37,7 +37,7 @@ impl Drop for Staging<'_> {
         if self.is_offering {
             let records = self.master.records();
             for (dir, name) in [(records.to_path_buf(), PREVIEW), (self.master.history_dir(), CANDIDATE)] {
-                // What stays is not served without the lock, and the next preview replaces it.
+                // Errors are harmless: a file that stays is not served without the active lock, and the next preview replaces it.
                 let _ = std::fs::remove_file(dir.join(name));
                 let _ = std::fs::remove_file(dir.join(format!("{name}.lock")));
             }
@@ -52,6 +52,7 @@ impl<'a> Staging<'a> {
             return Ok(None);
         };
         let mut staging = Staging::with(master, lock, targets);
+        // Only targets that version 0.3 has written have no stacks.
         if staging.targets.default.stack.is_empty() {
             staging.targets.derive_stacks(&master.push_log()?.pushes()?);
         }
@@ -121,8 +122,8 @@ impl<'a> Staging<'a> {
         self.targets.unfinished_hosts = normalized(hosts);
     }
 
-    /// Updates [`Targets::undeployed`] before a command for these hosts takes the place of the last command. If the last one has failed,
-    /// its other hosts are remembered there.
+    /// Updates [`Targets::undeployed`] before a new command for `hosts`. The targets describe only the last command, so its failure would
+    /// be forgotten. If it has failed, its hosts therefore join `undeployed`, except those that the new command is for.
     fn remember_undeployed(&mut self, hosts: Option<&[&str]>) {
         let targets = &mut self.targets;
         let is_stopped = targets
@@ -141,7 +142,8 @@ impl<'a> Staging<'a> {
             .retain(|host| named.as_ref().is_some_and(|named| !named.contains(host)));
     }
 
-    /// Prepares a rollback of these hosts, so that it does not complete a command that was left unfinished only for other hosts.
+    /// Prepares a rollback of `hosts`. A rollback normally completes the last command if that command is unfinished. But if it is
+    /// unfinished only for other hosts, this rollback must not complete it, so the command is forgotten.
     pub(crate) fn ignore_others(&mut self, hosts: Option<&[&str]>) {
         let Some(named) = normalized(hosts) else { return };
         // The last deployment of all these hosts has failed, even if commands for other hosts have followed it.
@@ -192,7 +194,8 @@ impl<'a> Staging<'a> {
         targets.rolled_back = wanted.rolled_back.clone();
 
         let saved = self.save();
-        // The sync of the directory can fail after the file has been replaced.
+        // The sync of the directory can fail after the file has been replaced. The new targets are then served although `save` has
+        // failed, so that case gets an error of its own.
         let is_in_force =
             || Targets::read_stored(self.master).is_ok_and(|stored| stored.as_ref() == Some(&self.targets));
         match saved {
@@ -223,8 +226,10 @@ impl<'a> Staging<'a> {
             let target = self.targets.target_mut(host);
             let wanted = plan.wanted.target_of(host);
             let is_first = target.is_waiting() && !wanted.is_waiting();
-            // A revision is new if the plan puts it directly above the top of the present stack.
-            let is_new = is_first || wanted.stack.iter().rev().nth(1) == target.stack.last();
+            // Only a new revision is on trial: the first one of a host, or one that the plan puts directly above the present top of the
+            // stack.
+            let below_wanted_top = wanted.stack.iter().rev().nth(1);
+            let is_new = is_first || below_wanted_top == target.stack.last();
             target.adopt(wanted);
             target.trial = is_new.then_some(confirm_timeout.as_secs().max(1));
         }
@@ -257,6 +262,8 @@ impl<'a> Staging<'a> {
         {
             rollout.state = RolloutState::Stopped;
             let revision = rollout.revision;
+            // The stopped change is the difference from what each failed host had before. A host that had the same revision already, or
+            // had none yet, shows no such difference.
             let bases = failed
                 .iter()
                 .map(|host| plan.before.target_of(host))

@@ -14,8 +14,10 @@ use dsau_transfer::wire::manifest_order;
 /// The paths of the files and directories directly in `values`, for one revision and one state of the registry.
 #[derive(Debug, Default)]
 pub(super) struct ValueIndex {
-    /// The paths that are served only to the hosts which own their name. The key is that name as a class in lower case.
+    /// The paths that are served only to the hosts which own the name of the path, as the host `web1` owns `values/web1.toml`. The key is
+    /// that name as a class in lower case.
     by_owner: HashMap<String, Vec<BString>>,
+    /// All remaining paths, such as those of groups. Any host may be served these.
     others: Vec<BString>,
 }
 
@@ -35,8 +37,8 @@ impl ValueIndex {
 
     /// The paths that may be served to a host which owns the names `own`, in the order of a manifest.
     pub fn candidates(&self, own: &[String]) -> Vec<&BStr> {
-        let own = own.iter().filter_map(|class| self.by_owner.get(class)).flatten();
-        let mut paths: Vec<_> = self.others.iter().chain(own).map(|path| path.as_bstr()).collect();
+        let owned = own.iter().filter_map(|class| self.by_owner.get(class)).flatten();
+        let mut paths: Vec<_> = self.others.iter().chain(owned).map(|path| path.as_bstr()).collect();
         paths.sort_by(|one, other| manifest_order(one, other));
         paths.dedup();
         paths

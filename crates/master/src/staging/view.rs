@@ -68,21 +68,22 @@ impl RevisionView {
         let site = Site::new(&tree.outline, &tree.groups, &targets.registry);
         let host = targets.registry.known_host(&assignment.host);
         let rules = tree.outline.site_rules();
-        let place = if rules.names_from_master && !host.name.is_empty() {
+        // The tree has one entry for the identity file of all hosts. The view gives it the size and digest of this host's text.
+        let shared_entry = if rules.names_from_master && !host.name.is_empty() {
             tree.get(identity_path().as_bstr())
         } else {
             None
         };
 
         let access = site.access(host);
-        let identity = place.map(|place| {
+        let identity = shared_entry.map(|shared_entry| {
             let text = site.identity(host, &access).to_string();
             let size = text.len() as u64;
             let digest = Some(dsau_base::digest::blake3(text.as_bytes()));
             let entry = Entry {
                 size,
                 digest,
-                ..place.to_entry()
+                ..shared_entry.to_entry()
             };
             (entry, text)
         });
@@ -162,6 +163,8 @@ impl RevisionView {
         let is_stray = |name: &BStr| {
             ValueFile::of(name).is_none() && self.tree.get(path).is_some_and(|entry| entry.kind != Kind::Dir)
         };
+        // So a stray file is hidden from all hosts. Also hidden are the files of a class that the client is not served, and the secrets
+        // of a class whose other files the client may get.
         below(VALUES.into(), path).is_some_and(is_stray)
             || !self.is_served(class)
             || (self.tree.secrets.0.contains_key(path) && !self.is_entrusted(class))
@@ -218,9 +221,11 @@ impl RevisionView {
                     return Err(LookupError::Private);
                 }
 
-                // The second part is the names that remain. A link before them is followed, and the walk starts again with the new path.
-                match (entry.kind, &names[at + 1..]) {
+                let remaining = &names[at + 1..];
+                match (entry.kind, remaining) {
+                    // A directory is entered, and the last name may be of any kind.
                     (Kind::Dir, _) | (_, []) => {}
+                    // A link within the path is followed, and the walk starts again with the new path.
                     (Kind::Link, after) => {
                         let from = join(self.top(), parent.as_bstr());
                         path = follow(from.as_bstr(), entry.target, after);
@@ -245,7 +250,8 @@ impl RevisionView {
             .collect()
     }
 
-    /// The entries that a listing of `root` has to look at, as whole subtrees or single entries.
+    /// The entries that a listing of `root` has to look at, as ranges of their numbers in the tree. A listing of `values` gets only the
+    /// ranges that the client is served, so that it need not pass the values of all other hosts.
     fn parts(&self, root: &BStr, select: &Select) -> Vec<Range<usize>> {
         let all = self.tree.subtree(root);
         let top = all.start..all.end.min(all.start + 1);
@@ -272,8 +278,8 @@ impl RevisionView {
             self.tree.downloads.failures()
         );
 
-        // A listing that looks into the class directories depends on which of them the host is served. One of only their names, which
-        // every run asks for, is the same for all hosts.
+        // A listing that looks into the class directories depends on which of them the host is served. A listing of only their names,
+        // which every run asks for, is the same for all hosts. An empty `root` is the top of the tree, which includes all parts below.
         if root.is_empty() || (root == GOLDEN && (select.recurse > 1 || select.digest)) {
             let served = self
                 .tree
@@ -319,8 +325,8 @@ impl RevisionView {
     /// The manifest of a resolved path, as [`dsau_transfer::fsx::scan`] gives it for a directory. Hidden directories of golden files are
     /// named but not entered; hidden values and roles are left out.
     ///
-    /// For a client that compares times, a file has changed when the host was moved to a revision in which it differs: otherwise an
-    /// older revision would never be installed.
+    /// Some clients copy a file only if its change time is later than that of their copy, so they would never return to an older revision.
+    /// The listing therefore dates a file no earlier than the host's last move from a revision in which the file differs.
     pub fn list(&self, root: &BStr, select: &Select) -> io::Result<Listing> {
         let mut listing = Listing::default();
         for part in self.parts(root, select) {

@@ -43,7 +43,7 @@ impl Staging<'_> {
             }
         }
 
-        // A role that looks up members by a value may name a group in any of its values.
+        // A role may look up members by a value instead of by a fixed name. Any text among the values of that role may then be a group.
         if !roles_with_groups.is_empty() {
             for layer in value_files.into_iter().filter_map(|key| tree.values_in(key, &contents)) {
                 named.extend(roles_with_groups.iter().flat_map(|role| layer.texts_below(role)));

@@ -14,10 +14,11 @@ use dsau_policy::download::served_path;
 use dsau_policy::role_paths::RolePart;
 use dsau_policy::{HostClasses, KnownHost, Membership, Outline, Section, canonify, changed_classes, is_time_class};
 
+/// The changes from one revision to another, sorted by the hosts that they concern.
 pub(super) struct Difference {
     pub old: Side,
     pub new: Side,
-    /// The key is the name of a class in lower case, or one of `variants`.
+    /// The changed files of each class. The key is the name of the class in lower case, or a key of `variants`.
     by_class: HashMap<String, ClassChanges>,
     /// The classes in `by_class` that belong to no host and no group.
     public_classes: BTreeSet<BString>,
@@ -50,7 +51,8 @@ pub(super) enum Acts {
     Indirectly,
 }
 
-/// The classes that no rollout can choose: every agent has them, or they depend on the time.
+/// Decides the classes that are the same for all hosts of a rollout. Every agent has `linux` and `dsau_*`, and a time class such as `Hr03`
+/// is taken not to hold. Returns `None` for any other class.
 pub(super) fn fixed_class(class: &BStr) -> Option<Membership> {
     if class == "linux" || class.starts_with(b"dsau_") {
         return Some(Membership::Yes);
@@ -75,7 +77,8 @@ impl ClassChanges {
             .extend(changed_classes(place).filter(|class| outline.asks_for(class.as_bstr())));
         self.watchers.extend(watched.covering(place));
 
-        // If the file stands for a download, any member below it may have changed.
+        // If the file stands for a download, any member below it may have changed. So the rules that watch a path below it count too,
+        // and so do the `_changed` classes of such paths.
         self.watchers.extend(watched.below(place));
         if served_path(path).is_some() {
             let prefix = canonify([place.strip_prefix(b"/").unwrap_or(place), b"/"].concat());

@@ -89,7 +89,7 @@ impl<'a> Changes<'a> {
         kind
     }
 
-    /// The listed hosts that had the revision of `model` before the plan.
+    /// The listed hosts that already had, before the plan, the revision that the plan gives to the host `model`.
     pub fn holders(&self, model: &str) -> impl Iterator<Item = &'a str> + use<'a> {
         let before = &self.plan.before;
         let wanted = self.plan.wanted.target_of(model).origin();

@@ -76,6 +76,7 @@ impl<'a> Side<'a> {
 
     /// Whether a file may be the one by which a user logs in or becomes root.
     fn serves_login(&self, (path, source): (&BString, &BString), user: &str, contents: &Contents) -> bool {
+        // A file of keys belongs to the user whose name is in its path, as in `/home/ann/.ssh/authorized_keys`.
         if !path.starts_with(SUDOERS.as_bytes()) {
             return path.split_str("/").any(|name| name == user.as_bytes());
         }
@@ -97,6 +98,7 @@ pub(super) fn lost_login_file(
     user: &str,
     contents: &Contents,
 ) -> Option<BString> {
+    // A file is lost only if the host certainly had it, and certainly does not get it any more.
     let mut had = old.login_files_of(host, Membership::Yes);
     had.retain(|path, source| old.serves_login((path, source), user, contents));
     if !had.is_empty() {
