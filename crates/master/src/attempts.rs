@@ -37,7 +37,7 @@ pub struct Attempt {
     pub reason: String,
     /// The number of the push; 0 if it is not in the history.
     pub push: u64,
-    /// Its place among calls and reports, from [`crate::fleet::Archive::next_sequence`]. With 0, its time decides.
+    /// Orders this call among other calls and reports; see [`crate::fleet::Archive::next_sequence`]. With 0, the call is ordered by `at`.
     pub sequence: i64,
 }
 

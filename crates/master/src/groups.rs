@@ -25,7 +25,8 @@ impl Groups {
         Groups(outline_in(inputs, "cfagent.conf"))
     }
 
-    /// The groups of the policy in `inputs`. By default that is the working tree, unless the last push came from a checkout.
+    /// The groups of the policy in `inputs`. Without `inputs`, they are those of the working tree. But if the last push came from a
+    /// checkout, the working tree may be older, so the groups of the pushed revision are used.
     pub fn of_site(paths: &Paths, inputs: Option<&Path>) -> Groups {
         let deployed = || {
             let master = Master::find(paths).ok()?;
@@ -95,6 +96,7 @@ pub fn members_of_groups(
     }
 
     // The hosts are registered as if a push called them, which resolves their names, but only if a group depends on addresses.
+    // Only this copy of the registry changes; nothing is stored.
     let called = if groups.0.uses_addresses() && is_staged {
         &hosts[..]
     } else {
@@ -125,6 +127,7 @@ pub fn members_of_groups(
         }
 
         for (&class, result) in classes.iter().zip(&mut results) {
+            // A class that is undecidable for one host keeps that error.
             let Ok(members) = result else { continue };
             match site.has_class(known, class.into()) {
                 Membership::Yes => members.push(host.to_string()),

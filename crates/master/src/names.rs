@@ -18,7 +18,7 @@ pub fn this_machine(host: &HostFacts) -> ThisMachine {
     }
 }
 
-/// `None` if no key is pinned for the host, or if the keys cannot be read.
+/// Whether the key that is pinned for `host` is the key of this machine. `None` if no key is pinned, or if the keys cannot be read.
 pub fn has_own_key(host: &str, addresses: &[IpAddr]) -> Option<bool> {
     let store = KeyStore::at(Paths::from_env().ppkeys());
     Some(store.key_of(host, addresses)? == store.load_local().ok()?.public())
@@ -38,7 +38,7 @@ pub fn find_listed<'a>(name: &str, listed: &'a [String]) -> Option<&'a String> {
         .or_else(|| single(listed.iter().filter(|host| HostName::new(name).can_mean(host))))
 }
 
-/// Equal for all names that are alike.
+/// The short name in lower case. `web1` and `Web1.example.com` have the same key, so a map finds a host by either.
 pub(crate) fn index_key(name: &str) -> String {
     HostName::new(name).short().to_ascii_lowercase()
 }
@@ -63,6 +63,7 @@ impl Namesakes {
     pub fn of_site(paths: &Paths) -> Namesakes {
         let listed = CfrunHosts::read(&paths.cfrun_hosts()).unwrap_or_default().hosts;
         let mut names: Vec<_> = listed.into_iter().map(|host| host.name).collect();
+        // The master matters only if a listed host has its short name. It then counts once, by its full name, however it is listed.
         if names.iter().any(|name| HostName::new(name).has_own_label()) {
             let machine = this_machine(&HostFacts::detect());
             names.retain(|name| !HostName::new(name).is_this_machine(&machine));

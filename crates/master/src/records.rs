@@ -58,7 +58,8 @@ impl Master {
             .as_deref()
             .filter(|target| target.ends_with(PACKAGE_TREE))
             .and_then(|target| target.ancestors().nth(2));
-        // A single master may be a link too, but only csync_mon keeps keys beside the tree.
+        // The tree of a single master may be such a link too. So a package also needs one of two signs: its control script, or the keys
+        // that only csync_mon keeps beside the tree.
         let master = match mount.filter(|mount| is_member() || mount.join("dsau/ppkeys").is_dir()) {
             Some(mount) => Master::on_package(paths, mount),
             None => Master::single(paths),
@@ -153,7 +154,7 @@ impl Master {
     pub fn push_log(&self) -> io::Result<PushLog> {
         Store::open(&self.records)?;
         let mut log = PushLog::open(&self.records, &self.tree, self.recent_trees.clone())?;
-        // Clones know what the others have added.
+        // The log uses a clone of this master's `Contents`, because each clone knows what the others have added.
         log.contents = self.contents();
         log.import(&self.paths.state())?;
         attempts::import(&self.paths.state(), &self.records)?;

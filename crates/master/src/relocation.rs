@@ -11,8 +11,8 @@ use crate::{Master, PushLock};
 use dsau_transfer::fsx::Dir;
 
 impl Master {
-    /// For a node that starts to run the package. Earlier versions kept no trees on a package, so the tree that clients have
-    /// now is recorded: the next push can be rolled back.
+    /// Called when a node starts to run the package. If the node has a history of an earlier version, that history is imported.
+    /// Earlier versions kept no trees on a package. So the tree that clients have now is recorded, which lets the next push be rolled back.
     pub fn take_over(&self) -> io::Result<()> {
         if !self.paths().state().join("pushes").exists() {
             return Ok(());
@@ -20,6 +20,7 @@ impl Master {
         let lock = PushLock::acquire(self, "upgrade of the history", &mut |_| true)?;
         let log = self.push_log()?;
         let is_staged = self.records().join(TARGETS).exists();
+        // A push with the tree 0 has no recorded tree.
         if !is_staged && log.pushes()?.last().is_some_and(|last| last.tree == 0) {
             let frozen = log.freeze(Retention::History)?;
             let number = log.record(lock.entry(), &frozen)?;

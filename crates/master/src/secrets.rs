@@ -84,7 +84,7 @@ pub(crate) fn decrypt(master: &Master, encrypted: File) -> io::Result<Vec<u8>> {
     )
 }
 
-/// Creates the identity unless it exists, and adds its public key to the recipients. Returns the path of these.
+/// Creates the identity unless it exists, and adds its public key to the recipients. Returns the path of the file of recipients.
 pub fn enable(master: &Master) -> io::Result<PathBuf> {
     let identity = identity_file(master);
     if !is_enabled(master) {

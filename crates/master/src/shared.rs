@@ -61,7 +61,8 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Shared<T> {
     }
 }
 
-/// Reads a large map in one piece. Keys that are inserted in ascending order, as serde does it, leave its nodes half empty.
+/// Deserializes a large `BTreeMap` with less memory. Serde would insert the sorted keys one by one, which leaves the nodes of the map half
+/// empty. So all pairs are read first, and the map is built from them at once.
 pub(crate) fn dense_map<'de, D, V, M>(deserializer: D) -> Result<M, D::Error>
 where
     D: Deserializer<'de>,

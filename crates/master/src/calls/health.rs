@@ -67,9 +67,10 @@ impl Run<'_> {
         let mut options = self.options.clone();
         options.retain(|option| option != "--json" && option != "--diff");
         options.extend(["--dry-run", "--diff", "--json", "--candidate", &revision.id].map(BString::from));
-        let result = self.call_with(host, Some(revision), &options, false);
+        let keeps_newer = false;
+        let result = self.call_with(host, Some(revision), &options, keeps_newer);
 
-        // A rollout skips a paused host.
+        // A rollout skips a paused host, so it drains nothing there.
         if result.report.as_ref().is_some_and(|report| report.pause.is_some()) {
             return Ok(BTreeSet::new());
         }

@@ -34,8 +34,8 @@ fn has_ancestor(push: &Push, hash: &str) -> bool {
         .any(|ancestor| is_same(ancestor.as_bytes(), hash.as_bytes()))
 }
 
-/// What the pushes of `revision` have recorded about the commit of the revision `earlier`. Returns `None` unless the first of these pushes
-/// found that commit missing.
+/// Whether `revision` contains the commit of the revision `earlier`, judged by the history alone. One revision can be pushed several times,
+/// from clones of different depths. Returns `None` unless the first push of `revision` has recorded that commit as missing.
 pub(crate) fn recorded_ancestry(pushes: &[Push], revision: u64, earlier: u64) -> Option<Ancestry> {
     let pushes_of_revision = || pushes.iter().filter(|push| push.tree == revision);
     let first = pushes_of_revision().next()?;
@@ -71,12 +71,13 @@ impl Repository {
             return Ancestry::Contained;
         }
 
+        // Git has not found the commit. That is final, unless the clone is shallow and the commit may lie beyond its oldest ones.
         let Ok(Some(commits)) = self.commits_if_cut_off() else {
             return Ancestry::Missing;
         };
 
         let is_known = |hash: &str| commits.iter().any(|commit| is_same(commit, hash.as_bytes()));
-        // An earlier push proves the ancestry if this clone knows its commit, and it has recorded `hash` as an ancestor.
+        // An earlier push can bridge the gap: the pushed commit is an ancestor of HEAD, and `hash` is a recorded ancestor of that commit.
         let is_proof = |push: &Push| {
             // The title of a commit is `HASH Subject` or `HASH-dirty Subject`.
             let pushed_hash = push.commit.split([' ', '-']).next();

@@ -33,7 +33,7 @@ pub(super) fn names<'a>(
     Ok(values.map(name).collect())
 }
 
-/// `files` are plain files of the index.
+/// Returns a gap for each of `files` that its filter has not converted. `files` are plain files of git's index.
 pub(super) fn find_gaps(
     repository: &Repository,
     config: &Config,
@@ -62,7 +62,8 @@ fn is_unconverted(
     let path = repository.top().join(file.path.to_path_lossy());
     let text = match beginning(&path) {
         Ok(text) => text,
-        // A filter that fails leaves no file. 'git rm' shows that a deletion is intended.
+        // A filter that fails leaves no file, so a missing file counts as unconverted. A file that was deleted on purpose, by 'git rm',
+        // is not in the index and does not get here.
         Err(error) => return Ok(error.kind() == io::ErrorKind::NotFound),
     };
     // These two filters are recognized by their formats, because running them may need a network or a key.
@@ -73,7 +74,7 @@ fn is_unconverted(
         return Ok(text.starts_with(GIT_CRYPT));
     }
 
-    // A file that differs from the stored object has been converted or edited.
+    // A file that differs from the stored object has been converted or edited. An empty file is accepted as it is.
     let object = repository.ask(&[b"hash-object", &b"--no-filters"[..], b"--", file.path], b"")?;
     if object.trim() != file.object || text.is_empty() {
         return Ok(false);
@@ -85,7 +86,7 @@ fn is_unconverted(
         return Ok(!has("clean"));
     }
 
-    // The filter may have been set up after the checkout, or may have failed.
+    // The filter may have been set up after the checkout, or may have failed. So run it, and compare its output with the file.
     let path_option = [b"--path=", file.path].concat();
     let converted = repository.succeed(&[b"cat-file", &b"--filters"[..], &path_option, file.object], b"")?;
     let has_failed = converted.stderr.lines().any(|line| line.starts_with(b"error: "));

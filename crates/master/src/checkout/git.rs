@@ -116,7 +116,8 @@ impl Repository {
         })
     }
 
-    /// The attributes of the directory that has the configuration. A linked worktree and a submodule name it in the file `.git`.
+    /// The metadata of the git directory, whose owner controls the configuration. Usually that directory is `.git`. In a linked worktree
+    /// or a submodule, `.git` is a file with the line `gitdir: PATH`.
     fn owner(&self) -> io::Result<fs::Metadata> {
         let marker = self.top.join(".git");
         let text = read_file(&marker).unwrap_or_default();
@@ -125,7 +126,8 @@ impl Repository {
         dir.metadata().or_else(|_| marker.symlink_metadata())
     }
 
-    /// Root runs git as the owner of the repository, whose configuration can name programs.
+    /// Builds the command for a query. The configuration of a repository can make git start programs, so root runs git as the owner of
+    /// the repository.
     fn command(&self, query: &[impl AsRef<[u8]>]) -> io::Result<Command> {
         let owner = self.owner()?;
         let is_root = geteuid().is_root();
@@ -133,7 +135,8 @@ impl Repository {
         let mut words = Vec::from(options.map(BString::from));
         words.push(self.top.as_os_str().as_encoded_bytes().into());
 
-        // With these options git neither skips a damaged repository, nor checks who owns the directory around it.
+        // With these options git does not search for the repository. So it neither skips a damaged one, nor checks who owns the directory
+        // around it. That check is needless only if git runs as the owner of the repository.
         if is_root || owner.uid() == geteuid().as_raw() {
             words.extend(["--git-dir=.git", "--work-tree=."].map(BString::from));
         }

@@ -18,12 +18,12 @@ pub struct GenerationsReport {
     pub has_effect: bool,
     /// The revision has started or reloaded services.
     pub has_services: bool,
-    /// The agent refuses a confirmation for any failure that the revision before did not have.
+    /// The agent knows which failures the previous revision had, and itself refuses a confirmation if there is a new failure.
     pub knows_earlier_failures: bool,
     /// The generations that the host has reverted, the oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub withdrawn: Vec<Withdrawn>,
-    /// The host has this revision, which is later than the one that it was served, and has copied nothing.
+    /// Set if the host already has a later revision than the master has served it, and so has copied nothing: that later revision.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ahead_with: Option<u64>,
 }

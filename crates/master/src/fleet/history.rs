@@ -100,10 +100,13 @@ impl PastRun {
 
 /// Applies the limits to runs that are sorted with the oldest first.
 pub(super) fn limit(runs: &mut Vec<PastRun>) {
+    // Drop the uneventful runs before the recent ones, and then the oldest runs beyond the total.
     let older = runs.len().saturating_sub(RECENT_RUNS);
     runs.extract_if(..older, |run| run.outcome == RunOutcome::Unchanged)
         .for_each(drop);
     runs.drain(..runs.len().saturating_sub(MAX_RUNS));
+
+    // The newest runs keep their notes. Once the text is over the limit, a run keeps only the number of its notes.
     let mut size = 0;
     for run in runs.iter_mut().rev() {
         size += run.text_size();

@@ -9,6 +9,7 @@ use crate::staging::RolloutState;
 pub fn openmetrics(overview: &Overview) -> String {
     let hosts = &overview.hosts;
     let mut out = String::new();
+    // Writes one gauge. Each sample is its labels and its value.
     let mut family = |name: &str, help: &str, samples: &mut dyn Iterator<Item = (String, i64)>| {
         let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} gauge");
         for (labels, value) in samples {

@@ -16,7 +16,7 @@ const SCRIPT: &str = include_str!("page.js");
 
 /// Problems that are visible at first.
 const OPEN_PROBLEMS: usize = 4;
-/// Runs in the strip of a host.
+/// Runs in the strip of a host, which is a row with the outcome of each recent run.
 const STRIP: usize = 20;
 /// Runs with changes or failures in the details of a host.
 const DETAILED_RUNS: usize = 5;
@@ -35,7 +35,8 @@ pub fn page(overview: &Overview, fold: Fold) -> Result<String, PageError> {
         (count > 0).then(|| json!({"state": self::state(*state), "count": count}))
     };
     let mut problems = problems(hosts.iter().copied(), failure);
-    // Many silent hosts matter more than one that fails.
+    // Problems with the state `Silent` or a worse one come first. Within each of the two parts, the number of hosts decides, because many
+    // silent hosts matter more than one that fails.
     problems.sort_by_key(|problem| {
         (
             problem.state > HostState::Silent,
@@ -52,6 +53,7 @@ pub fn page(overview: &Overview, fold: Fold) -> Result<String, PageError> {
         })
         .collect();
     let (open, more) = problems.split_at(problems.len().min(OPEN_PROBLEMS));
+    // The domain of the master with its leading dot, such as `.example.com`.
     let domain = overview
         .master
         .strip_prefix(HostName::new(&overview.master).short())
@@ -80,8 +82,8 @@ pub fn page(overview: &Overview, fold: Fold) -> Result<String, PageError> {
     Ok(engine.render_template(TEMPLATE, &values)?)
 }
 
-/// The notes about the cluster and the logs, without details. The problems of logs, and what follows the colon in a reason of the cluster,
-/// may quote programs and name private files.
+/// The notes about the cluster and the logs. Their details may quote programs and name private files, so they are left out: a note of the
+/// cluster is cut at its second colon, and a note about logs only names the hosts.
 fn health_notes(overview: &Overview, fold: Fold) -> Vec<String> {
     let public = |note: &String| Vec::from_iter(note.split(": ").take(2)).join(": ");
     let mut notes: Vec<_> = overview.cluster_notes().iter().map(public).collect();
@@ -101,7 +103,8 @@ fn health_notes(overview: &Overview, fold: Fold) -> Vec<String> {
     notes
 }
 
-/// The page only counts leftovers: their lines may name private files.
+/// The general notes, and one about the things that hosts have left behind. Those are only counted, because their lines may name private
+/// files.
 fn notes(overview: &Overview) -> Vec<String> {
     let hosts: Vec<_> = overview
         .hosts
@@ -153,10 +156,11 @@ fn time(at: i64) -> Value {
     }
 }
 
-/// `domain` is left out of the name.
+/// The values of one host for the template. Its short name lacks the suffix `domain`.
 fn host(host: &HostView, domain: &str) -> Value {
     let failures: Vec<String> = host.failures.iter().map(failure).collect();
     let last_change = host.last_change.iter().flat_map(|last| last.changes.first());
+    // A host that is in sync shows its last change. Any other host shows the reason for its state, or else its first failure.
     let summary = match host.state {
         HostState::InSync => last_change.map(|note| note.public_summary("changed")).next(),
         _ if host.why.is_empty() => failures.first().cloned(),

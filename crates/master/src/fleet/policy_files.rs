@@ -30,7 +30,7 @@ pub(super) fn stale_file(tree: &dyn PolicyTree, report: &RunReport) -> Option<St
         let expected = tree.digest(&Path::new("inputs").join(name));
         expected.is_some_and(|expected| expected != **digest) && !is_from_elsewhere()
     };
-    // The list of hosts is served from the working tree, whatever the revision has.
+    // The list of hosts is served from the working tree, whatever the revision has. So it is not compared.
     report
         .files
         .iter()
@@ -41,6 +41,7 @@ pub(super) fn stale_file(tree: &dyn PolicyTree, report: &RunReport) -> Option<St
 
 /// Whether one of the host's copy rules explains why its policy file `name` has this digest.
 fn has_other_source(tree: &dyn PolicyTree, copies: &[PolicyCopy], name: &Path, digest: &str) -> bool {
+    // The source of a rule, relative to the top of the master's tree; `None` if it lies outside.
     let in_tree = |copy: &PolicyCopy| {
         tree.tops()
             .iter()
@@ -54,8 +55,8 @@ fn has_other_source(tree: &dyn PolicyTree, copies: &[PolicyCopy], name: &Path, d
         };
         match in_tree(copy) {
             Some(source) => tree.digest(&PathBuf::from_iter(source.iter().chain(rest))).as_deref() == Some(digest),
-            // A source outside the tree cannot be compared. It may add to the policy of the master, but not take its place: if it fills
-            // the whole inputs directory, another rule must fill that from the tree.
+            // A source outside the tree cannot be compared, so it is accepted as the explanation. The exception is a source that replaces
+            // the master's policy: its rule fills the whole inputs directory, and no rule fills that directory from the tree.
             None => {
                 let fills_inputs = |copy: &PolicyCopy| copy.dest.is_empty();
                 !fills_inputs(copy)

@@ -72,6 +72,7 @@ impl Revisions {
             .find(|root| self.tops.iter().any(|top| root.starts_with(top)))
     }
 
+    /// Compares the working tree with a revision, once for each revision. A change of the list of hosts does not count as an edit.
     pub(super) fn edits_since(&self, revision: &ReportedRevision) -> Edits {
         let compare = || {
             let frozen = self

@@ -30,7 +30,7 @@ pub(crate) fn top_names(tree: &TreeState) -> impl Iterator<Item = BString> {
         .map(path_of)
 }
 
-/// The class that decides who gets a path: a name in `master_files`, or one in `values`.
+/// The class that decides who gets a path: `web` for both `master_files/web/etc/motd` and `values/web.toml`.
 pub(crate) fn class_of(path: &BStr) -> Option<&BStr> {
     let mut names = path.split(|byte| *byte == b'/');
     let top = names.next()?;
@@ -86,6 +86,7 @@ pub(crate) fn private_files(tree: &TreeState) -> BTreeMap<BString, Vec<BString>>
             continue;
         };
 
+        // Whether a directory above the object is closed to other users. The keys are sorted, so those directories have been seen.
         let is_enclosed = || {
             rest.match_indices('/')
                 .any(|(end, _)| closed_directories.contains(&rest[..end]))

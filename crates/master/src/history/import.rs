@@ -29,7 +29,7 @@ impl PushLog {
             // The imported pushes and trees are numbered after all known ones.
             let offset = pushes.iter().map(|push| push.number).max().unwrap_or_default();
             let trees: BTreeSet<u64> = imported.iter().map(|push| push.tree).collect();
-            // The tree 0 stands for no tree.
+            // The numbers of the trees without content. Their pushes get the number 0, which stands for no tree.
             let mut empty = BTreeSet::from([0]);
             for tree in trees {
                 match old.tree(tree).ok().flatten() {
@@ -56,7 +56,8 @@ impl PushLog {
                 }
             }
 
-            // Each imported push goes before the first later one, and after those that were imported before it.
+            // Merge by time: each imported push goes before the first known push that is later. The search starts behind the push that was
+            // inserted last, so the imported pushes keep their order.
             let mut from = 0;
             for push in imported {
                 let later = pushes.iter().skip(from).position(|known| known.at > push.at);

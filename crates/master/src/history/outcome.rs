@@ -20,7 +20,7 @@ pub enum Outcome {
     Draft,
     /// The wizard has made this change of its settings.
     Settings(String),
-    /// The revision of these hosts, which wait for their first push.
+    /// The entry has the empty revision that these new hosts get while they wait for their first push.
     Placeholder(String),
 }
 

@@ -10,7 +10,7 @@ use dsau_policy::{Outline, PolicyFiles};
 
 static LAST: Mutex<Option<(Vec<Access>, Arc<Outline>)>> = Mutex::new(None);
 
-/// A call of [`PolicyFiles`] with its result. An outline depends on nothing else.
+/// A call of [`PolicyFiles`] with its result. An outline depends on nothing else, so it holds while all its calls give the same results.
 enum Access {
     Read(BString, Option<Vec<u8>>),
     Names(Vec<BString>),

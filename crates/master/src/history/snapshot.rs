@@ -19,7 +19,7 @@ const PREFIX: &str = "snapshot.";
 
 pub(crate) struct Snapshot {
     dir: PathBuf,
-    /// A snapshot whose directory is not locked is that of a killed push.
+    /// Locks `dir` while the snapshot is in use. So a directory without a lock was left by a killed push, and can be removed.
     _lock: File,
     /// What the directory has, with the owners and times of the original.
     pub tree: TreeState,

@@ -39,6 +39,7 @@ pub(super) fn downloads(
         provided.map_err(|error| PolicyError::new(&pinned.download.pos, error.message).with_hint(error.hint))
     });
 
+    // The store has grown, so old downloads are removed, even after a failed fetch. If both fail, only the fetch is reported.
     if fetcher.has_written {
         let pruned = keys_in_use(staging).and_then(|mut keys| {
             keys.extend(wanted.into_iter().map(|(.., pinned)| pinned.key));
@@ -71,7 +72,8 @@ struct Fetcher {
 }
 
 impl Fetcher {
-    /// Fetches a download unless the store has its index and all its contents.
+    /// Fetches a download unless the store has its index, which lists its members, and all their contents. The member with the empty path
+    /// is the top of the download: a directory, or its only file.
     fn provide(
         &mut self,
         tree: &TreeState,

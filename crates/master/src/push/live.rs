@@ -13,6 +13,7 @@ impl Prepared<'_> {
         request: &Request<'_>,
         operator: &mut dyn Operator,
     ) -> Result<(), PushError> {
+        // The number of the push that a rollback returns to; 0 if this is no rollback.
         let restores = match request.kind {
             Kind::Rollback(to) => self.restore_live(to, request, operator)?,
             Kind::Push | Kind::Rerun => 0,

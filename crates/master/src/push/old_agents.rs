@@ -1,6 +1,7 @@
-//! Stops a push that would give a role or `drain=` to a host whose dsau knows neither. The master knows that from the host's last report.
-//! If an old agent has not reported yet, `cfservd` refuses it when it has a role. An agent that cannot parse `drain=` keeps its last
-//! policy.
+//! Stops a push that would give a role or `drain=` to an *old* agent, which supports neither.
+//!
+//! The master recognizes an old agent by its last report, so one that has never reported passes this check. `cfservd` still refuses such an
+//! agent if its host has a role, and an agent that cannot parse `drain=` keeps its last policy.
 
 use bstr::BStr;
 
@@ -37,7 +38,7 @@ pub(super) fn check(
             .is_some_and(|report| !report.version.is_empty() && !report.knows_roles)
     };
 
-    // After a failover, such a node would serve all roles to all hosts, and no download.
+    // In a cluster, any node can become the master. A node with an old dsau would then serve all roles to all hosts, and no download.
     if master.is_package() && needs_new_master {
         let nodes: Vec<_> = operator
             .cluster_nodes()

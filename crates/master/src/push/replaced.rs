@@ -20,7 +20,8 @@ pub struct Replaced<'a> {
     pub values: ValueNames,
     /// The paths on the hosts of the golden files that the push removes.
     pub removed: BTreeSet<BString>,
-    /// Empty if the pushed tree is not new: for a promotion, a rollback, and without staging.
+    /// The trees that [`Replaced::visit`] shows. Only a staged push of a new tree has any: not the promotion of a revision, a rollback or a
+    /// rerun.
     trees: Vec<TreeState>,
 }
 

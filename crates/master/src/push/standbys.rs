@@ -1,7 +1,7 @@
 //! The second call of standbys, which are the nodes of a cluster that do not run a package.
 //!
-//! A standby keeps a change of a package's unit only once the node that runs the package has tried it. So a host that had to wait is called
-//! again after the others.
+//! The *owner* of a package is the node that runs it. A standby keeps a change of the package's unit only once the owner has tried that
+//! change. A standby that is called earlier reports that it *waits*, and is called again after the other hosts.
 
 use std::collections::BTreeMap;
 
@@ -60,7 +60,8 @@ impl Standbys {
     }
 }
 
-/// The second run stands for both if it has failed or changed something. The master has got both reports from the host.
+/// Combines two calls of a host into one result, with the output of both. The result is that of the second call if that has failed or
+/// changed something, and otherwise that of the first. The other report is not lost, because the host has sent both to the master.
 fn joined(mut first: CallResult, mut second: CallResult) -> CallResult {
     first.lines.append(&mut second.lines);
     if second.failure.is_some() || second.run().has_failed() || second.run().has_changed() {

@@ -1,8 +1,11 @@
 //! Records the other names of a host: those that its line declares, and the forward-confirmed ones of its addresses.
 //!
-//! Each name gives its host a directory of `master_files`, so names decide who gets private files. A host does not get the name of another
-//! listed host. Nor does a name server give it a private directory that it has never had. The names of a host are *due* if they must be
-//! recorded anew ([`Record::needs_names`]).
+//! Each name gives its host two directories of `master_files`: `www.example.com` gives `www_example_com` and `www`. So names decide who
+//! gets private files, and two rules limit them. A host does not get the name of another listed host. Nor does a name server give a host a
+//! private directory that the host has never had.
+//!
+//! The names of a host are *due* if they must be recorded anew ([`Record::needs_names`]). Of the other hosts, a random *sample* is looked
+//! up, only to warn if their names have changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
@@ -112,7 +115,7 @@ impl Registry {
         answers
     }
 
-    /// Looks up the names of some hosts, and records those that are due. The hosts in `added` were not listed before.
+    /// Looks up the names of `hosts`, and records the names that are due. The hosts in `added` were not listed before.
     pub(super) fn record_names(
         &mut self,
         listed: &Listed,
@@ -156,6 +159,7 @@ impl Registry {
             found.remove(name);
 
             // An alias is refused if it is another listed name, or if a name server would give the host a foreign private directory.
+            // A directory is foreign if the host does not have it yet. An alias that `cfrun.hosts` declares may give it such a directory.
             let present_directories = own_directories(record.host(name));
             let is_refused = |alias: &String| {
                 let is_foreign = |class: &String| self.private.contains(class) && !present_directories.contains(class);
@@ -238,21 +242,22 @@ impl Registry {
         // The private directories that a host has by the short form of an alias, each with that host.
         let mut owners = BTreeMap::new();
         for host in self.known_hosts() {
-            let [_, own] = HostName::new(host.name).own_classes();
+            let [_, listed_short] = HostName::new(host.name).own_classes();
             owners.extend(
                 host.aliases
                     .iter()
                     .map(|alias| HostName::new(alias).own_classes())
                     .map(|[_, label]| label)
-                    .filter(|label| *label != own && self.private.contains(label))
+                    .filter(|label| *label != listed_short && self.private.contains(label))
                     .map(|label| (label, host.name.to_string())),
             );
         }
 
         for name in added {
             let [full, short] = HostName::new(name).own_classes();
-            let has_full_name =
-                |owner: &String| names(self.known_host(owner)).any(|its| HostName::new(its).own_classes()[0] == full);
+            let has_full_name = |owner: &String| {
+                names(self.known_host(owner)).any(|owner_name| HostName::new(owner_name).own_classes()[0] == full)
+            };
             // There is no conflict if the host is listed by its short name, or if the owner has the full name too: the alias is then the
             // listed name of the new host, and `take_away` removes it from the owner.
             if let Some(owner) = owners.get(&short)

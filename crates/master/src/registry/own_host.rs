@@ -25,7 +25,8 @@ impl Registry {
         })
     }
 
-    /// The host whose revision and private files this machine gets. Only a single match counts.
+    /// The listed host that this machine is, and whose revision and private files it gets. Four tests are tried in turn: the same name,
+    /// a shared address, the name `localhost`, and [`Registry::is_own`]. The first test that matches exactly one host decides.
     pub(crate) fn own_name(&self, machine: &ThisMachine) -> Option<&str> {
         let only =
             |fits: &dyn Fn(&KnownHost<'_>) -> bool| single(self.known_hosts().filter(fits)).map(|host| host.name);
@@ -39,14 +40,15 @@ impl Registry {
     /// The listed hosts that are this master: by their names, or by the key that the members of a cluster share.
     pub(crate) fn masters(&self) -> BTreeSet<&str> {
         let machine = this_machine(&HostFacts::detect());
-        let own: Vec<_> = self
+        let matched_by_name: Vec<_> = self
             .identities
             .iter()
             .filter(|(name, _)| self.is_own(name, &machine))
             .collect();
         let is_master = |(name, record): &(&String, &Record)| {
-            own.iter()
-                .any(|(own, master)| own == name || !master.keys.is_disjoint(&record.keys))
+            matched_by_name
+                .iter()
+                .any(|(master_name, master)| master_name == name || !master.keys.is_disjoint(&record.keys))
         };
         self.identities
             .iter()

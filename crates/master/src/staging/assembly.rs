@@ -64,8 +64,8 @@ impl Staging<'_> {
         Ok(frozen)
     }
 
-    /// Completes a stored tree that is new to its hosts, and fails unless its members and secrets can be served. `keeps_members` is for an
-    /// earlier revision, which keeps the members that it has.
+    /// Adds the members of the groups to a stored tree that is about to be pushed. Fails if these members are in doubt, or if a secret
+    /// cannot be served. `keeps_members` is for the tree of an earlier revision: it has its members already, and they stay as they are.
     pub(crate) fn complete(&mut self, frozen: &mut TreeState, keeps_members: bool) -> Result<(), StagingError> {
         let outline = self.accept(frozen)?;
         if !keeps_members && let Some(doubt) = self.add_members(frozen, &outline)? {
@@ -74,7 +74,7 @@ impl Staging<'_> {
         self.check_secrets(frozen)
     }
 
-    /// Checks that a tree can be served, and protects its directories. Returns its policy.
+    /// Checks that a tree can be served, and notes in the registry which of its directories are private. Returns the policy of the tree.
     fn accept(&mut self, frozen: &TreeState) -> Result<Arc<Outline>, StagingError> {
         let is_link = |name: &&str| {
             frozen

@@ -17,7 +17,7 @@ use dsau_base::sys::memory::release_free_heap;
 use dsau_transfer::fsx::Revision;
 use dsau_transfer::state::Store;
 
-/// The most entries that the cached revisions may have together, without the two that were used last.
+/// The most entries (files, directories and links) in all cached revisions. The two revisions that were used last do not count.
 const MAX_ENTRIES: usize = 250_000;
 
 /// The revisions of this machine, if it is a master with staging.
@@ -88,7 +88,7 @@ impl Catalog {
             Err(error) if error.kind() == io::ErrorKind::NotFound && file == TARGETS => {
                 return mark::check_disabled(&master).map(|()| None);
             }
-            // A server that runs as another user is not that of the master.
+            // There is no preview, or this user may not read the records. In the second case, this server is not that of the master.
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => {
                 return Ok(None);
             }
@@ -103,14 +103,14 @@ impl Catalog {
             return Ok(cached.clone());
         }
 
-        // Unless a connection still uses the old version, the two are not in memory together.
+        // Free the old targets before the new ones are read, to save memory. A connection that still uses the old ones keeps them.
         *cached = None;
         release_free_heap();
         let Some(targets) = Store::peek::<Targets>(&path).map_err(unreadable)? else {
             return Ok(None);
         };
 
-        // A master that was upgraded has no mark yet. If this fails, the next push sets the mark.
+        // Targets exist, so staging is on. A master that was upgraded lacks the mark that says so. If this fails, the next push sets it.
         let _ = mark::mark(&master);
         let real = |path: &Path| path.canonicalize().map_err(unreadable);
         let real = [real(master.tree())?, real(master.records())?];
@@ -119,14 +119,15 @@ impl Catalog {
         Ok(cached.clone())
     }
 
-    /// The files of an assignment. With `by_time`, for clients that compare times: see [`RevisionView::list`].
+    /// The files of an assignment. `by_time` says that the client compares files by their times. The view then also needs the client's
+    /// earlier revisions, each with the time at which it was replaced: see [`RevisionView::list`].
     pub fn view(&self, assignment: &Assignment, by_time: bool) -> Result<RevisionView, StagingError> {
         let tree = self.tree(assignment)?;
         let mut earlier_trees = Vec::new();
         if by_time {
-            for (earlier, (_, end)) in assignment.earlier().zip(&assignment.target.earlier) {
+            for (earlier, (_, replaced_at)) in assignment.earlier().zip(&assignment.target.earlier) {
                 if let Ok(tree) = self.tree(&earlier) {
-                    earlier_trees.push((tree, *end));
+                    earlier_trees.push((tree, *replaced_at));
                 }
             }
         }

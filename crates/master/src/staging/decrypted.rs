@@ -14,7 +14,7 @@ use dsau_base::text::error_text;
 use dsau_transfer::fsx::Manifest;
 use dsau_transfer::wire::manifest_order;
 
-/// By the path without [`SECRET_SUFFIX`]: the content, or why it cannot be had.
+/// The secrets of one revision, by their paths without [`SECRET_SUFFIX`]. Each has its plain content, or the reason why decryption failed.
 #[derive(Default)]
 pub(super) struct Decrypted(pub BTreeMap<BString, Result<Vec<u8>, String>>);
 
@@ -49,6 +49,7 @@ impl Decrypted {
 
     /// Gives the entries of secrets the names, sizes and digests of their contents.
     pub fn apply(&self, entries: &mut Manifest) -> io::Result<()> {
+        // A secret loses its suffix, which can change its place in the sorted manifest. So its entry is taken out, and merged in again.
         let mut decrypted = Vec::new();
         entries.retain(|mut entry| {
             // A secret replaces a plain file of the same name.

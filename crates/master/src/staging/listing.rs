@@ -83,21 +83,23 @@ impl Master {
             let tree = log.tree(revision)?.unwrap_or_default();
             let outline = tree.outline("cfagent.conf", &log.contents);
             let access = Site::new(&outline, &outline.groups(), &targets.registry).access(host);
-            let is_known =
+            let is_entrusted =
                 |path: &BString| class_of(path.as_bstr()).is_some_and(|class| access.is_entrusted(class, host));
             secrets.extend(
                 tree.objects
                     .keys()
                     .filter(|key| key.ends_with(SECRET_SUFFIX))
                     .map(|key| path_of(key))
-                    .filter(is_known),
+                    .filter(is_entrusted),
             );
         }
         Ok(Vec::from_iter(secrets))
     }
 
-    /// `reported` has the listed name of each host, and the name that the host has reported. Returns a sentence for each host whose agent
-    /// goes by the reported name, and is in other groups because of that.
+    /// Finds the hosts that are listed under one name, but call themselves by another. Unless the policy takes names from the master, the
+    /// agent evaluates groups with the host's own name. Returns a sentence for each host whose groups differ because of that.
+    ///
+    /// Each pair in `reported` is the listed name of a host, and the name that the host has reported as its own.
     pub fn misnamed_hosts<'a>(&self, reported: impl IntoIterator<Item = (&'a str, &'a str)>) -> Vec<String> {
         let differs = |(listed, own): &(&str, &str)| {
             !own.is_empty() && !same_host(HostName::new(listed).short(), HostName::new(own).short())

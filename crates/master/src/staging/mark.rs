@@ -25,8 +25,10 @@ pub(crate) fn unmark(master: &Master) -> io::Result<()> {
     }
 }
 
-/// For a master whose targets were not found: fails if staging has not been disabled. Version 0.4 leaves the mark when it disables
-/// staging, but every version leaves [`KNOWN_HOSTS`].
+/// For a master whose targets were not found: fails if they are lost, which is so if the mark says that staging is on.
+///
+/// Version 0.4 does not remove the mark when it disables staging. But every version writes [`KNOWN_HOSTS`] then, so that file also shows
+/// that staging is off.
 pub(super) fn check_disabled(master: &Master) -> Result<(), StagingError> {
     if !master.staging_mark().exists() || master.records().join(KNOWN_HOSTS).exists() {
         return Ok(());

@@ -31,7 +31,7 @@ pub(super) fn anonymize(entries: &mut Manifest, persons: &PersonalIds) {
             entry.mode &= !GROUP_WRITE;
         }
 
-        // The directories of a shared clone are setgid, to pass on their group.
+        // The directories of a shared clone are setgid, to pass on their group. That bit is not meant for the hosts.
         if entry.kind == Kind::Dir {
             entry.mode &= !SETUID_AND_SETGID;
         }

@@ -8,7 +8,8 @@ use dsau_transfer::fsx::Revision;
 pub struct Plan {
     pub(super) before: Targets,
     pub(super) wanted: Targets,
-    /// The origin of the revision that a push gives to some host; `None` if all have it, and for a rollback.
+    /// The origin of the pushed revision, which is its number before any amendment by the wizard (see `stack`). `None` if all hosts of the
+    /// push have that revision already, and for a rollback.
     pub(super) pushed: Option<u64>,
     /// In a dry run: the tree of revision 0.
     pub candidate: Option<TreeState>,

@@ -1,4 +1,4 @@
-//! The targets after a push.
+//! The targets after a push. The module `stack` defines the stack of a host, its entries, and the *origin* of an entry.
 
 use std::collections::BTreeMap;
 
@@ -29,6 +29,8 @@ impl Staging<'_> {
         hosts: Option<&[&str]>,
     ) -> Result<Plan, StagingError> {
         let mut plan = self.plan();
+
+        // Compare each revision that some host has now with the pushed one.
         let mut likenesses = BTreeMap::new();
         let log = self.master.push_log()?;
         for number in self.targets.current() {
@@ -71,18 +73,21 @@ impl Staging<'_> {
             }
         }
         wanted.give_history(&self.targets);
+        // A revision that is pushed again does not count as rolled back.
         wanted.rolled_back.retain(|origin| Some(*origin) != plan.pushed);
         Ok(plan)
     }
 }
 
 impl Targets {
-    /// Fills the stack of each new host that has waited for this push. It gets the earlier revisions of the other hosts that have its new
-    /// revision, so that a rollback takes it back with them.
+    /// Fills the stack of each new host that gets its first revision by this push.
+    ///
+    /// Such a host has no earlier revision for a rollback to return to. So it borrows the common history of the established hosts that
+    /// have the same revision: if `web1` went from 7 to 8, the new `web2` gets the stack 7, 8, and a rollback takes both to 7.
     fn give_history(&mut self, before: &Targets) {
-        let has_ended = |name: &&String| before.is_waiting(name) && !self.is_waiting(name);
+        let has_stopped_waiting = |name: &&String| before.is_waiting(name) && !self.is_waiting(name);
         let mut histories = BTreeMap::<u64, Vec<Entry>>::new();
-        for name in Vec::from_iter(before.hosts.keys().filter(has_ended)) {
+        for name in Vec::from_iter(before.hosts.keys().filter(has_stopped_waiting)) {
             let origin = self.target_of(name).origin();
             let history = histories.entry(origin).or_insert_with(|| {
                 let others = self
@@ -97,6 +102,7 @@ impl Targets {
                 stack.split_off(stack.len().saturating_sub(KEPT_REVISIONS))
             });
 
+            // The history goes below the entry of this push.
             let target = self.target_mut(name);
             let top = target.stack.pop();
             for entry in history.iter().copied().chain(top) {

@@ -31,6 +31,8 @@ impl Staging<'_> {
     fn register_as(&mut self, listed: &Listed, called: &[&str]) -> Result<(), StagingError> {
         self.findings = self.targets.registry.register(self.master.paths(), listed, called);
         self.targets.follow_registry(&self.findings.handovers);
+
+        // A strict site refuses a conflict of names that an edit of `cfrun.hosts` would end. All other conflicts are only warned of.
         let conflicts = &self.findings.conflicts;
         if let Some(conflict) = conflicts.iter().find(|conflict| conflict.is_avoidable())
             && outline_in(&self.master.tree().join("inputs"), "cfagent.conf")
@@ -51,8 +53,8 @@ impl Staging<'_> {
         self.targets.registry.protect_directories(tree, &self.outline(tree));
     }
 
-    /// Registers the hosts of `cfrun.hosts` and the master itself, and protects their directories. With `renewed`, only these are
-    /// looked up, and their names are recorded anew.
+    /// Registers the hosts of `cfrun.hosts` and the master itself, and protects their directories. If `renewed` is empty, all hosts are
+    /// looked up. Otherwise no host counts as called, and those in `renewed` become provisional, so their names are recorded anew.
     pub(super) fn register_listed(&mut self, renewed: &[String]) -> Result<(), StagingError> {
         for name in renewed {
             if let Some(record) = self.targets.registry.identities.get_mut(&*normalized_host_name(name)) {

@@ -20,7 +20,8 @@ pub(super) struct Outages {
     cluster: BTreeSet<String>,
 }
 
-/// A reason without its numbers, which may be ages. The digits in a name such as `node2` stay.
+/// A reason without its numbers, by which two checks recognize the same problem. A number may be an age, which differs at each check.
+/// The digits in a name such as `node2` stay.
 fn identity(reason: &str) -> String {
     let is_number = |word: &&str| word.chars().find(|c| c.is_alphanumeric()).is_some_and(char::is_numeric);
     Vec::from_iter(reason.split(' ').filter(|word| !is_number(word))).join(" ")
@@ -63,10 +64,13 @@ impl Outages {
         now
     }
 
-    /// What has changed since this check: parts of the subject, each with its paragraphs.
+    /// What has changed from the last check, `self`, to `overview`. Each item is a part of the alert's subject, with its paragraphs for
+    /// the body.
     pub fn news(&self, overview: &Overview, fold: Fold) -> Vec<(String, Vec<String>)> {
         let now = self.updated(overview);
         let mut news = Vec::new();
+
+        // The hosts that have a new kind of fault.
         let worse: BTreeSet<_> = now.faults.difference(&self.faults).map(|(name, _)| name).collect();
         for (collected, what) in [(false, "not collected"), (true, "incomplete")] {
             let mut affected = overview.logs.clone();
@@ -94,7 +98,8 @@ impl Outages {
             news.push((subject, vec![format!("logs collected again: {}", fold(&resumed))]));
         }
 
-        if !now.cluster.is_subset(&self.cluster) {
+        let has_new_reason = !now.cluster.is_subset(&self.cluster);
+        if has_new_reason {
             let reasons: Vec<_> = overview.cluster_notes().iter().map(|note| clean(note)).collect();
             news.push(("cluster degraded".into(), reasons));
         } else if let Some(cluster) = &overview.cluster

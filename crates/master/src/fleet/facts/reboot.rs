@@ -1,8 +1,9 @@
 //! Decides whether this machine needs a reboot because old code still runs, by the rule of cfshow(8).
 //! `crates/fanout/src/fan/reboot/needed.sh` has the same rule, for hosts without dsau.
 //!
-//! A run of the agent starts no program for this, and reads the mappings of all processes only if it has to. [`refresh`] does both
-//! before a scheduled run, and leaves what it has found.
+//! Two parts of the answer are slow: asking dnf, and reading the memory mappings of all processes. So [`refresh`] does both before a
+//! scheduled run, and stores the result as a [`Survey`]. The run itself calls [`reasons`], which never asks dnf, and examines all
+//! processes only if there is no current survey.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -57,6 +58,7 @@ pub(super) fn refresh(paths: &Paths) -> io::Result<()> {
         return Ok(());
     }
     survey.processes = processes(paths).filter(|pid| old_code(paths, *pid).is_some()).collect();
+    // The answer of dnf holds as long as the stored survey does.
     survey.packages = match &stored {
         Some(stored) => stored.packages.clone(),
         None => ask_dnf(paths)?,
@@ -115,7 +117,7 @@ fn old_code(paths: &Paths, pid: u32) -> Option<(String, String)> {
     Some((unit, file.to_str_lossy().into()))
 }
 
-/// The numbers with which the release of a kernel begins. What follows them names its flavour.
+/// The numbers with which the release of a kernel begins, for comparing versions: `[6, 1, 0, 18]` for `6.1.0-18-amd64`.
 fn numbers(release: &str) -> Vec<u64> {
     release
         .split(|c: char| !c.is_ascii_digit() && c != '.' && c != '-')
@@ -129,7 +131,7 @@ fn numbers(release: &str) -> Vec<u64> {
 /// The reasons for a reboot, or `None` if they are unknown. `booted` is in seconds since the epoch, and `running` is the release of the
 /// kernel.
 pub(super) fn reasons(paths: &Paths, booted: i64, running: &str) -> Option<Vec<String>> {
-    // Packages keep the time of modification that a file had when it was built.
+    // An installed file keeps the mtime that it had when its package was built. So only its ctime tells when it was installed.
     let is_new = |file: &PathBuf| file.metadata().is_ok_and(|meta| meta.ctime() > booted);
     let exists = |path: &&str| paths.at(path).exists();
     let mut reasons: Vec<_> = ["/run/reboot-required", "/run/reboot-needed"]
@@ -145,7 +147,7 @@ pub(super) fn reasons(paths: &Paths, booted: i64, running: &str) -> Option<Vec<S
         .filter_map(|file| file.file_name()?.to_str()?.strip_prefix("vmlinuz-"));
     let newest = releases.clone().max_by_key(|release| numbers(release));
 
-    // A kernel that is not in /boot comes from elsewhere, as that of a container does.
+    // If the running kernel is not in /boot, as in a container, a reboot would not start the newest kernel there either.
     let is_from_boot = releases.clone().any(|release| release == running);
     if kernels.iter().any(is_new) {
         reasons.push("a kernel was installed".into());

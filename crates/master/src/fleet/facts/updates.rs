@@ -17,6 +17,7 @@ use dsau_transfer::state::Store;
 const FILE: &str = "updates";
 const TIMEOUT: Duration = Duration::from_secs(120);
 
+/// A package manager, and how to count its pending updates.
 struct Manager {
     /// The paths of its program. The first that exists is used.
     programs: &'static [&'static str],
@@ -93,9 +94,10 @@ static MANAGERS: [Manager; 3] = [
     },
 ];
 
-/// What a count was made from: the last change of the installed packages, and of the lists and settings in seconds since the epoch.
+/// When the inputs of a count last changed. The count holds while these times stay the same. They are in seconds since the epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 struct Basis {
+    /// The mtime of the package database, with its nanoseconds.
     installed: (i64, i64),
     lists: i64,
     #[serde(default)]
@@ -126,7 +128,8 @@ pub(super) fn dnf(paths: &Paths) -> Option<PathBuf> {
     has_rpm_database.then_some(dnf)
 }
 
-/// When the newest index below a directory was written.
+/// When the newest index below `dir` was written. An index is a file whose name contains one of `indexes`. The search descends into
+/// `depth` levels of subdirectories, but not into `partial`, where apt keeps unfinished downloads.
 fn fetched(dir: &Path, indexes: &[&str], depth: usize) -> Option<i64> {
     let time = |entry: fs::DirEntry| {
         let meta = entry.metadata().ok()?;
@@ -169,6 +172,7 @@ pub(super) fn refresh(paths: &Paths) -> io::Result<()> {
         Some((manager, program(paths, manager.programs)?, basis))
     };
     let Some((manager, program, basis)) = MANAGERS.iter().find_map(find) else {
+        // Nothing can be counted, so an earlier count is erased.
         if stored(paths).is_some() {
             Store::open(&paths.state())?.cache(FILE, b"")?;
         }

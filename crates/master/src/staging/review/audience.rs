@@ -50,6 +50,7 @@ pub(super) struct DirectoryVerdict {
 }
 
 impl DirectoryVerdict {
+    /// `checked` is a result of [`Privacy::check`]: an optional warning, or the cause of a refusal.
     fn new(
         directory: BString,
         owner: Owner,
@@ -207,6 +208,7 @@ impl<'a> Privacy<'a> {
             // `doubt_about_secrets` judges the secrets of all other owners.
             _ if !has_plain && owner != Owner::Host => return None,
             Owner::Unknown if !private.is_empty() => Err(Cause::UnknownOwner(file)),
+            // The policy uses this class, so the name is no mistake.
             Owner::Unknown if self.site.outline.asks_for(canonify(&class).as_bstr()) => Ok(None),
             Owner::Unknown => Ok(Some(Warning::UnownedValues(file))),
             _ => self.check(class.as_bstr(), owner, &private).map(|warning| {
@@ -247,7 +249,7 @@ impl<'a> Privacy<'a> {
                 .any(|(host, _)| canonify(host.name.as_bytes()).starts_with(&class))
     }
 
-    /// Why the master cannot tell which hosts get the secrets of a class.
+    /// Why the master cannot tell which hosts get the secrets of a class; `None` if it can tell.
     pub fn doubt_about_secrets(&self, class: &BStr) -> Option<String> {
         let group = canonify(class).to_string();
         match self.owner(class) {
@@ -280,8 +282,8 @@ impl<'a> Privacy<'a> {
         let class = canonify(directory);
         let lower = class_name(directory);
         let is_restricted = registry.private.contains(&lower);
-        // A directory that the registry has made private is a host's only while that host is listed. Before that, it is a host's if a
-        // strict policy names such a host in a group.
+        // The registry keeps a directory private after its host has gone, so a private directory belongs to a host only if a listed host
+        // has its name. Any other directory belongs to a host if a strict policy has that name as a member of a group.
         let is_of_host = || {
             if is_restricted {
                 self.host_directories.contains(&lower)
@@ -317,6 +319,7 @@ impl<'a> Privacy<'a> {
     fn check(&self, directory: &BStr, owner: Owner, files: &[BString]) -> Result<Option<Warning>, Cause> {
         let outline = self.site.outline;
         let class = canonify(directory);
+        // The warning for a private file in the directory of a class that only the hosts can evaluate.
         let client_class = |file: &BString| Warning::ClientClass {
             class: class.clone(),
             file: file.clone(),
@@ -369,8 +372,11 @@ impl<'a> Privacy<'a> {
             return Ok(None);
         };
 
-        // Private files in what may be the directory of an unknown host or class are refused. It is only a warning if the directory cannot
-        // be one: its private files all lie at its top, so that they would be installed directly in `/`, and its name suggests no class.
+        // The directory may be meant for a host or class that the master does not know, so its private files are refused. A warning is
+        // enough only if three things show that it is no such directory:
+        // - No private file is nested deeper than `master_files/DIRECTORY/FILE`.
+        // - The directories of classes are copied to `/`, where nobody would install such a file.
+        // - Nothing suggests that the name is that of a host or class.
         let nested = files.iter().find(|file| file.find_iter("/").count() > 2);
         if nested.is_some() || !outline.class_dirs_map_to_root() || self.may_be_host_or_class(directory) {
             return Err(Cause::UnknownOwner((*nested.unwrap_or(first)).clone()));
@@ -382,6 +388,7 @@ impl<'a> Privacy<'a> {
     /// also come from rules, `AddClasses` and modules.
     fn may_be_host_or_class(&self, directory: &BStr) -> bool {
         let class = class_name(directory);
+        // A module can define any class, so the mere use of one is a hint.
         let is_hint = |word: &[u8]| {
             let word = class_name(word);
             word == class || word == "module" || word == "prepmodule"
@@ -407,7 +414,8 @@ impl<'a> Privacy<'a> {
     fn find_open_groups(&self) -> BTreeMap<String, Cause> {
         let Site { outline, groups, .. } = &self.site;
         let mut open = BTreeMap::new();
-        // A group is open if only a file that is imported by a variable defines it, and even an unknown host may be in it.
+        // First, the groups that only a file with a variable in its import name defines. Such a group is open if it may contain even
+        // `stranger`, a host about which nothing is known.
         let stranger = KnownHost::default();
         let by_address = |class: &BStr| self.site.address_class(class);
         if let Some(certain) = outline.classes_without_variable_imports(stranger, &by_address) {
@@ -419,14 +427,15 @@ impl<'a> Privacy<'a> {
         }
 
         for host in self.site.registry.known_hosts() {
+            // Second, the master may not know all classes of a listed host: the host has no name, or an import cannot be read.
             let cause = match outline.unread_imports().first() {
                 _ if is_nameless(host) => Cause::NamelessHost(host.name.into()),
                 Some(import) => Cause::UnreadImport(import.clone()),
                 None => continue,
             };
 
-            // The master does not know all classes of this host. So evaluate its groups again, with each class unknown that is no group and
-            // no listed host. A group that is then no longer certain is open.
+            // Evaluate the groups of this host again, cautiously: a class that is neither a group nor a listed host counts as unknown.
+            // A group is open if the host is in it by the normal evaluation, but not certainly by the cautious one.
             let unattributed = |class: &BStr| {
                 let is_known =
                     groups.contains(&*class.to_str_lossy()) || self.host_directories.contains(&class_name(class));

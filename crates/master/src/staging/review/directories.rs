@@ -47,7 +47,9 @@ impl Master {
 
         let groups = outline.groups();
         let privacy = Privacy::new(&tree, Site::new(&outline, &groups, &registry), &inputs);
+        // What a client gets that the master does not recognize.
         let stranger = privacy.site.access(KnownHost::default());
+        // For each directory that is named after hosts: those hosts, each with its access.
         let mut owners = HashMap::<&String, Vec<_>>::new();
         for entry in privacy.hosts() {
             let (_, access) = entry;
@@ -58,9 +60,10 @@ impl Master {
 
         let directory = |finding: DirectoryVerdict| {
             let name = finding.directory.as_bstr();
-            // Only its owners can be served the directory of a host.
-            let is_own = matches!(finding.owner, Owner::Host | Owner::Removed) && !outline.is_declared_public(name);
-            let hosts = if is_own {
+            // Only its owners can be served the directory of a host, so the other hosts need not be tested.
+            let is_host_directory =
+                matches!(finding.owner, Owner::Host | Owner::Removed) && !outline.is_declared_public(name);
+            let hosts = if is_host_directory {
                 owners.get(&class_name(name)).cloned().unwrap_or_default()
             } else {
                 Vec::from_iter(privacy.hosts())

@@ -44,7 +44,10 @@ impl PrivateFiles {
             .map_err(|error| io::Error::new(error.kind(), format!("cannot read {}: {error}", path.display())))
     }
 
-    /// Records a tree that is about to be pushed, after [`Review::opened`]. `ruled` is [`crate::push::Operator::closed_by_rules`].
+    /// Records the private files of a tree that is about to be pushed. Call it after [`Review::opened`].
+    ///
+    /// `ruled` is [`crate::push::Operator::closed_by_rules`]: the ruled files, each with `true` if an agent without values would
+    /// leave it readable. It is `None` if the site was not checked.
     pub fn remember(
         master: &Master,
         tree: &TreeState,
@@ -63,15 +66,15 @@ impl PrivateFiles {
 
         let ruled = ruled.unwrap_or_default();
         // Nearly all files of a large tree are plainly readable, and nothing is recorded of them. So look only at those that are closed
-        // by their mode, secret, recorded already, or at or below a path in `named`: a ruled file or a closed directory.
+        // by their mode, secret, recorded already, or at or below a path in `restricted`: a ruled file or a closed directory.
         let is_closed_directory =
             |object: &TreeObject| object.kind == ObjectKind::Dir && object.mode & WORLD_SEARCH == 0;
-        let mut named: HashSet<_> = ruled
+        let mut restricted: HashSet<_> = ruled
             .keys()
             .chain(&review.private_by_rule)
             .map(|path| key_of(path))
             .collect();
-        named.extend(
+        restricted.extend(
             tree.objects
                 .iter()
                 .filter(|(_, object)| is_closed_directory(object))
@@ -79,23 +82,25 @@ impl PrivateFiles {
         );
 
         let may_matter = |key: &str, object: &TreeObject| {
+            // `key[..end]` is each directory above the file, and at last the file itself.
             let mut ends = key.match_indices('/').map(|(end, _)| end).chain([key.len()]);
             object.mode & WORLD_READ == 0
                 || key.ends_with(SECRET_SUFFIX)
                 || old.0.contains_key(key)
-                || (!named.is_empty() && ends.any(|end| named.contains(&key[..end])))
+                || (!restricted.is_empty() && ends.any(|end| restricted.contains(&key[..end])))
         };
         for (path, digest) in sources(tree, may_matter) {
             let key = key_of(&path);
             let is_readable_on_master = !is_closed(tree, &path);
-            let is_only_ruled =
-                is_readable_on_master && (!review.private_by_rule.contains(&path) || review.only_ruled.contains(&path));
-            // Record a file that is private, has been private, or is ruled. Forget one that is being pushed as readable with consent.
-            if !is_only_ruled || ruled.contains_key(&path) {
+            // The file was closed once, and a rule has kept it private since it opened.
+            let was_closed_before_rule = review.private_by_rule.contains(&path) && !review.only_ruled.contains(&path);
+            let is_or_was_closed = !is_readable_on_master || was_closed_before_rule;
+            // Record such a file, and any other that is ruled. Forget one that is being pushed as readable with consent.
+            if is_or_was_closed || ruled.contains_key(&path) {
                 let file = PrivateFile {
                     digest: digest.into(),
                     is_readable_on_master,
-                    is_only_ruled,
+                    is_only_ruled: !is_or_was_closed,
                     needs_values: ruled.get(&path) == Some(&true),
                 };
                 new.0.insert(key, file);
@@ -150,7 +155,8 @@ fn is_closed(tree: &TreeState, path: &BString) -> bool {
     is_secret || tree.is_private_on_hosts(path)
 }
 
-/// The path of a file without the directory of its class, and without its suffixes.
+/// The *place* of a file is its path without the directory of its class, and without its suffixes: `etc/motd` for
+/// `master_files/all/etc/motd.cftemplate`.
 fn place_of(path: &BString) -> &[u8] {
     if let Some(place) = crate::history::place_of(path) {
         return &place[1..];
@@ -170,7 +176,8 @@ fn name_of(path: &BString) -> &[u8] {
 }
 
 impl Review {
-    /// Finds the files that have opened from `old` to `new`. This part of a review is made with or without staging.
+    /// Finds the files that have opened from `old` to `new`. `known` has the private files of earlier pushes, which `old` may lack.
+    /// This part of a review is made with or without staging.
     pub fn of_modes(old: &TreeState, new: &TreeState, known: &PrivateFiles) -> Review {
         let changes = old.changes(new);
         // With unchanged modes, a file that both trees have is as private as it was. A secret also depends on `recipients`.
@@ -221,6 +228,7 @@ impl Review {
             !public_files.contains(&(name_of(path), digest))
                 && (removed_directories.contains(directory_of(path)) || removed_names.contains(name_of(path)))
         };
+        // A path that `old` has is judged by itself, and a new path by its likeness to private files.
         let was_private = |path: &BString, digest: &str| match before.get(path) {
             Some(_) => is_closed(old, path) || known.get(path).is_some_and(|file| !file.is_only_ruled),
             None => {
@@ -241,7 +249,8 @@ impl Review {
             .map(|(path, _)| path.clone())
             .collect();
 
-        // Note which of the opened files a rule has kept private before, by their path or, after a rename, by their content.
+        // A rule has kept some of the opened files private before, and `Review::opened` must not warn of those again. They are found by
+        // their path (`was_warned_of`) or, after a rename, by their content (`is_only_ruled`).
         let was_warned_of = |path: &&BString| known.get(path).is_some_and(|file| file.is_readable_on_master);
         let ruled: HashSet<&str> = known
             .0
@@ -262,7 +271,8 @@ impl Review {
         }
     }
 
-    /// The files whose mode has opened, without those that `stay_private` on the hosts by a rule.
+    /// Returns the opened files that would be readable on the hosts. `stay_private` gets all opened files, and returns those that a rule
+    /// keeps private. The review notes these in `private_by_rule`, and softens their warnings.
     pub fn opened(&mut self, stay_private: impl FnOnce(&[BString]) -> Vec<BString>) -> Vec<BString> {
         let path = |warning: &Warning| match warning {
             Warning::Readable(path) => Some(path.clone()),
