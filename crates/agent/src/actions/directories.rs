@@ -34,7 +34,7 @@ fn run(run: &mut Run<'_>, job: &Job) {
         let outcome = match desired(run, job, &path) {
             // An empty variable may have shortened the path, as from `/srv/$(app)` to `/srv/`. The permissions of such a directory are
             // not changed.
-            Ok(desired) if is_changed(&run.effects.files, &path, &desired) && run.is_widened(job) => return,
+            Ok(desired) if has_other_perms(&run.effects.files, &path, &desired) && run.is_widened(job) => return,
             Ok(desired) => match ensure_directory(run, &path, &desired) {
                 Ok(outcome) => outcome,
                 Err(error) => {
@@ -63,7 +63,7 @@ fn report_failure(run: &mut Run<'_>, path: &Path, error: &io::Error) {
 }
 
 /// Whether the directory is there with another mode or owner.
-fn is_changed(files: &Planned, path: &Path, desired: &DesiredPerms) -> bool {
+fn has_other_perms(files: &Planned, path: &Path, desired: &DesiredPerms) -> bool {
     files.meta(path).is_ok_and(|meta| !desired.is_met_by(&meta))
 }
 

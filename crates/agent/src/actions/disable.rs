@@ -127,7 +127,8 @@ fn disable(run: &mut Run<'_>, job: &Job) -> Result<Outcome, String> {
                 .showing([format!("deleted link {target}")])
         }
         Disposal::Rename => return rename(run, job, &place, &meta, dest),
-        // It is no plain file only because a service has rejected the change that would have made it one.
+        // Only a plain file can be emptied or rotated. Another object is no error if a service has rejected the change that would have
+        // made it a plain file.
         _ if !meta.is_file() && run.effects.awaits_held(&place.path) => return Ok(Outcome::Kept),
         _ if !meta.is_file() => return Err(format!("{shown} is not a plain file and cannot be rotated")),
         Disposal::Empty => rotation(0)
@@ -195,6 +196,7 @@ fn rename(run: &mut Run<'_>, job: &Job, place: &Place, meta: &Meta, dest: Option
             place.path.with_file_name(name.as_path())
         }
     };
+    // The file is disabled already, or has its new name already.
     if shown.ends_with(".cfdisabled") || target == place.path {
         return Ok(Outcome::Kept);
     }

@@ -101,12 +101,12 @@ struct FileCheck<'j> {
     /// `links=traverse`: enter directories behind links.
     follow: bool,
     /// `links=tidy`, `-L`: remove dead links.
-    tidy: bool,
+    removes_dead_links: bool,
     /// `xdev=true`: the device to stay on.
     device: Option<u64>,
     algorithms: Vec<&'static str>,
-    /// The path of the rule as written, where that is `/dir/.`: messages name it so.
-    named: Option<PathBuf>,
+    /// Set while the top of a rule for `/dir/.` is checked, because messages name the directory in that form.
+    path_as_written: Option<PathBuf>,
     changed: bool,
     failed: bool,
 }
@@ -236,10 +236,10 @@ fn read_rule<'j>(run: &mut Run<'_>, job: &'j Job) -> Result<FileCheck<'j>, BadAt
         suspicion: Suspicion::of(&run.query),
         filters: filters::named(&run.query, job).map_err(BadAttr)?,
         follow: matches!(links.as_slice(), b"traverse" | b"follow" | b"true"),
-        tidy: links == b"tidy" || run.query.options.delete_stale_links,
+        removes_dead_links: links == b"tidy" || run.query.options.delete_stale_links,
         device: None,
         algorithms: checksums::algorithms(run.query.value(job, "checksum").unwrap_or_default().as_bstr())?,
-        named: None,
+        path_as_written: None,
         changed: false,
         failed: false,
     })
@@ -272,14 +272,15 @@ fn check_top(run: &mut Run<'_>, job: &Job, path: &Path, check: &mut FileCheck<'_
         let (device, _) = meta.inode();
         check.device = Some(device);
     }
+    // A final `/` or `/.` asks for the directory behind a link. Only the contents of that directory are checked.
     if as_dir && meta.is_link() {
         let dir = run.effects.files.open(path)?;
         check_children(run, &dir, &clean, check, 0);
         return Ok(true);
     }
-    check.named = bytes.ends_with(b"/.").then(|| path.to_path_buf());
+    check.path_as_written = bytes.ends_with(b"/.").then(|| path.to_path_buf());
     check_entry(run, &place.dir, place.name(), &clean, &meta, check, 0)?;
-    check.named = None;
+    check.path_as_written = None;
     Ok(true)
 }
 
@@ -402,7 +403,7 @@ fn check_entry(
         if check.types != Types::Plain && check.task != Task::Alert && passes {
             // A directory is checked before its content, so that messages come in the order of the tree.
             let enforcement = check.enforcement();
-            let shown = check.named.take().unwrap_or_else(|| path.to_path_buf());
+            let shown = check.path_as_written.take().unwrap_or_else(|| path.to_path_buf());
             let differs = check_object(
                 &mut run.effects,
                 At {
@@ -501,7 +502,8 @@ fn check_children(run: &mut Run<'_>, dir: &Dir, path: &Path, check: &mut FileChe
     }
 }
 
-/// Removes a dead link if the rule says so, and follows one to a directory if root or the effective user made it.
+/// Removes a dead link if the rule says so. With `links=traverse`, enters the directory behind the link, if the link belongs to root or
+/// to the effective user.
 fn check_link(
     run: &mut Run<'_>,
     dir: &Dir,
@@ -511,7 +513,7 @@ fn check_link(
     depth: u32,
 ) -> io::Result<()> {
     let target_meta = run.effects.files.look_through(dir, name, path)?;
-    if target_meta.is_none() && check.tidy {
+    if target_meta.is_none() && check.removes_dead_links {
         if super::links::remove_dead(run, At { dir, name, path }, "deleted link".into())? {
             check.repaired(run);
         }
@@ -577,6 +579,7 @@ fn compress(run: &mut Run<'_>, dir: &Dir, path: &Path, check: &mut FileCheck<'_>
     let outcome = run
         .effects
         .execute(&command, |_, line| output.push(BString::from(line)))?;
+    // There is no outcome in a dry run, which counts as a success.
     let Some(outcome) = outcome.filter(|outcome| !outcome.success()) else {
         run.effects.changed(shown, ChangeKind::Changed, "compressed");
         return Ok(());

@@ -283,6 +283,7 @@ fn link_one(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path, options: &Link
     if !has_target && !options.allow_dangling {
         let absolute_target = normalize(&from.parent().unwrap_or(Path::new("/")).join(target.as_path()));
         if run.effects.awaits_held(&absolute_target) {
+            // The answer is not needed: asking tells the service that this link is part of the change.
             run.effects.is_held(from, Intent::Link(target.as_bstr()));
             return Ok(false);
         }
@@ -305,12 +306,13 @@ fn link_one(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path, options: &Link
         }
     }
 
-    // A link that a service has rejected before is not made again.
+    // A link that a service has rejected before is not made again. That is asked only if the link could be made: its name is free, or
+    // the rule replaces what is there.
     if (old.is_none() || options.force) && run.effects.is_held(from, Intent::Link(target.as_bstr())) {
         return Ok(false);
     }
     if let (Some(place), Some(old)) = (&place, &old) {
-        // The old object is there only because a service has rejected another change of this path.
+        // If the old object is there only because a service has rejected another change of this path, the link waits for that change.
         if run.effects.awaits_held(from) {
             return Ok(false);
         }
@@ -397,8 +399,8 @@ pub(super) fn remove_dead(run: &mut Run<'_>, at: At<'_>, line: String) -> io::Re
     run.effects.change(change.showing([line]).syncing(at.dir))
 }
 
-/// Moves what has the name of the link aside, if the rule allows it. An old link stays: the new one replaces it. False: the
-/// link cannot be made.
+/// Prepares for a link whose name is taken by `old`. Returns whether the link can be made, which needs `force`. An old directory is then
+/// moved aside, and an old file is backed up. An old link stays until the new one replaces it. `arrow` is `FROM -> TO`, for messages.
 fn clear_name(
     run: &mut Run<'_>,
     job: &Job,
@@ -481,7 +483,7 @@ fn clear_name(
         run.effects
             .change(FileChange::step(Operation::SetAside { at, backup, is_dir }))?;
     } else if !run.effects.state.undo().is_watched(at.path) {
-        // A service would read a backup beside its files, and has the old one in its journal.
+        // A watched file gets no backup, because its service would read that too. The journal of the service has the old content.
         run.effects.change(FileChange::step(Operation::BackUp { at, backup }))?;
     }
     Ok(true)

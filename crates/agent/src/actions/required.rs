@@ -33,7 +33,7 @@ enum FreeSpace {
 }
 
 /// Parses `freespace=`. The unit is kilobytes, unless the value has `b`, `m` or `%`.
-fn room(text: &[u8]) -> Option<FreeSpace> {
+fn parse_free_space(text: &[u8]) -> Option<FreeSpace> {
     let text = text.trim().to_ascii_lowercase();
     if let Some(digits) = text.strip_suffix(b"%") {
         let percent: u64 = digits.to_str().ok()?.trim().parse().ok()?;
@@ -52,9 +52,10 @@ fn work(run: &mut Run<'_>, job: &Job) {
     };
     let path = path.as_path();
     let shown = path.display().to_string();
+    // The space that must be free, with its text for messages.
     let wanted = match run.query.value(job, "freespace") {
         None => None,
-        Some(text) => match room(&text) {
+        Some(text) => match parse_free_space(&text) {
             Some(room) => Some((room, text)),
             None => {
                 run.effects.report.error(format_args!(
@@ -215,10 +216,13 @@ mod tests {
 
     #[test]
     fn space_is_in_kilobytes() {
-        assert_eq!(room(b"10"), Some(FreeSpace::Bytes(10 * 1024)));
-        assert_eq!(room(b"10b"), Some(FreeSpace::Bytes(10)));
-        assert_eq!(room(b"5%"), Some(FreeSpace::Percent(5)));
-        assert_eq!((room(b"101%"), room(b"x"), room(b"")), (None, None, None));
+        assert_eq!(parse_free_space(b"10"), Some(FreeSpace::Bytes(10 * 1024)));
+        assert_eq!(parse_free_space(b"10b"), Some(FreeSpace::Bytes(10)));
+        assert_eq!(parse_free_space(b"5%"), Some(FreeSpace::Percent(5)));
+        assert_eq!(
+            (parse_free_space(b"101%"), parse_free_space(b"x"), parse_free_space(b"")),
+            (None, None, None)
+        );
     }
 
     #[test]

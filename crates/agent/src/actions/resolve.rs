@@ -75,6 +75,7 @@ fn rewrite(run: &mut Run<'_>, jobs: &[Job]) -> io::Result<Outcome> {
         &servers,
         keeps_old_lines,
     );
+    // A link to a generated file is replaced even if the content is right.
     if !generated && old.as_deref() == Some(new.as_slice()) {
         return Ok(Outcome::Kept);
     }
@@ -146,6 +147,7 @@ fn content(old: &[u8], domain: Option<&BStr>, servers: &[BString], keeps_old_lin
     }
 
     if keeps_old_lines {
+        // `domain` and `search` override each other, so the old lines of both kinds are dropped if the new lines have either.
         let sets_search = |line: &[u8]| matches!(line.fields().next(), Some(b"domain" | b"search"));
         let has_search = lines.iter().any(|line| sets_search(line));
         for line in old.lines() {

@@ -57,7 +57,7 @@ pub fn check(run: &mut Run<'_>, dir: &Dir, name: &BStr, path: &Path, algorithms:
     let key = key_of(path.as_os_str().as_bytes());
     // The digests of this file, by the name of their algorithm.
     let known = known(run)?.files.get(&key).cloned().unwrap_or_default();
-    let update = run.query.is_on("ChecksumUpdates");
+    let accepts_changes = run.query.is_on("ChecksumUpdates");
     let shown = path.display();
     let mut updated = known.clone();
     for algorithm in algorithms {
@@ -84,13 +84,14 @@ pub fn check(run: &mut Run<'_>, dir: &Dir, name: &BStr, path: &Path, algorithms:
                 ));
                 run.effects.report.error(&line);
                 alert(run)?;
-                if update {
+                if accepts_changes {
                     updated.insert((*algorithm).to_string(), digest.clone());
                 }
             }
         }
     }
 
+    // Update both the cache of this run, and the list of digests that are still to be saved.
     if updated != known && !run.effects.dry {
         let watched = &mut run.effects.state.watched;
         if let Some(all_known) = &mut watched.known {

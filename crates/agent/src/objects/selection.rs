@@ -162,6 +162,7 @@ pub fn home_directories() -> Vec<PathBuf> {
     let mut homes: Vec<PathBuf> = content
         .lines()
         .filter_map(|line| {
+            // A line is `name:password:uid:gid:comment:home:shell`. The ID 65534 is that of `nobody`.
             let fields: Vec<&[u8]> = line.split(|byte| *byte == b':').collect();
             let uid: u32 = std::str::from_utf8(fields.get(2)?).ok()?.parse().ok()?;
             let is_person = uid == 0 || (1000..65534).contains(&uid);

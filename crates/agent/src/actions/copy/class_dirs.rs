@@ -98,6 +98,7 @@ pub(super) fn copy(
             }
         }
 
+        // This directory could not be read at all, so the less specific ones, which come before it in `dirs`, must not stand in for it.
         if layers.taken.is_all_blocked() && position > 0 {
             let skipped = bstr::join(", ", dirs[..position].iter().rev().map(|(_, name)| name));
             let text = format_args!(
@@ -152,6 +153,7 @@ fn ranked_directories(
         }
         Err(error) => return Err(error),
     };
+    // The empty path is `from` itself.
     if source.unread().iter().any(|(path, _)| path.is_empty()) {
         tree::report_unread(run, job, source.unread(), from);
         return Ok(None);
@@ -230,8 +232,9 @@ struct Offer<'a> {
     number: usize,
 }
 
-/// Fails the rule for each path that differs between two classes of which neither takes precedence, and leaves it alone. The master
-/// has refused the ties that it can see. `listings` are in the reverse order of `dirs`.
+/// A tie is a path that differs between two classes of which neither takes precedence. Fails the rule for each tie, and blocks its path
+/// so that no class copies to it. The master has already refused the ties that it can see. `listings` are in the reverse order of
+/// `dirs`.
 fn block_ties(
     run: &mut Run<'_>,
     job: &Job,
@@ -247,8 +250,9 @@ fn block_ties(
         return;
     }
 
-    // `all` is alone in its rank, so it is left out, unless the host has roles: a file in `all` overrides the files of all roles, and
-    // so resolves a tie between them.
+    // Collect the offers for each path, the least specific first. `all` cannot tie, because it is alone in its rank, so it is normally
+    // left out. It is needed if the host has roles: a file in `all` overrides the files of all roles, and so resolves a tie between
+    // them.
     let has_roles = matches!(dirs.first(), Some((Rank::Role, _)));
     let mut by_path = BTreeMap::<&BStr, Vec<Offer<'_>>>::new();
     for (&(rank, ref class), listing) in dirs
@@ -268,12 +272,12 @@ fn block_ties(
     }
 
     for (path, candidates) in by_path {
-        let Some(last) = candidates.last() else {
+        let Some(most_specific) = candidates.last() else {
             continue;
         };
 
-        let winner = last.class;
-        let entry = last.entries.at(last.number);
+        let winner = most_specific.class;
+        let entry = most_specific.entries.at(most_specific.number);
         let differs = |rival: &&Offer<'_>| {
             let other = rival.entries.at(rival.number);
             other.kind != entry.kind
@@ -298,8 +302,9 @@ fn block_ties(
     }
 }
 
-/// Adds the directories of the previous run that still exist but are no longer listed: a `deny` rule hides a directory from the
-/// listing. The names are kept in the state directory, so that no request is needed unless one has disappeared.
+/// A `deny` rule of the server hides a class directory from the listing, so that it seems to be gone. This adds such withheld
+/// directories to `names`. To notice them, the names of the previous run are kept in the state directory, and the server is asked about
+/// each name that has disappeared.
 fn add_withheld(
     run: &Run<'_>,
     job: &Job,

@@ -120,13 +120,14 @@ impl<'c> CopyContext<'c> {
         }
     }
 
-    /// Whether this is a dry run of a rule that changes files.
+    /// Whether the copy plans its changes for later rules to see. It does in a dry run, unless the rule only warns.
     pub fn plans(&self, run: &Run<'_>) -> bool {
         run.effects.dry && !self.options.warn
     }
 
     /// Whether neither the content of an object nor its digest may be shown.
     pub fn is_secret(&self, item: &Item<'_>) -> bool {
+        // Among the values, the secrets are the files in subdirectories.
         item.entry.is_secret() || (self.options.kind == CopyKind::Values && item.rel.contains(&b'/'))
     }
 
@@ -163,6 +164,7 @@ impl<'c> CopyContext<'c> {
                 whole.as_os_str().as_bytes().into()
             }
             LinkType::Relative => relative(&source, target.as_path()),
+            // A link of a download keeps its target exactly as it was released.
             _ if item.entry.download_depth().is_some() => target.into(),
             // cfengine 2 writes a bare name with `./` before it.
             _ if !target.starts_with(b"/") && !target.starts_with(b".") => [b"./", target.as_bytes()].concat().into(),
@@ -341,7 +343,8 @@ impl<'c> CopyContext<'c> {
         if is_as_released(run, path) {
             return None;
         }
-        // A service could read a backup beside its files.
+        // Without a repository, the backup would lie beside the file. A service that watches the file could read the backup too, so none
+        // is made.
         if backup.repository.is_none() && run.effects.state.undo().is_watched(path) {
             return None;
         }

@@ -70,7 +70,8 @@ impl SiteObjects {
         site
     }
 
-    /// Whether an entry is a member that must give way to an object of the site.
+    /// Whether an entry is a member that must give way to an object of the site. It must if the site replaces it or a directory above it
+    /// as a whole, or if the site has a directory where the download has none.
     fn overrides(&self, entry: &EntryRef<'_>) -> bool {
         let Some(top) = top_of(entry) else { return false };
         // The path of the member and those of its parents, as far as they are below the top.
@@ -120,8 +121,8 @@ fn drop_where(entries: &mut Manifest, dropped: &mut HashSet<BString>, loses: imp
     });
 }
 
-/// Drops the members of each download whose path a more specific download has, and returns their paths. The most specific listing
-/// must come first.
+/// If several classes have a download at the same path, only that of the most specific class is installed. Drops the members of the
+/// other downloads, and returns their paths. The most specific listing must come first.
 pub(super) fn drop_replaced(listings: &mut [Result<Listing, SourceError>]) -> HashSet<BString> {
     let mut tops = HashSet::<BString>::new();
     let mut dropped = HashSet::new();

@@ -20,6 +20,7 @@ fn with_intent<T>(copy: &CopyContext<'_>, item: &Item<'_>, ask: impl FnOnce(Inte
     let desired = copy.desired_perms(&item.entry);
     let mode = desired.mode_for(entry.mode, entry.kind == Kind::Dir);
     Some(match entry.kind {
+        // The rule installs this file as a link to its source, not as a copy.
         Kind::File if any_matches(&copy.options.links.to_source, copy.source_name(item)) => {
             ask(Intent::Link(copy.source_path(item).as_os_str().as_bytes().as_bstr()))
         }
@@ -50,7 +51,8 @@ pub(super) fn is_held(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>
 pub(super) fn is_dir_held(run: &mut Run<'_>, copy: &CopyContext<'_>, dir: &Item<'_>, items: &Items) -> bool {
     if !copy.options.warn && run.effects.state.services.has_rejections() {
         let top = copy.target_path(dir.rel);
-        // Another rule may have created the directory when the change was rejected.
+        // When the change was rejected, another rule may have been the one that created the directory. So the directory is also held if
+        // a held change awaits it, whichever rule made that change.
         if run.effects.awaits_held(&top) {
             return true;
         }

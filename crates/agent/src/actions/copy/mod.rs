@@ -258,10 +258,12 @@ fn may_copy(run: &mut Run<'_>, job: &Job, revision: &Revision) -> bool {
     let options = run.query.options;
     let effects = &mut run.effects;
     let number = revision.number;
+    // No earlier copy of this run has met a revision, not even in the update phase.
     let is_first_in_main = effects.state.trial.revision().is_none() && run.query.phase == Phase::Main;
     let trial = &mut effects.state.trial;
     let state = run.query.paths.state();
-    // A host never goes back to an older revision by itself. That is reported once in a run.
+    // A host never goes back to an older revision by itself. The first copy that meets such a revision reports it, below. `is_ahead`
+    // holds from then on, so that later copies stop without a message.
     if trial.is_ahead() {
         return false;
     }
@@ -348,6 +350,7 @@ fn copy_from(run: &mut Run<'_>, job: &Job, options: &CopyOptions, source: &mut d
 
         let copied = copied.and_then(|()| values::fetch(run, job, source, from, to));
         let Err(error) = copied else { return };
+        // Only a server that has ended an open connection is tried again, once for each delay of `RETRIES`.
         disconnected |= source.was_disconnected();
         match (&error, delays.next()) {
             (SourceError::Unreachable(why), Some(delay)) if disconnected => {

@@ -204,6 +204,8 @@ impl CopyOptions {
             CopyKind::Plain
         };
 
+        // A template is always compared by content, because its values may change while its time does not. Class directories are
+        // compared by content unless the rule has `type=`.
         let compare = if is_template || (class_dirs && query.value(rule, "type").is_none()) {
             Compare::Content
         } else {
@@ -319,7 +321,7 @@ impl CopyOptions {
         let mut desired = self.perms.desired.clone();
         let is_dir = entry.kind == Kind::Dir;
         desired.mode = Some(ModeChange::exactly(self.perms.desired.mode_for(entry.mode, is_dir)));
-        // The x bits are in the mode already.
+        // `mode_for` has already added the x bits of a directory, so `rxdirs` must not add them again.
         desired.rxdirs = false;
         if !self.perms.has_owner && is_root {
             desired.owners = vec![entry.uid];

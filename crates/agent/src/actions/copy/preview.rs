@@ -34,6 +34,8 @@ pub(super) fn preview(
     reader: &mut dyn Read,
 ) -> io::Result<()> {
     let is_policy = copy.previews_policy(run) && shown.starts_with(run.query.machine.inputs());
+    // The dry run needs the content itself if it goes on to read it: the policy, values, roles, and a file that a rule edits. Any other
+    // content is read only if it is small enough for a diff.
     let is_needed = is_policy || copy.options.is_beside_policy() || run.query.is_edited(shown);
     let limit = if is_needed { CONTENT_LIMIT } else { diff::MAX_SIZE };
     let mut new = Vec::new();
@@ -96,7 +98,8 @@ pub(super) fn diff_with_old(
         _ => None,
     };
 
-    // These modes decide whether the diff is private. Whatever its mode, every client can read the policy.
+    // The diff is private if one of these modes is. A file of the policy gets no modes, and so is never private, because every client
+    // can read the policy anyway.
     let mut modes = Vec::new();
     if !shown.starts_with(run.query.machine.inputs()) {
         modes.extend([item.entry.mode, new_mode(copy, item)]);
@@ -132,7 +135,8 @@ pub(super) fn plan_file(
     let backup = copy.backup_of(run, &place.path);
     match (run.effects.files.look_at(&place)?, backup) {
         (Some(old), _) if old.is_dir() => type_change::make_way(run, copy, item, &place)?,
-        // The backup of another file has taken the name. A batch looks at all names before it makes any backup.
+        // The name was free when the copy began, and the planned backup of another file has taken it since. A real run looks at all
+        // names before it makes any backup, so it would replace this object without backing it up.
         (Some(_), _) if copy.is_created(item) => copy.files.put(&place.path, None)?,
         (Some(_), Some(backup)) => run.effects.files.back_up(&place.path, &backup)?,
         _ => {}

@@ -88,10 +88,12 @@ fn has_files(dir: &Dir, depth: usize) -> bool {
 
 /// Paths of the source.
 struct SourcePaths<'a> {
+    /// All objects of the source, by their paths below the destination.
     known: HashSet<&'a BStr>,
+    /// The directories among them.
     dirs: HashSet<&'a BStr>,
     unread: &'a [BString],
-    /// Directories of this machine that are copied.
+    /// For a local copy, the real paths of its source. Empty for a copy from a server.
     roots: Vec<PathBuf>,
 }
 
@@ -153,12 +155,14 @@ fn purge_directory(
         }
 
         let result = if source.known.contains(below.as_bstr()) {
+            // The source has it, so it stays. A directory may still have contents to purge.
             if source.dirs.contains(below.as_bstr()) {
                 enter(run, copy, source, dir, &name, &below, levels)
             } else {
                 Ok(())
             }
         } else if source.unread.contains(&below) {
+            // The source has it but could not read it, so it stays.
             Ok(())
         } else if source.lie_within(&path) {
             let text = format_args!("{} was not purged: it is the source of this rule", path.display());
@@ -202,7 +206,7 @@ fn remove(run: &mut Run<'_>, copy: &CopyContext<'_>, at: At<'_>) -> io::Result<(
     let change =
         FileChange::remove_tree(at, meta.is_dir()).saying(format!("Purging {shown} in copy dest directory"), needed);
     let result = run.effects.change(change.showing(["deleted".into()]));
-    // After an error, a part of the tree may be gone.
+    // `Ok(false)` means that nothing was changed. An error counts as a repair too, because a part of the tree may be gone.
     if !matches!(result, Ok(false)) {
         copy.record_repaired(run);
     }

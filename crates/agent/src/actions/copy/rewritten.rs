@@ -13,7 +13,8 @@ use crate::records::short_digest;
 use crate::{Job, Run};
 use dsau_transfer::state::key_of;
 
-/// Notes a copy that compares content, and so would undo a rewrite. This is called before the copy.
+/// Notes the copy as an exact provider if it compares content. Such a copy notices any rewrite of its files, and would undo it. This is
+/// called before the copy.
 pub(super) fn note_provider(run: &mut Run<'_>, job: &Job, options: &CopyOptions) {
     let is_exact = options.is_class_dirs() || matches!(options.compare, Compare::Content | Compare::Any);
     if is_exact && !options.warn {
@@ -73,8 +74,8 @@ fn spares(
     Ok(is_spared)
 }
 
-/// Stops sparing the files whose command is triggered by the changes of a copy: the command must find them as on a fresh host.
-/// Returns whether there are any, in which case the copy has to be repeated.
+/// Stops sparing a file if the changes of this copy trigger the command that rewrote it. That command will run again, and must find the
+/// file as on a fresh host. Returns whether there are such files; the copy must then be repeated to restore them.
 pub(super) fn release(run: &mut Run<'_>, job: &Job, has_repaired: bool) -> bool {
     let spared = std::mem::take(&mut run.effects.state.rewrites.spared);
     if spared.is_empty() {

@@ -68,7 +68,7 @@ pub(super) fn report_unread(run: &mut Run<'_>, job: &Job, unread: &[(BString, St
     }
 }
 
-/// What the class directories of one rule share.
+/// What the class directories of one rule share. Each class directory is a layer: they are copied one after another to one destination.
 pub(super) struct Layers {
     pub taken: TakenPaths,
     pub links: HostLinks,
@@ -134,11 +134,13 @@ pub(super) fn list(
     let mut early = None;
     let mut prefetched = PrefetchedMetadata::default();
     let mut select = options.select.clone();
+    // Files of a revision, and files that a service has reverted, are compared by content whatever the rule says, so they need digests.
     select.digest |= source.revision().is_some() || run.effects.state.services.has_reverted_below(&to);
 
     let mut entries = source.manifest_while(from, &select, &mut |entries| {
         early = EarlyTop::open(&to);
-        // The disk does not show what a dry run has planned, and the early pass needs only a few paths.
+        // Nothing is read ahead if a dry run has planned changes, which the disk does not show, or in the early pass, which needs only a
+        // few paths.
         if !run.effects.files.is_empty() || options.only_prerequisites {
             early = None;
         }
@@ -170,7 +172,8 @@ pub(super) fn list(
     })
 }
 
-/// Copies what was listed, without what other `layers` have provided.
+/// Copies what was listed. `layers` is given for a class directory; the paths that more specific classes have provided are then left
+/// out.
 pub(super) fn apply(
     run: &mut Run<'_>,
     (job, options): (&Job, &CopyOptions),
@@ -187,6 +190,7 @@ pub(super) fn apply(
         mut prefetched,
         repairs,
     } = listing;
+    // What was read ahead is stale if anything has been repaired since the listing.
     if repairs != run.effects.activity.repairs {
         early = None;
         prefetched = PrefetchedMetadata::default();
@@ -195,7 +199,7 @@ pub(super) fn apply(
     let to: PathBuf = to.components().collect();
     let mut copy = CopyContext::new(run, job, options, &*source, (from, to), prefetched);
     let mut items = Items::new(entries);
-    let unfollowed = follow_links(run, source, &select, &mut copy, &mut items)?;
+    let unread_links = follow_links(run, source, &select, &mut copy, &mut items)?;
 
     // Decides which items are copied, and with which permissions.
     let file_rules = owners::file_rules(run, options);
@@ -213,7 +217,7 @@ pub(super) fn apply(
     }
 
     if let Some(layers) = &mut layers {
-        layers.take(&mut items, unread.iter().chain(&unfollowed))?;
+        layers.take(&mut items, unread.iter().chain(&unread_links))?;
         copy.ledger = Some(Rc::clone(&run.effects.ledger));
         copy.followed = layers.links.followed();
         exposure::check(run, &copy, &file_rules, &items, &mut refusals);
@@ -374,10 +378,12 @@ fn path_inside(source: &dyn Source, from: &Path, to: &Path, open: Option<&Dir>) 
         })?,
     };
     let inside: PathBuf = to.strip_prefix(&from).ok()?.components().collect();
+    // An empty path means that the destination is the source itself, and not inside it.
     (!inside.as_os_str().is_empty()).then(|| inside.into_os_string().into_encoded_bytes().into())
 }
 
-/// Opens the destination, and makes its directories. False where something of another type is there and may not be replaced.
+/// Opens the destination, and makes its directories. Returns whether the copy can go on, which it cannot if something of another type is
+/// there and may not be replaced. For a rule that only warns, the destination may stay `Destination::Missing`.
 fn open_destination(
     run: &mut Run<'_>,
     copy: &mut CopyContext<'_>,
@@ -456,8 +462,8 @@ fn is_dead_end(copy: &CopyContext<'_>, item: &Item<'_>) -> bool {
         && copy.files.meta(&holder.join(item.entry.target.as_path())).is_err()
 }
 
-/// Follows a link at the source, and returns the path and manifest of its final target. `None` if the link is dangling or the
-/// chain is too long, and with `may_stay_link` also if the server admits only the link.
+/// Follows a link at the source, and returns the path and manifest of its final target. `None` if the link is dangling or the chain is
+/// too long. If the server refuses the target, that is an error, except with `may_stay_link`, where it gives `None` too.
 fn resolve_link(
     source: &mut dyn Source,
     select: &Select,

@@ -43,7 +43,8 @@ pub(super) fn is_allowed(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<
     Ok(false)
 }
 
-/// Whether the item may replace an object that a copy has provided.
+/// Whether the object of a ledger entry belongs to dsau, so that the item may replace it: a copy has created the object, or both the
+/// object and the item are members of a download.
 fn is_own(entry: &Copied, item: &Item<'_>) -> bool {
     entry.created || (entry.is_member && item.is_member())
 }
@@ -58,8 +59,8 @@ fn obstacle(
 ) -> io::Result<Option<String>> {
     let entry = ledger.get(&copy.target_path(item.rel))?;
     let needs_dir = item.entry.kind == Kind::Dir;
-    // A link that the rule has made may be replaced. Any other stays if it leads to a directory, or if a directory is needed and the
-    // rule does not force the change.
+    // The old object is a link. If a copy has made it, it may be replaced. A link of the host stays in two cases: it leads to a
+    // directory, or the item is a directory and the rule does not force the change.
     if old.is_link() {
         let target = copy.files.read_link(place)?;
         let is_own_link = entry.is_some_and(|entry| is_own(&entry, item) && entry.has_target(&target));
@@ -79,6 +80,7 @@ fn obstacle(
         return Ok(None);
     }
 
+    // Look for a foreign object: one that no copy may destroy, at this path or below it.
     let foreign = if old.is_dir() {
         let dir = copy.files.enter(&place.dir, place.name(), &place.path)?;
         first_foreign(copy, ledger, item, &dir, item.rel)?

@@ -33,7 +33,7 @@ const ATTRIBUTES: [(&str, &str); 8] = [
     ("exclude", "*~"),
 ];
 
-/// Does nothing unless the job has copied the policy.
+/// Fetches the values and then the roles, after `job` has copied `from` to `to`. Does nothing unless that was the copy of the policy.
 pub(super) fn fetch(
     run: &mut Run<'_>,
     job: &Job,
@@ -52,12 +52,14 @@ pub(super) fn fetch(
         return Ok(());
     };
     let is_own_source = || from == to && crate::sources::is_local(source.name().into());
+    // A master that copies the policy from itself would copy its values onto themselves.
     if !is_policy || is_own_source() {
         return Ok(());
     }
 
     let was_fetched = is_marked(run, FETCHED);
     let result = match source.manifest(&from, &Select::default()) {
+        // A site need not have values. Their absence means something only if this host has had values before.
         Err(SourceError::Missing | SourceError::Refused(_)) if !was_fetched => return Ok(()),
         Err(SourceError::Missing) => remove(run, job, &to).map_err(SourceError::from),
         Err(error) => Err(error),
@@ -192,6 +194,7 @@ fn copy(run: &mut Run<'_>, job: &Job, source: &mut dyn Source, (from, to): (&Pat
 
     // A secret that the master could not decrypt gets an empty `.age` file. Otherwise templates would take it for one that is not set.
     for (rel, _) in source.unread() {
+        // Secrets lie in subdirectories of `values`.
         let is_secret = rel.contains(&b'/');
         let path = to.join(rel.as_path());
         if is_secret && !run.effects.dry && !path.exists() {

@@ -70,7 +70,8 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
     }
 }
 
-/// Edits what one name stands for, with all its groups. Returns the worst outcome, or `None` if no file was edited.
+/// Edits the file, directory or home files that `file` names. `jobs` are all `{ file … }` groups for that name. Returns the worst
+/// outcome, or `None` if no file was edited.
 fn edit_named(run: &mut Run<'_>, file: &BString, jobs: &[Job]) -> Option<Outcome> {
     let blocks: Vec<Block<'_>> = jobs
         .iter()
@@ -175,7 +176,7 @@ fn directory(run: &mut Run<'_>, path: &Path, blocks: &[Block<'_>], options: &Edi
         local: Local::new(false),
         planned: run.effects.files.clone(),
     };
-    // Only the named directory may be a link.
+    // The `.` makes the listing follow the named directory if that is a link. Links below it are not followed.
     let entries = source.manifest(&path.join("."), &select);
     for (name, error) in source.unread() {
         let shown = path.join(name.as_path());

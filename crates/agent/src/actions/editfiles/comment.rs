@@ -18,6 +18,8 @@ struct Marks {
 impl Marks {
     fn is_commented(&self, line: &[u8]) -> bool {
         let start = self.start.trim_end();
+        // The start sign decides, without its trailing blanks. If it has only blanks, the end sign decides. If there is no end sign
+        // either, the line must begin with those blanks.
         if start.is_empty() && self.end.is_empty() {
             line.starts_with(&self.start)
         } else if start.is_empty() {
@@ -36,12 +38,12 @@ impl Marks {
 
     /// The line without its signs; `None` if it has none. Blanks before the sign stay.
     fn bare(&self, line: &[u8]) -> Option<BString> {
-        let indent = if line.starts_with(&self.start) {
+        let indent_len = if line.starts_with(&self.start) {
             0
         } else {
             line.iter().take_while(|byte| matches!(byte, b' ' | b'\t')).count()
         };
-        let (indent, rest) = line.split_at(indent);
+        let (indent, rest) = line.split_at(indent_len);
         let bare = rest.strip_prefix(self.start.as_slice())?;
         let bare = bare.strip_suffix(self.end.as_slice()).unwrap_or(bare);
         Some([indent, bare].concat().into())

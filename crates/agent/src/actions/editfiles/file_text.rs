@@ -89,9 +89,10 @@ impl FileText {
         }
     }
 
-    /// What ends each of these lines: the end it had, or that of most lines for a new one.
+    /// The line end for each of the edited `lines`. An old line keeps its end, and a new line gets the end that most lines of the file
+    /// have.
     fn ends_for(&self, lines: &[BString]) -> Vec<&'static str> {
-        let new = self.format.line_end();
+        let usual_end = self.format.line_end();
         // The lines at the head and the tail are unchanged. Those in between are found again by their text.
         let same = |(edited, original): &(&BString, &BString)| edited == original;
         let head = lines.iter().zip(&self.lines).take_while(same).count();
@@ -102,23 +103,24 @@ impl FileText {
             .take_while(same)
             .count();
 
-        let mut known: HashMap<&BStr, VecDeque<&'static str>> = HashMap::new();
+        // For each text in the middle of the old file, the ends of the lines with that text, in order.
+        let mut old_ends: HashMap<&BStr, VecDeque<&'static str>> = HashMap::new();
         let middle = head..self.lines.len() - tail;
         for (line, end) in self.lines[middle.clone()].iter().zip(&self.ends[middle]) {
-            known.entry(line.as_bstr()).or_default().push_back(end);
+            old_ends.entry(line.as_bstr()).or_default().push_back(end);
         }
 
         let mut ends: Vec<&'static str> = self.ends[..head].to_vec();
         for line in &lines[head..lines.len() - tail] {
-            let old = known.get_mut(line.as_bstr()).and_then(VecDeque::pop_front);
-            ends.push(old.unwrap_or(new));
+            let old = old_ends.get_mut(line.as_bstr()).and_then(VecDeque::pop_front);
+            ends.push(old.unwrap_or(usual_end));
         }
         ends.extend_from_slice(&self.ends[self.ends.len() - tail..]);
 
         // Only the last line may lack its end.
         let last = ends.len().saturating_sub(1);
         for end in ends[..last].iter_mut().filter(|end| end.is_empty()) {
-            *end = new;
+            *end = usual_end;
         }
         ends
     }

@@ -82,8 +82,8 @@ fn refused(file: &BStr, content: &[u8], why: &TextError, world: &mut dyn EditWor
     }
 }
 
-/// Makes the list and finds the ends of groups and loops. The parser has refused missing ends; here they would be at the end
-/// of the list.
+/// Puts the commands of all blocks into one list, and notes where each group and loop ends. The parser has refused a group or loop
+/// without an end; here it would end with its block.
 fn arrange<'a>(blocks: &[Block<'a>]) -> Vec<Slot<'a>> {
     let mut slots = Vec::new();
     for (block, Block { commands, .. }) in blocks.iter().enumerate() {
@@ -142,6 +142,7 @@ fn run(text: &mut Text<'_>, slots: &[Slot<'_>], blocks: &[Block<'_>]) -> bool {
             }
         };
 
+        // Forget the groups that lie behind, whether they have ended or a jump has left them.
         groups.retain(|&close| close >= at);
         text.in_group = !groups.is_empty();
         if !holds {
@@ -173,6 +174,7 @@ fn run(text: &mut Text<'_>, slots: &[Slot<'_>], blocks: &[Block<'_>]) -> bool {
                     close: slot.close,
                     items: items.into_iter(),
                 });
+                // Begin the first turn, or skip the loop if it has no lines.
                 at = next_turn(text, &mut looping).unwrap_or(slot.close.saturating_add(1));
                 continue;
             }
@@ -301,15 +303,15 @@ fn command(text: &mut Text<'_>, slot: &Slot<'_>, split: Option<u8>) -> EditResul
     }
 }
 
-/// Refuses a text that is empty because its variables are: `DeleteLinesContaining "$(old)"` and
-/// `DeleteLinesMatching ".*$(old).*"` would empty the file.
+/// Refuses a command that selects lines if an empty variable would make it select all of them. With an empty `old`, both
+/// `DeleteLinesContaining "$(old)"` and `DeleteLinesMatching ".*$(old).*"` would empty the file. `value` is the expanded argument.
 fn refuse_empty(text: &Text<'_>, slot: &Slot<'_>, value: &BString) -> EditResult {
-    let chooses = matches!(
+    let selects_lines = matches!(
         slot.op,
         Op::Delete(Delete::Lines { .. }) | Op::Comment(Comment::Lines(..) | Comment::UnLines(_))
     );
     let written = &slot.command.arg;
-    if !chooses || written.is_empty() {
+    if !selects_lines || written.is_empty() {
         return Ok(());
     }
 

@@ -12,7 +12,8 @@ use crate::Run;
 use crate::services::Intent;
 use dsau_policy::ClassExpr;
 
-/// See `Effects::is_held`. `old` is `None` for a file that the edit would create.
+/// Whether a service has rejected the same edit of this file; see `Effects::is_held`. `old` is the content of the file, and `None` if
+/// the edit would create it.
 pub fn is_held(
     run: &mut Run<'_>,
     path: &Path,
@@ -31,10 +32,12 @@ pub fn is_held(
     };
     let name = save::name_of(path);
     let edited = edit(name.as_bstr(), old.unwrap_or_default(), blocks, options, &mut world);
+    // An edit that creates nothing, changes nothing and runs no script cannot be held.
     if old.is_some() && !edited.changed && world.scripts.is_empty() {
         return false;
     }
 
+    // An edit is identified by the content that it produces and the scripts that it runs.
     let mut hasher = blake3::Hasher::new();
     hasher.update(&edited.content);
     hasher.update(format!("{:?}", world.scripts).as_bytes());

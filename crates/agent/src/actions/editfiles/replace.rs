@@ -36,7 +36,8 @@ impl Text<'_> {
         Ok(())
     }
 
-    /// Replaces every match. Outside groups, a replacement that the next run would replace again is refused.
+    /// Replaces every match. If the result matches again, each run would change the file, so the command is refused. Between
+    /// `BeginGroup…` and `EndGroup` it is allowed, because the condition of the group may prevent the repetition.
     fn replace_all(&mut self, ere: &Ere, pattern: &BStr, with: &BStr) -> EditResult {
         let end = self.end_from(0);
         let mut new = Vec::new();

@@ -85,7 +85,8 @@ impl OnDisk<'_> {
         noted.map_err(|error| format!("Cannot record that {} has a secret: {error}", path.display()))
     }
 
-    /// The mode for the saved file. It becomes private if everybody could otherwise read a secret from a private file.
+    /// The mode for the saved file. If the edit has taken a secret from a file that others cannot read, and others could read this file,
+    /// then only its owner keeps any permission.
     fn new_mode(&self, mode: u32) -> u32 {
         let would_open = mode & 0o004 != 0 && self.secret_mode.is_some_and(|source| source & 0o004 == 0);
         if would_open { mode & 0o700 } else { mode }
@@ -154,7 +155,8 @@ impl OnDisk<'_> {
 
     fn backup(&self, run: &Run<'_>, options: &EditOptions) -> Option<Backup> {
         let repository = run.query.repository(options.repository.as_ref());
-        // A service would read a backup beside its files, and has the old one in its journal.
+        // A service would read a backup that lies beside its files, so none is made there. The journal of the service has the old
+        // content.
         let is_in_the_way = repository.is_none() && run.effects.state.undo().is_watched(&self.place.path);
         (options.backup != EditBackup::Off && !self.made && !is_in_the_way).then(|| Backup {
             made: run.effects.backups_made.clone(),

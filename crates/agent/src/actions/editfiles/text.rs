@@ -115,7 +115,8 @@ impl Text<'_> {
         self.lines.get(self.here)
     }
 
-    /// The end of the lines that searches may reach (`AbortAtLineMatching`).
+    /// The index at which a search from the line `from` must stop: that of the next line that matches `AbortAtLineMatching`, or the
+    /// number of lines.
     pub fn end_from(&self, from: usize) -> usize {
         match &self.boundary {
             None => self.lines.len(),
@@ -162,7 +163,7 @@ impl Text<'_> {
             .ok_or_else(|| EditError::Fail(vec![format!("{command} needs a number of lines, not \"{arg}\"")]))
     }
 
-    /// The end of the next N lines; an abort if there are fewer.
+    /// The index after the next `arg` lines, counted from the current one. The command aborts if there are fewer.
     pub fn next_lines(&self, command: &str, arg: &BStr) -> Result<usize, EditError> {
         let count = self.count(command, arg)?;
         let left = self.lines.len() - self.here.min(self.lines.len());

@@ -47,7 +47,7 @@ impl Text<'_> {
         Ok(())
     }
 
-    /// The script may change the file, so it is read again.
+    /// Runs a script on the file as edited so far. The script may change the file, so the edit continues with what the script has left.
     fn run_script(&mut self, script: &BStr) -> EditResult {
         let before = match self.on_disk.write(&self.lines, self.dos) {
             Ok(before) => before,

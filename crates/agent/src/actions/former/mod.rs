@@ -48,7 +48,8 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
     }
 
     let current = promised::current(&run.query);
-    // Sweep once for each revision, and again if a copy has found files of a class that the host has left.
+    // A sweep searches for what has become former. It is needed once for each revision, and again if a copy has found files of a class
+    // that the host has left. A sweep counts as done only if it leaves nothing pending, and the run has no failure.
     let is_swept = ledger.progress().of(&revision.id).is_swept;
     if !is_swept || !ledger.observed.borrow().unwanted.is_empty() {
         let swept = sweep(run, promises, &current);
@@ -84,7 +85,8 @@ fn sweep(run: &mut Run<'_>, promises: &mut dyn Promises, current: &BTreeSet<Prom
             .flat_map(|to| run.query.iterate(to))
             .collect();
         removal::select(&ledger, |path, entry| {
-            // The copy of an orphan has not run, and no other run may copy to its path.
+            // A file is an orphan if its provider, the copy that installed it, has not run, and no other run may copy to its path.
+            // `entry.from` names a class directory, and is empty for any other copy.
             let is_of_class_dir = !entry.from.is_empty();
             let is_orphan =
                 || !observed.providers.contains(&entry.provider) && !outlook.may_copy(path, is_of_class_dir);
@@ -112,7 +114,8 @@ fn sweep(run: &mut Run<'_>, promises: &mut dyn Promises, current: &BTreeSet<Prom
         }
     }
 
-    // List those that remain as leftovers, and remember all for the next sweep.
+    // List the former services, packages and accounts as leftovers, except the services that the removal has stopped. The next sweep
+    // must know the current, the possible and the former ones.
     former.retain(|promised| !is_stopped(&remover, promised));
     let mut progress = ledger.progress();
     let is_listed = |promised: &Promised| {
@@ -204,6 +207,7 @@ fn remove_all(run: &mut Run<'_>, job: &Job, remover: &mut Remover, files: Vec<(P
 fn list(run: &mut Run<'_>, current: &BTreeSet<Promised>) {
     let ledger = run.effects.ledger.clone();
     let state = run.query.paths.state();
+    // A leftover stays on the list while no rule provides it and it still exists.
     let stays = |leftover: &Leftover| match leftover.subject.path() {
         Some(path) => {
             !ledger.observed.borrow().provided.contains(&path) && matches!(run.effects.files.node(&path), Ok(Some(_)))

@@ -1,4 +1,7 @@
 //! What the policy may still ask of this host in another run: at another hour, or after another result of a command.
+//!
+//! A copy under `Hr03::` does not run at noon, but its file must not be removed for that reason. So the policy is read again as an
+//! outline, in which a class holds, does not hold, or is unknown. The outlook lists the objects of the rules that may hold.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -83,8 +86,11 @@ fn host_name_classes(inputs: &mut Inputs<'_>) -> BTreeSet<BString> {
 }
 
 impl Outlook {
-    /// `named` has the groups and names that the host has had in earlier runs. Its present ones are added.
-    pub fn read(run: &Run<'_>, named: &mut BTreeSet<String>) -> Outlook {
+    /// Reads the outlook from the policy on this host.
+    ///
+    /// `groups_and_names_ever_held` is kept in the ledger from run to run. It has the classes that have been a group or a name of this
+    /// host. The present groups and names are added to it.
+    pub fn read(run: &Run<'_>, groups_and_names_ever_held: &mut BTreeSet<String>) -> Outlook {
         let query = &run.query;
         let facts = query.machine.host();
         let mut inputs = Inputs {
@@ -92,7 +98,7 @@ impl Outlook {
             planned: &run.effects.files,
         };
         let outline = Outline::read("cfagent.conf", &mut inputs);
-        let host_names = host_name_classes(&mut inputs);
+        let names_in_cfrun_hosts = host_name_classes(&mut inputs);
 
         let [short, full] = facts.policy_names();
         let addresses = Vec::from_iter(facts.addresses());
@@ -108,23 +114,29 @@ impl Outlook {
                 addresses: &addresses,
             },
         };
-        named.extend(outline.groups().into_iter().filter(|group| query.has(group)));
-        named.extend([short, full].map(|name| canonify(name).to_string()));
+        groups_and_names_ever_held.extend(outline.groups().into_iter().filter(|group| query.has(group)));
+        groups_and_names_ever_held.extend([short, full].map(|name| canonify(name).to_string()));
 
-        // The name of another host never holds here. Any other class may come from the clock, a command or a module.
-        let other_class = |class: &BStr| {
+        // The outline itself decides the groups, and the classes that the names and addresses of this host define. It asks this function
+        // about every remaining class.
+        let fallback = |class: &BStr| {
+            // The empty name is no class, but a probe: the outline asks it to learn whether this function answers for arbitrary names.
+            // `None` says that it does not, so the outline skips the members of groups that name other hosts.
             if class.is_empty() {
                 return None;
             }
-            let is_name =
-                host_names.contains(class) || outline.names_host(class) || named.contains(&*class.to_str_lossy());
-            if is_name && !query.has(class) {
+            // A class names a host if `cfrun.hosts` lists it, or if a group has it as a member.
+            let is_host_name = names_in_cfrun_hosts.contains(class) || outline.names_host(class);
+            let is_name_or_group = is_host_name || groups_and_names_ever_held.contains(&*class.to_str_lossy());
+            // A name or group that this host lacks is the name of another host, an earlier name of this host, or a group that this
+            // host has left. None of those comes back by itself. Any other class may come from the clock, a command or a module.
+            if is_name_or_group && !query.has(class) {
                 Some(Membership::No)
             } else {
                 Some(Membership::Unknown)
             }
         };
-        let classes = outline.classes_with(host, &other_class);
+        let classes = outline.classes_with(host, &fallback);
         // The variables that have the same value in every run of this revision.
         let is_fixed = |name: &BStr| {
             let name = name.to_str_lossy();

@@ -24,10 +24,10 @@ pub(super) fn current(query: &Query<'_>) -> BTreeSet<Promised> {
                 .all(name)
                 .flat_map(|attr| query.iterate(attr.value.as_bstr()))
         };
-        let subject = match rule.section {
+        let subject_named = match rule.section {
             Section::Services => Subject::Service,
             Section::Users => Subject::Account,
-            // Other rules only look at a package.
+            // A rule without `action=` or `install=` only tests for a package, so it does not ask for the package.
             Section::Packages if values("action").chain(values("install")).next().is_some() => Subject::Package,
             _ => continue,
         };
@@ -37,7 +37,7 @@ pub(super) fn current(query: &Query<'_>) -> BTreeSet<Promised> {
             .map(|path| path.as_path().to_path_buf())
             .collect();
         for name in query.iterate(rule.promiser.as_bstr()) {
-            let subject = subject(name.to_string());
+            let subject = subject_named(name.to_string());
             let watch = watch.clone();
             all.insert(Promised { subject, watch });
         }
@@ -74,6 +74,7 @@ pub(super) fn exists(query: &Query<'_>, subject: &Subject) -> bool {
                 status.installed && (status.running || status.enabled == Some(true))
             })
         }
+        // `Stopped` is a service that was left stopped, so that leftover lasts until the service runs or is uninstalled.
         Subject::Stopped(name) if services::key_of_name(name).is_none() => true,
         Subject::Stopped(name) => {
             let status = services::manager_of(&Spec::named(name), query.paths).status();

@@ -1,6 +1,8 @@
-//! Looks after the systemd units that a removal concerns although no rule names them. A unit is stopped and disabled before its unit
-//! file is removed. An instance of a template has no unit file of its own, so it keeps the files that it needs to start for as long as
-//! it runs or is enabled.
+//! Looks after the systemd units that the removal of a file concerns, although no rule names them. There are two cases:
+//!
+//! - The file is a unit file. Its unit is stopped and disabled before the file is removed.
+//! - The file is needed by an instance of a template, as `wg0.conf` is by `wg-quick@wg0`. An instance has no unit file of its own
+//!   whose removal would stop it. So the file stays for as long as the instance runs or is enabled.
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
@@ -17,15 +19,18 @@ use crate::{Query, Run};
 use dsau_policy::Section;
 
 /// A service that has lost its rule.
-struct Former {
+struct FormerService {
     spec: Spec,
+    /// The file from which systemd takes the unit, with links resolved.
     unit_file: Option<PathBuf>,
-    /// For an instance that runs or is enabled: the files that its rule or systemd names.
-    needs: Option<[Scope; 2]>,
+    /// The files that its rule watched, and the files that it needs to start. `None` unless the service is an instance that runs or is
+    /// enabled, because no other service keeps files here.
+    needed_files: Option<[Scope; 2]>,
 }
 
-impl Former {
-    fn of(query: &Query<'_>, promised: &Promised) -> Option<Former> {
+impl FormerService {
+    /// `promised` is something that a rule has asked for in an earlier run. `None` if it is no service, or still has a rule.
+    fn of(query: &Query<'_>, promised: &Promised) -> Option<FormerService> {
         let Subject::Service(name) = &promised.subject else {
             return None;
         };
@@ -41,21 +46,23 @@ impl Former {
         let is_idle = manager
             .status()
             .is_ok_and(|status| !status.running && status.enabled != Some(true));
-        let needs = (spec.instance().is_some() && !is_idle)
-            .then(|| [spec.scope(query.paths), Scope::below(spec.start_files(query.paths))]);
-        Some(Former {
+        let is_active_instance = spec.instance().is_some() && !is_idle;
+        let needed_files =
+            is_active_instance.then(|| [spec.scope(query.paths), Scope::below(spec.start_files(query.paths))]);
+        Some(FormerService {
             unit_file: manager.unit_file().and_then(|file| file.canonicalize().ok()),
-            needs,
+            needed_files,
             spec,
         })
     }
 
     /// Whether a running or enabled instance needs a file.
-    /// A program may also derive a path from the name of the instance, as `wg-quick@wg0` does.
     fn needs(&self, path: &Path) -> bool {
-        let (Some(scopes), Some(instance)) = (&self.needs, self.spec.instance()) else {
+        let (Some(scopes), Some(instance)) = (&self.needed_files, self.spec.instance()) else {
             return false;
         };
+        // A program may derive a path from the name of the instance, as `wg-quick@wg0` reads `wg0.conf`. So a file also counts as needed
+        // if it or its directory is named after the instance.
         let names = [
             path.file_name(),
             path.file_stem(),
@@ -65,6 +72,7 @@ impl Former {
     }
 }
 
+/// Whether a rule of `services:` that holds in this run names the service with this key.
 fn has_rule(query: &Query<'_>, key: &str) -> bool {
     let rules = query.rules(Section::Services);
     rules
@@ -74,21 +82,23 @@ fn has_rule(query: &Query<'_>, key: &str) -> bool {
         .any(|name| services::key_of_name(&name.to_str_lossy()) == Some(key))
 }
 
+/// What one series of removals has learnt about units, and done to them.
 #[derive(Default)]
 pub struct Units {
-    former: OnceCell<Vec<Former>>,
+    /// The services that have lost their rule. They are looked up on first use.
+    former: OnceCell<Vec<FormerService>>,
     /// The keys of the services whose units were removed, or would be.
     pub stopped: BTreeSet<String>,
 }
 
 impl Units {
-    fn former(&self, run: &Run<'_>) -> &[Former] {
+    fn former(&self, run: &Run<'_>) -> &[FormerService] {
         self.former.get_or_init(|| {
             let progress = run.effects.ledger.progress();
             progress
                 .promised
                 .iter()
-                .filter_map(|promised| Former::of(&run.query, promised))
+                .filter_map(|promised| FormerService::of(&run.query, promised))
                 .collect()
         })
     }
@@ -105,14 +115,17 @@ impl Units {
     /// Stops and disables the units that a file defines. A unit that still has a rule is left to that rule.
     pub(super) fn stop_defined_by(&mut self, run: &mut Run<'_>, path: &Path) -> io::Result<()> {
         let paths = run.query.paths;
+        // First the units that the name of the file stands for. For a template, those are its enabled instances.
         let mut specs = match Spec::of_unit_file(path) {
-            // The file only overrides another template, with which the instances keep running. Those of `getty@` must not stop.
+            // The file only overrides another file of the same template. The instances keep running with that other file, so none is
+            // stopped: removing an override of `getty@.service` must not close the consoles.
             Some(spec) if spec.is_template() && spec.has_other_unit_file(paths, path) => return Ok(()),
             Some(spec) if spec.is_template() => services::enabled_instances(&spec, paths),
             spec => Vec::from_iter(spec),
         };
 
-        // Former services whose unit file this is end too. A link does not count: it may be only one of several to the unit file.
+        // Then the services without a rule that systemd takes from this file. Removing a mere link to the unit file stops none of these
+        // services, because other links to it may remain.
         let resolved = path.canonicalize().ok();
         let is_unit_file = resolved.is_some() && !path.is_symlink();
         for former in self.former(run) {
@@ -129,6 +142,7 @@ impl Units {
         Ok(())
     }
 
+    /// Stops and disables one unit, whose unit file `path` is about to be removed.
     fn stop(&mut self, run: &mut Run<'_>, spec: &Spec, path: &Path) -> io::Result<()> {
         let paths = run.query.paths;
         let failed =

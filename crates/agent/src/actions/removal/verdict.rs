@@ -20,7 +20,8 @@ pub enum Verdict {
     Remove { is_dir: bool },
     /// It does not exist, is a directory that has other uses, or now belongs to another action.
     Gone,
-    /// It is a directory with a file whose removal is held, or is gone by a change that a service may still revert.
+    /// It must be looked at again in a later run. Either it is a directory with a file whose removal is held, or it is gone but a
+    /// service may still revert that change and so bring it back.
     Pending,
     /// It stays until an instance that has lost its rule is stopped and disabled.
     Needed,
@@ -30,7 +31,8 @@ pub enum Verdict {
     Kept(String),
 }
 
-/// `entry` is what the ledger has for the object. `obstacle` is the caller's reason to keep it, which counts if there is no other.
+/// Decides about the object at `at`, for which the ledger has `entry`. `obstacle` is a reason of the caller to keep the object. For a
+/// file, the verdict gives that reason only if there is no other reason to keep it.
 pub fn decide(
     run: &Run<'_>,
     packages: &PackageOwners,
@@ -63,7 +65,7 @@ pub fn decide(
         return Ok(Verdict::Gone);
     } else if is_managed(run, path) {
         return Ok(Verdict::Managed);
-    } else if is_named(run, Section::Copy, path) {
+    } else if is_read_by_rule(run, Section::Copy, path) {
         return Ok(Verdict::Kept("a local copy reads it".into()));
     } else if let Some(why) = reason_to_keep(packages, run, at, &meta, entry)?.or(obstacle.map(String::from)) {
         return Ok(Verdict::Kept(why));
@@ -112,12 +114,12 @@ pub fn is_destination(run: &Run<'_>, path: &Path, counts: impl Fn(&Rule) -> bool
 
 /// Whether a rule copies to a file or edits it.
 fn is_managed(run: &Run<'_>, path: &Path) -> bool {
-    is_named(run, Section::EditFiles, path) || is_destination(run, path, |_| true)
+    is_read_by_rule(run, Section::EditFiles, path) || is_destination(run, path, |_| true)
 }
 
 /// Whether an edit, or a copy on this machine, names exactly this file as the one that it reads. A rule for a directory above the file
 /// does not count, because it takes whatever is there.
-fn is_named(run: &Run<'_>, section: Section, path: &Path) -> bool {
+fn is_read_by_rule(run: &Run<'_>, section: Section, path: &Path) -> bool {
     let query = &run.query;
     let names = |rule: &Rc<Rule>| {
         let reads_file = rule.section == Section::EditFiles || rule.destination().is_some();

@@ -82,7 +82,8 @@ struct Plan {
     xdev: bool,
     /// With `compress=true`, the command that compresses the files, which are then not removed.
     compress: Option<BString>,
-    /// Removed files are listed in `.cfengine.rm` of the home directory, this many levels above.
+    /// Set if removed files are to be listed in `.cfengine.rm` of the home directory. The number says how many levels the directory of
+    /// the rule lies below that home directory.
     log: Option<usize>,
 }
 
@@ -99,7 +100,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
             return run.record(job, Outcome::Failed);
         }
     };
-    if let Some(levels) = home_part(job.object.as_bstr())
+    if let Some(levels) = levels_below_home(job.object.as_bstr())
         && run.query.is_on_by_default("LogTidyHomeFiles")
     {
         plan.log = Some(levels);
@@ -208,8 +209,9 @@ fn plain_brackets(pattern: &BStr) -> BString {
     plain
 }
 
-/// The levels between a home directory and the directory of the rule; none if it is elsewhere.
-fn home_part(object: &BStr) -> Option<usize> {
+/// How many levels the directory of a rule lies below a home directory: 0 for `home`, 2 for `home/.cache/tmp`. `None` if the rule is not
+/// about home directories.
+fn levels_below_home(object: &BStr) -> Option<usize> {
     let rest = object.strip_prefix(b"home")?;
     (rest.is_empty() || rest.starts_with(b"/")).then(|| {
         rest.split(|byte| *byte == b'/')

@@ -35,7 +35,7 @@ fn append_log(home: &Path, deleted: &[BString], now: &jiff::Zoned) -> io::Result
     let mut content = Vec::new();
     match dir.read(LOG.into()) {
         // A file of somebody else, or a hard link, is not read: its content would reach the owner of the directory.
-        Ok(old) if !is_log(&at::file_meta(&old)?, owner.uid()) => {}
+        Ok(old) if !is_owners_log(&at::file_meta(&old)?, owner.uid()) => {}
         Ok(mut old) => {
             let from = old.metadata()?.len().saturating_sub(LOG_LIMIT);
             old.seek(SeekFrom::Start(from))?;
@@ -61,7 +61,7 @@ fn append_log(home: &Path, deleted: &[BString], now: &jiff::Zoned) -> io::Result
     write_whole(&dir, LOG.into(), &content, &attributes, None).map(|_| ())
 }
 
-fn is_log(meta: &Meta, owner: u32) -> bool {
+fn is_owners_log(meta: &Meta, owner: u32) -> bool {
     meta.uid() == owner && meta.nlink() == 1
 }
 
@@ -202,7 +202,8 @@ impl Sweep<'_, '_> {
         depth < MAX_DEPTH && u32::try_from(depth).is_ok_and(|depth| depth < self.plan.recurse) && is_allowed_device
     }
 
-    /// Removes a dead link, or enters the directory behind a link, if the rule says so. Returns whether it is to be treated like a file.
+    /// Removes a dead link, or enters the directory behind a link, if the rule says so. Returns whether the link is still to be treated
+    /// like a file, and so is removed if it matches the rule.
     fn visit_link(&mut self, dir: &Dir, name: &BStr, path: &Path, meta: &Meta, depth: usize) -> bool {
         let target = match self.files.look_through(dir, name, path) {
             Ok(target) => target,
@@ -226,7 +227,8 @@ impl Sweep<'_, '_> {
             // Somebody else's link could lead anywhere.
             if meta.uid() == nix::unistd::geteuid().as_raw() && self.may_enter(depth, &target) {
                 match self.files.enter_following(dir, name, path) {
-                    // The directory may have been swapped after it was checked.
+                    // The directory may have been swapped after it was checked, so it is entered only if it is still the same one. A dry
+                    // run removes nothing, and needs no such check.
                     Ok(inner)
                         if self.run.effects.dry || inner.self_meta().is_ok_and(|now| now.inode() == target.inode()) =>
                     {
@@ -317,7 +319,8 @@ impl Sweep<'_, '_> {
         if !self.is_selected(dir, name, path, meta) || !self.is_old_enough(meta) {
             return;
         }
-        // The directory of the rule may have been reached through a link.
+        // The directory of the rule may have been reached through a link. That link must not be removed, so the name itself is looked
+        // at.
         let is_dir = matches!(self.files.look(dir, name, path), Ok(Some(meta)) if meta.is_dir());
         let names = self
             .files

@@ -266,7 +266,8 @@ impl Filters {
 }
 
 impl Filter {
-    /// Whether all criteria with a name from `Result` are met. A name without any criterion is false.
+    /// Evaluates one name in `Result`, such as `Owner`. The name is true if the filter has criteria of that name, and all of them are
+    /// met.
     fn passes(&self, name: &BStr, is_met: impl Fn(&Condition) -> bool) -> bool {
         let mut conditions = self
             .criteria

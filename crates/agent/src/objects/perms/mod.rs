@@ -58,7 +58,7 @@ impl DesiredPerms {
 
     /// Whether nothing has to be changed.
     pub fn is_met_by(&self, meta: &Meta) -> bool {
-        // An access list must be read to be compared.
+        // `meta` does not show the access list, so a rule with such a list never counts as met here.
         self.acl.is_none()
             && self.uid_for(meta.uid()).is_none()
             && self.gid_for(meta.gid()).is_none()
@@ -139,45 +139,47 @@ pub fn check_object(
     if desired.is_met_by(planned.as_ref().map_or(meta, |node| &node.meta)) {
         return Ok(false);
     }
+    // An object that a dry run has planned to change is compared as planned, without a descriptor.
     if let Some(node) = effects.files.changed(path) {
         return check(effects, None, &node.meta, path, desired, enforcement);
     }
 
     // The descriptor refers to the same object from here on, even if another one gets its name.
-    let held = dir.object(name)?;
-    if enforcement != Enforcement::Warn && dir.may_be_planted(&held.meta()?)? {
+    let descriptor = dir.object(name)?;
+    if enforcement != Enforcement::Warn && dir.may_be_planted(&descriptor.meta()?)? {
         return Err(io::Error::new(
             io::ErrorKind::PermissionDenied,
             "refusing to change mode or owner: it has other hard links, and other users can write to its directory",
         ));
     }
-    let meta = planned.map_or_else(|| held.meta(), |node| Ok(node.meta))?;
-    check(effects, Some(&held), &meta, path, desired, enforcement)
+    let meta = planned.map_or_else(|| descriptor.meta(), |node| Ok(node.meta))?;
+    check(effects, Some(&descriptor), &meta, path, desired, enforcement)
 }
 
-/// As [`check_object`], for a directory whose descriptor the caller holds. This has nothing to do with changes that a service holds.
+/// As [`check_object`], for a directory whose descriptor the caller holds. "Held" in the name refers to that descriptor, and not to the
+/// changes that a service holds.
 pub fn check_held(
     effects: &mut Effects<'_>,
-    held: &Object,
+    descriptor: &Object,
     path: &Path,
     desired: &DesiredPerms,
     enforcement: Enforcement,
 ) -> io::Result<bool> {
-    let on_disk = held.meta()?;
+    let on_disk = descriptor.meta()?;
     let meta = if effects.files.is_empty() {
         on_disk
     } else {
         effects.files.meta(path)?
     };
     // A dry run may have planned another directory for the path. The descriptor then says nothing about it.
-    let held = (meta.inode() == on_disk.inode()).then_some(held);
-    check(effects, held, &meta, path, desired, enforcement)
+    let descriptor = (meta.inode() == on_disk.inode()).then_some(descriptor);
+    check(effects, descriptor, &meta, path, desired, enforcement)
 }
 
-/// `held` is the descriptor of the object, or `None` for an object that a dry run only plans.
+/// Does the work of [`check_object`] and [`check_held`]. `descriptor` is `None` for an object that a dry run only plans.
 fn check(
     effects: &mut Effects<'_>,
-    held: Option<&Object>,
+    descriptor: Option<&Object>,
     meta: &Meta,
     path: &Path,
     desired: &DesiredPerms,
@@ -191,7 +193,8 @@ fn check(
     let new_uid = uid.unwrap_or(meta.uid());
     let new_gid = gid.unwrap_or(meta.gid());
 
-    // A set-id program of one user must not become one of another, unless the rule says so.
+    // A set-id program of one user must not become a set-id program of another. So a file loses the bit when its owner or group changes,
+    // unless the mode of the rule sets the bit again.
     let mut lost_bits = 0;
     if meta.is_file() && uid.is_some() {
         lost_bits |= SET_UID;
@@ -212,7 +215,7 @@ fn check(
         Enforcement::Warn => warn(effects, path, meta, perms),
         Enforcement::Fix(what) => {
             let operation = Operation::Permissions {
-                object: held,
+                object: descriptor,
                 path: &normalized,
                 old: meta,
                 new: perms,
@@ -233,7 +236,7 @@ fn check(
     }
 
     if !meta.is_link() {
-        differs |= acl::check_acl(effects, (held, meta), path, wanted, desired, enforcement)?;
+        differs |= acl::check_acl(effects, (descriptor, meta), path, wanted, desired, enforcement)?;
     }
     Ok(differs)
 }

@@ -58,7 +58,8 @@ pub fn decide(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>) -> io:
         ));
         return Ok(None);
     }
-    // A rule may run in two passes, the early one before packages are installed. The later pass does not fetch this file again.
+    // A rule may run in two passes, the early one before packages are installed. The early pass notes each file, so that the later pass
+    // does not fetch it again.
     if copy.options.only_prerequisites
         && let Some(promise) = run.effects.begun.get_mut(&copy.job.id)
     {
@@ -80,7 +81,7 @@ pub fn decide(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>) -> io:
         return fetch(run, copy, item, None);
     };
 
-    // The times of files that a service has reverted say nothing about their content.
+    // The times of files that a service has reverted say nothing about their content, so such files are compared by content.
     let services = &run.effects.state.services;
     let is_reverted = services.has_rejections() && services.has_reverted_below(&shown());
     let compare = if is_reverted { Compare::Content } else { copy.compare };
@@ -160,6 +161,7 @@ fn is_dead_link(copy: &CopyContext<'_>, dir: &Dir, name: &BStr, meta: &Meta) -> 
 
 /// Prepares the fetch of a file that is missing or outdated. `None` if no content is needed. A dry run needs it only for a diff, for
 /// the digest in an event, for an edit that follows, for validation, or as the new policy or values.
+/// `old` is the object that is at the destination, if there is one.
 fn fetch(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, old: Option<Meta>) -> io::Result<Option<Fetch>> {
     let is_update = old.is_some();
     let path = copy.target_path(item.rel);

@@ -92,7 +92,8 @@ pub(super) fn plan(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) -> 
     fetches
 }
 
-/// A member of a download counts as missing until its batch has installed it, or until a later attempt finds it in place.
+/// Keeps the list of the members of downloads that this host still lacks, for the services. A member is entered if it has to be fetched,
+/// or has failed. It stays there until its batch has installed it, or until a later attempt finds it in place.
 fn note_member(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, is_missing: bool) {
     let Some(depth) = item.entry.download_depth() else {
         return;

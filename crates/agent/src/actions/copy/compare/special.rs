@@ -70,9 +70,10 @@ pub fn make_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, tar
     }
 
     let desired = copy.options.desired_perms(&item.entry);
-    // The link keeps the ID that it gets anyway, if the rule allows that ID.
+    // A new link gets an owner and a group from the system. Each is kept if the rule allows it; otherwise the first allowed ID is set.
     let choose = |allowed: &[u32], default: u32| allowed.iter().find(|id| **id == default).or(allowed.first()).copied();
-    // A planned directory is found by its path, but a real one may be too deep for that.
+    // The default group depends on the parent. A parent that a dry run has planned can be found only by its path. If the path fails, as
+    // it does when it is too long, the open directory is asked.
     let parent = copy
         .files
         .meta(place.path.parent().unwrap_or(&place.path))

@@ -54,6 +54,8 @@ impl HostLinks {
         let is_trusted = |uid| uid == 0 || uid == nix::unistd::geteuid().as_raw();
         let is_writable_by_others = parent.mode() & 0o022 != 0;
         let is_sticky = parent.mode() & 0o1000 != 0;
+        // Nobody else can replace the link if it and its directory have trusted owners, and others cannot remove names from that
+        // directory.
         let is_protected =
             is_trusted(link.meta.uid()) && is_trusted(parent.uid()) && (!is_writable_by_others || is_sticky);
         let is_made_by_copy = self
@@ -98,6 +100,7 @@ impl HostLinks {
 
     /// The path without the links that are followed.
     pub fn resolve<'r>(&self, rel: &'r BStr) -> Cow<'r, BStr> {
+        // The innermost followed link above the path decides, because its target is already fully resolved.
         let behind = |(link, target): &(BString, Option<BString>)| {
             let rest = rel.as_path().strip_prefix(link.as_path()).ok()?;
             let real: PathBuf = target.as_ref()?.as_path().iter().chain(rest).collect();

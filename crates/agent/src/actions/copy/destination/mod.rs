@@ -60,7 +60,7 @@ pub(super) struct OpenDirs {
 pub(super) struct LastSwept(RefCell<Option<Arc<Dir>>>);
 
 impl LastSwept {
-    /// Remembers a directory; false if it is the same one as before.
+    /// Remembers a directory. Returns whether it differs from the last one, and so still has to be swept.
     pub fn insert(&self, dir: &Arc<Dir>) -> bool {
         let last = self.0.replace(Some(Arc::clone(dir)));
         !last.is_some_and(|last| Arc::ptr_eq(&last, dir))

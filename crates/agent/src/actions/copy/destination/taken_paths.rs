@@ -13,9 +13,10 @@ use dsau_transfer::fsx::split_name;
 pub struct TakenPaths {
     /// For each taken path: whether it is a directory, in which less specific classes may still have files.
     is_dir: HashMap<BString, bool>,
-    /// The golden paths that differ from their real paths.
+    /// The golden path for each real path, where the two differ.
     aliases: HashMap<BString, BString>,
-    /// The last directory that was found not to be covered. This saves checks, because the next path is usually in it too.
+    /// The last directory that was found not to be covered (see [`TakenPaths::is_covered`]). This saves checks, because the next path is
+    /// usually in the same directory.
     uncovered: BString,
 }
 
@@ -38,6 +39,7 @@ impl TakenPaths {
 
     /// Whether a whole class directory could not be read.
     pub fn is_all_blocked(&self) -> bool {
+        // The empty path is the top of the destination, and `TakenPaths::block` enters a path as if it were a file.
         self.is_dir.get(BStr::new("")) == Some(&false)
     }
 

@@ -197,8 +197,9 @@ fn stage(
     let attributes = new_attributes(run, copy, item, is_update, &place, old)?;
     let mode = attributes.mode;
 
-    // Receive the content. It is "vouched" if the source verifies its digest, so that none has to be computed here. A small plain file
-    // is written by another thread, unless this one has to set an ACL, validate it, show a diff or install a policy.
+    // Receive the content. It is "vouched" if no digest has to be computed here: the source verifies the digest, and no event needs it.
+    // A small vouched file is written by another thread, unless more than writing is to be done: replacing an object of another type,
+    // setting an ACL, validating the file, showing a diff or installing a policy.
     let is_vouched = copy.is_verified && item.entry.digest.is_some() && !copy.reports_digests(run, item);
     let in_background = is_vouched
         && old.is_none_or(|old| old.is_file())
@@ -374,6 +375,7 @@ fn new_attributes(
         None => None,
     };
 
+    // The digest is checked when the file is staged, unless the source has verified it and no event needs it.
     let is_verified = copy.is_verified && !copy.reports_digests(run, item);
     Ok(FileAttributes {
         mode,
@@ -389,14 +391,14 @@ fn new_attributes(
     })
 }
 
-/// Makes a file a hard link to another one of the tree, as at the source.
+/// Makes `item` a hard link to `first`, an earlier file of the tree, as at the source.
 fn hard_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, first: &Item<'_>) -> io::Result<()> {
     let (Some(to), Some(from)) = (copy.place_of(item.rel)?, copy.place_of(first.rel)?) else {
         copy.report_missing(run, item, &copy.target_path(item.rel));
         return Ok(());
     };
     let Some(original) = copy.files.look_at(&from)? else {
-        // If the original is held, its service must learn of this name too.
+        // The original is missing. If its creation is held, its service must learn of this name too. Asking `is_held` tells it.
         if run.effects.awaits_held(&from.path) {
             held::is_held(run, copy, item);
         }

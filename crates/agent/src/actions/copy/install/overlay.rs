@@ -74,6 +74,6 @@ fn enter(path: &Path, content: &mut impl Read) -> io::Result<()> {
         Some(options.as_str()),
     )?;
     umount2(SCRATCH, MntFlags::MNT_DETACH)?;
-    // This fails if the overlay lies on the root directory, where a mount stays invisible.
+    // Check that the file is visible. It is not if the overlay lies on the root directory, because a mount there has no effect.
     fs::metadata(path).map(drop)
 }

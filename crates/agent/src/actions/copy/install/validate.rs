@@ -69,7 +69,7 @@ pub fn preview(
     let file = dir.read(temp.as_bstr());
     dir.unlink(temp.as_bstr())?;
     if let Err(failed) = result {
-        // The real run may install the validator first.
+        // A missing validator is no error if an earlier step of the real run might install it.
         let is_missing = failed.exit == Exit::Status(quiet_command::NOT_FOUND);
         if !is_missing || !run.effects.may_follow(shown.display(), "validate") {
             report(run, copy, shown, &failed);

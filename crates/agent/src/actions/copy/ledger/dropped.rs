@@ -49,6 +49,7 @@ fn is_missing(source: &mut dyn Source, path: &Path) -> Result<bool, SourceError>
 /// What the source has answered so far.
 #[derive(Default)]
 struct Answers {
+    /// Whether the source has each class directory that was asked for.
     classes: HashMap<BString, AtSource>,
     /// The names in directories of downloads; `None` if one cannot be listed.
     names: HashMap<PathBuf, Option<HashSet<BString>>>,
@@ -87,7 +88,7 @@ enum Fate {
     Moved(PathBuf),
     /// The host has left its class.
     Unwanted,
-    /// The source still has it. The rule may exclude it now.
+    /// The source still has it, so it stays. The listing may lack it because the rule excludes it.
     Excluded,
     /// The source has lost it. With `is_covered`, a file or link has taken the place of a directory above it.
     Dropped { is_covered: bool },
@@ -215,6 +216,7 @@ impl Listed<'_> {
         let group = RolePath::of(&class).map_or_else(|| canonify(&class), |path| path.role.into());
         let has_left_class = class != "all" && !query.has(group);
         if has_left_class && !self.links.is_behind_other_link(rel) {
+            // Each class directory is looked up only once.
             let found = match answers.classes.get(&class) {
                 Some(found) => *found,
                 None => look_up(source, &directory)?,

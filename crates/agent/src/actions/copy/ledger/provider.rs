@@ -15,7 +15,8 @@ use dsau_transfer::state::key_of;
 /// A copy as the ledger knows it.
 pub struct Provider {
     pub name: String,
-    /// The ID of the revision that it copies from. Without one, only the files of elements are ever removed.
+    /// The ID of the revision that it copies from. Without a revision, the only files that are ever removed are those made for the
+    /// elements of a list (see `elements`).
     pub revision: Option<String>,
     /// An earlier run has dealt with this revision, and has left nothing to record or remove.
     pub is_current: bool,
@@ -34,6 +35,7 @@ pub fn name_of(job: &Job, is_class_dirs: bool) -> String {
         return provider_of(&[&job.object, &job.other]);
     }
     match name_of_set(&job.rule) {
+        // The name of the list is used for single files. A tree (`recurse=`) with a destination is named after that destination.
         Some(name) if job.other.is_empty() || job.rule.attrs.get("recurse").is_none() => name,
         _ => provider_of(&[&job.other]),
     }
@@ -41,7 +43,8 @@ pub fn name_of(job: &Job, is_class_dirs: bool) -> String {
 
 impl Provider {
     pub fn of(run: &Run<'_>, job: &Job, is_class_dirs: bool, revision: Option<&Revision>) -> Provider {
-        // The sweep of `actions/former` sees only the rules of the main phase of the host's own policy.
+        // A copy is tracked only if something would later remove its files. Class directories do that themselves. Other copies rely on
+        // the sweep of `actions/former`, which sees only the rules of the main phase of the host's own policy.
         let is_swept =
             run.query.phase == Phase::Main && !run.query.options.is_named() && run.query.options.method.is_none();
         let is_tracked = (is_class_dirs || is_swept) && run.effects.state.store().is_some();
@@ -122,7 +125,9 @@ impl Provider {
                 _ => continue,
             };
 
-            // Without a revision, few items need an entry: the file of an element, and a golden link, to tell it from the host's links.
+            // With a revision, every item gets an entry. Without a revision, only two kinds do: the file for an element of a list, so
+            // that it can be removed with its element, and a link of a class directory, so that it can be told from the links of the
+            // host.
             let needs_entry = self.revision.is_some()
                 || (is_of_list && item.rel.is_empty())
                 || (is_class_dirs && item.entry.kind == Kind::Link);
@@ -146,7 +151,8 @@ impl Provider {
             }
         }
 
-        // This copy is finished with the revision. One of class directories is finished only after `dropped` has removed its lost files.
+        // Note that this copy is finished with the revision. A copy of class directories is not finished yet: `dropped` notes that,
+        // after it has removed the files that the source has lost.
         if let Some(revision) = self.revision.as_ref()
             && !is_class_dirs
         {
@@ -158,7 +164,7 @@ impl Provider {
         let changes_files = has_work || !created.is_empty();
         let is_saved_early = is_class_dirs || is_of_list;
         if has_changed && changes_files && is_saved_early && !run.effects.dry {
-            // Outside of a trial the copy goes on. The end of the phase tries again, and reports an error.
+            // A failure to save stops the copy only in a trial. Otherwise the end of the phase tries again, and reports an error.
             let saved = ledger.save_entries();
             if run.effects.state.trial.is_on_trial() {
                 saved?;

@@ -16,7 +16,8 @@ use dsau_transfer::fsx::Kind;
 const OTHERS_READ: u32 = 0o004;
 const OTHERS_SEARCH: u32 = 0o001;
 
-/// A strict site refuses these files. Other sites get a warning when one is new, and in every push.
+/// Finds the files that would be exposed. A strict site refuses them. Other sites get a warning when such a file is new, and in every
+/// push.
 pub fn check(run: &mut Run<'_>, copy: &CopyContext<'_>, rules: &FileRules, items: &Items, refusals: &mut Refusals) {
     // Whether every user can reach a directory on this host, after the rules of `files:` and `directories:`.
     let is_open_here = |dir: &Path| {
@@ -27,7 +28,8 @@ pub fn check(run: &mut Run<'_>, copy: &CopyContext<'_>, rules: &FileRules, items
         };
         dir.ancestors().all(is_open)
     };
-    // The directories that are closed to others on the master, and whether each is open here.
+    // The directories that are closed to others on the master, and whether each is open here. The first item, the top of the copy, is
+    // left out.
     let private_dirs: HashMap<&BStr, bool> = items
         .iter()
         .skip(1)
@@ -52,14 +54,15 @@ pub fn check(run: &mut Run<'_>, copy: &CopyContext<'_>, rules: &FileRules, items
         // Only a file whose nearest private directory is open on this host is exposed.
         let Some((dir, true)) = innermost else { continue };
 
-        // The file is safe if the rules close it, and is meant to be public if they would open even a private file. A rule such as
-        // `mode=go-w` does neither.
+        // The rules for modes may settle the matter. If they make the file unreadable, it is safe. If they would make even a file of
+        // mode 600 readable, it is meant to be public. A rule such as `mode=go-w` does neither.
         let is_readable = |mode| {
             let after_file_rules = rules.mode_for(&path, mode, false);
             copy.options.perms.desired.mode_for(after_file_rules, false) & OTHERS_READ != 0
         };
         let is_closed_by_rules = !is_readable(item.entry.mode);
-        if is_closed_by_rules || is_readable(0o600) {
+        let is_meant_public = || is_readable(0o600);
+        if is_closed_by_rules || is_meant_public() {
             continue;
         }
 

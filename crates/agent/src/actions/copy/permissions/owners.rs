@@ -66,6 +66,7 @@ impl Accounts {
         let users = ids(|entry| entry.uid);
         let groups = ids(|entry| entry.gid);
         let perms = &options.perms;
+        // No names are needed if the agent cannot change owners, if the rule sets both owner and group, or if no ID needs translating.
         let is_needless = !is_root || (perms.has_owner && perms.has_group) || (users.is_empty() && groups.is_empty());
         let names = if is_needless {
             OwnerNames::default()
@@ -152,7 +153,8 @@ pub fn assign(
         let is_dir = entry.kind == Kind::Dir;
         let is_private = entry.mode & 0o004 == 0;
         let belongs_to_root = (entry.uid, entry.gid) == (0, 0);
-        // In a home directory, a directory or private file of root would keep the user out.
+        // In a home directory, a directory or private file of root would obstruct the user, so such an object is looked at below. Any
+        // other object of root stays as it is, unless there are rules of `files:` to apply.
         let may_obstruct = owners_by_name && copy.options.is_class_dirs() && belongs_to_root && (is_dir || is_private);
         if belongs_to_root && !may_obstruct && file_rules.is_empty() {
             continue;
@@ -164,7 +166,8 @@ pub fn assign(
             _ => Vec::new(),
         };
 
-        // The resident is the person in whose home directory the object lies, or else root.
+        // The resident is the person in whose home directory the object lies, or else root. The resident is looked up only for an object
+        // of a person, and for an obstructing object that does not exist here yet. All others get root.
         let needs_resident = entry.uid == PERSON || (may_obstruct && copy.files.meta(&path).is_err());
         let [resident_uid, resident_gid] = if needs_resident {
             let dir = if is_dir { &path } else { path.parent().unwrap_or(&path) };
@@ -196,7 +199,8 @@ pub fn assign(
             entry.mode &= !SET_ID_BITS;
         }
 
-        // The owner of a link means nothing, and a class directory does not change an existing directory.
+        // A missing account does not matter for a link, whose owner means nothing. Nor does it matter for an existing directory that the
+        // copy leaves as it is: any directory of a class directory, and the top of a copy without `checkroot`.
         let is_unchanged_dir = || {
             is_dir
                 && (copy.options.is_class_dirs() || (rel.is_empty() && !copy.options.perms.checkroot))

@@ -35,6 +35,7 @@ pub struct Items {
     selected: Vec<(u32, u32)>,
 }
 
+/// A tree at the source that has its own manifest: the source of the rule, or the target of a followed link.
 struct Root {
     entries: Manifest,
     /// For each entry, its path below the destination. The list is empty if those are the paths of the entries themselves.
@@ -47,6 +48,7 @@ impl Items {
             roots: Vec::new(),
             selected: Vec::new(),
         };
+        // The top of the first root goes to the destination itself, whose relative path is empty.
         items.append(entries, "".into());
         items
     }
@@ -128,6 +130,8 @@ impl Items {
             .iter()
             .map(|(number, _)| self.at(*number).rel.to_owned())
             .collect();
+        // Rebuild the selection: before each link come the old items since the previous link, and the new root takes the place of the
+        // link. `next` is the first old item that is not dealt with yet.
         let old = std::mem::take(&mut self.selected);
         let mut next = 0;
         for ((number, entries), top) in links.into_iter().zip(tops) {

@@ -29,6 +29,7 @@ pub struct Rendered<'s> {
     pub is_needed: &'s dyn Fn(&[u8]) -> bool,
     /// The rendered files, by their paths at the source without the suffix.
     contents: HashMap<PathBuf, Vec<u8>>,
+    /// The paths that the source could not read, and the templates that could not be rendered, each with the reason.
     unread: Vec<(BString, String)>,
 }
 
@@ -134,6 +135,7 @@ impl Source for Rendered<'_> {
         self.unread = self.source.unread().to_vec();
         let is_single = self.is_single;
         let has_template_path = |path: &[u8]| {
+            // The empty path is the top of the manifest: the file that the rule names.
             if is_single {
                 path.is_empty()
             } else {
@@ -142,6 +144,7 @@ impl Source for Rendered<'_> {
         };
         let is_template = |entry: &EntryRef<'_>| entry.kind == Kind::File && has_template_path(entry.path);
 
+        // Take all templates out of the manifest, and keep those that are needed for rendering.
         let mut templates = Vec::new();
         entries.retain(|entry| {
             if is_template(&entry) && (self.is_needed)(entry.path) {

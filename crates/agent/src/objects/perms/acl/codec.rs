@@ -98,6 +98,7 @@ impl Acl {
 
         let mut acl = Acl::default();
         let mut last = (0, 0);
+        // Each tag is one bit, so this is the set of the tags seen so far.
         let mut tags = 0;
         for [t0, t1, p0, p1, id @ ..] in entries {
             let tag = u16::from_le_bytes([*t0, *t1]);

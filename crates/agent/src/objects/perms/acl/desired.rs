@@ -106,8 +106,8 @@ impl DesiredAcl {
         Ok(())
     }
 
-    /// The access list for an object whose list is `current`. `mode` applies the mode of the rule. That mode wins over the list, and
-    /// its group bits are the mask, so that the two never undo each other.
+    /// The access list for an object whose list is `current`. The function `mode` applies `mode=` of the rule to permission bits. It is
+    /// applied last, and its group bits become the mask. So `mode=` wins over `acl=`, and the two never undo each other.
     pub fn access(&self, current: &Acl, mode: &dyn Fn(u32) -> u32) -> Acl {
         let mut acl = current.clone();
         if self.overwrite {
@@ -145,7 +145,7 @@ impl DesiredAcl {
 
 /// Applies the entries of a rule to a list. Returns the new mask if the rule names it.
 fn apply(entries: &[AclEntry], acl: &mut Acl) -> Option<u8> {
-    let mut named = None;
+    let mut mask_of_rule = None;
     for entry in entries {
         let PermChange::Bits { set, clear } = entry.change else {
             match entry.tag {
@@ -167,15 +167,15 @@ fn apply(entries: &[AclEntry], acl: &mut Acl) -> Option<u8> {
         };
         *perms = (*perms & !clear) | set;
         if entry.tag == AclTag::Mask {
-            named = Some(mask);
+            mask_of_rule = Some(mask);
         }
     }
-    named
+    mask_of_rule
 }
 
 /// Sets the mask that the rule names. Otherwise an extended list gets one that limits nothing, and other lists get none.
-fn set_mask(acl: &mut Acl, named: Option<u8>) {
-    acl.mask = match named {
+fn set_mask(acl: &mut Acl, mask_of_rule: Option<u8>) {
+    acl.mask = match mask_of_rule {
         Some(mask) => Some(mask),
         None => acl.is_extended().then(|| acl.union()),
     };

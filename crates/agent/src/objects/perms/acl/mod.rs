@@ -66,11 +66,11 @@ pub fn note_foreign(run: &mut Run<'_>) {
     }
 }
 
-/// Compares the lists of an object that has or will have this mode, and repairs them. Returns whether any differed. `held` is the
+/// Compares the lists of an object that has or will have this mode, and repairs them. Returns whether any differed. `descriptor` is the
 /// open object, or `None` for one that a dry run only plans.
 pub(super) fn check_acl(
     effects: &mut Effects<'_>,
-    (held, meta): (Option<&Object>, &Meta),
+    (descriptor, meta): (Option<&Object>, &Meta),
     path: &Path,
     mode: u32,
     desired: &DesiredPerms,
@@ -78,7 +78,7 @@ pub(super) fn check_acl(
 ) -> io::Result<bool> {
     let Some(acl) = &desired.acl else { return Ok(false) };
     let is_dir = meta.is_dir();
-    let list = |attribute| held.map_or(Ok(None), |held| read(held, attribute));
+    let list = |attribute| descriptor.map_or(Ok(None), |descriptor| read(descriptor, attribute));
     let mut current = list(ACCESS)?.unwrap_or_else(|| Acl::from_mode(mode));
     current.set_mode(mode);
 
@@ -90,7 +90,7 @@ pub(super) fn check_acl(
         }
         let value = list.map(Acl::encode);
         let operation = Operation::Attribute {
-            object: held,
+            object: descriptor,
             path,
             name,
             value: value.as_deref(),
@@ -159,8 +159,8 @@ pub fn for_new(acl: &DesiredAcl, old: Option<&Object>, mode: u32) -> io::Result<
 }
 
 /// Reads a list of an object. `None` if it has only its permission bits.
-fn read(held: &Object, attribute: &str) -> io::Result<Option<Acl>> {
-    let bytes = held.attribute(attribute).map_err(unsupported)?;
+fn read(descriptor: &Object, attribute: &str) -> io::Result<Option<Acl>> {
+    let bytes = descriptor.attribute(attribute).map_err(unsupported)?;
     bytes
         .map(|bytes| Acl::decode(&bytes))
         .transpose()
