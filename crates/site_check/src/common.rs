@@ -61,7 +61,8 @@ impl Site {
             found.retain(|finding| !["edited-copy", "golden-class", "world-writable"].contains(&finding.check));
         }
 
-        // A clone that was made with the umask 0, as some CI systems do, says nothing about the modes on the master.
+        // If even `inputs` is writable by all, the tree is probably a clone that was made with the umask 0, as some CI systems do. Its
+        // modes say nothing about those on the master, so they get no finding.
         let inputs = self.tree.entries.get(BStr::new("inputs"));
         if matches!(purpose, Purpose::Check) && inputs.is_some_and(|inputs| inputs.mode & OTHERS_WRITE != 0) {
             found.retain(|finding| finding.check != "world-writable");
@@ -209,7 +210,8 @@ impl Site {
 
         let hint = "'a.b' means both classes and 'a|b' either; the class of the import counts too";
         let finding = |rule: &Rule| {
-            // Two groups may get a common host later, but no host can ever have the names of two.
+            // Two groups may get a common host later, so that is only a note. No host can ever have the names of two hosts, so that is a
+            // warning.
             let host_names = rule
                 .class
                 .names()
@@ -239,7 +241,7 @@ impl Site {
             let (top, name) = path.split_once_str("/").unwrap_or_default();
             let has_policy_name = (name.starts_with(b"cf.") && name != b"cf.preconf") || name.ends_with(b".cf");
             let is_policy = top == b"inputs" && has_policy_name;
-            let is_hidden =
+            let is_replaced_by_template =
                 top == GOLDEN.as_bytes() && tree.templates.contains_key([path, TEMPLATE_SUFFIX].concat().as_bstr());
             if is_policy && !self.has_policy_file(path.as_path()) {
                 found.push(Finding::note(
@@ -247,7 +249,7 @@ impl Site {
                     &tree.pos(path, 1),
                     "nothing imports this file".into(),
                 ));
-            } else if is_hidden {
+            } else if is_replaced_by_template {
                 found.push(Finding::note(
                     "unused-file",
                     &tree.pos(path, 1),

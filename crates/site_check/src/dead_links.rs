@@ -70,9 +70,10 @@ impl<'a> Links<'a> {
         }
     }
 
-    /// Whether a link is dead unless the host gets its target from a rule. `name` is its path below the source.
+    /// Whether a link is suspect: it will be dead on the host, unless a rule provides its target. `name` is the path of the link below
+    /// the source.
     pub fn is_suspect(&self, source: &Source<'_>, name: &BStr, link: &Entry) -> bool {
-        // In these cases the agent copies the target, or rewrites the link.
+        // If the rule names the link itself (an empty `name`) or has `linktype=`, the agent copies the target or rewrites the link.
         if name.is_empty() || source.rule.attrs.get("linktype").is_some() {
             return false;
         }

@@ -16,7 +16,7 @@ const CREATING: [&str; 4] = ["mkdir", "tar", "unzip", "clone"];
 struct Command<'r> {
     rule: &'r Rule,
     /// The paths in the arguments, in `chdir=`, and in the file tests of `unless=`.
-    named: Vec<PathBuf>,
+    mentioned: Vec<PathBuf>,
     /// The paths that are likely to be missing before the command has run.
     created: Vec<PathBuf>,
 }
@@ -33,13 +33,13 @@ impl<'r> Command<'r> {
         let test = attribute("unless");
         let dir = attribute("chdir");
         let arguments = line.split_once_str(" ").unwrap_or_default().1;
-        let mut named = Vec::from_iter(absolute_paths(arguments).map(Path::to_path_buf));
+        let mut mentioned = Vec::from_iter(absolute_paths(arguments).map(Path::to_path_buf));
         let mut created = Vec::new();
         let creates_arguments = line
             .fields()
             .any(|word| CREATING.iter().any(|name| word.as_bstr().as_path().ends_with(name)));
         if creates_arguments {
-            created.clone_from(&named);
+            created.clone_from(&mentioned);
         }
 
         // With `unless="test -d /opt/shop"`, the command runs only while that path is missing, so it probably creates it.
@@ -48,8 +48,12 @@ impl<'r> Command<'r> {
                 created.extend(absolute_paths(operand).map(Path::to_path_buf));
             }
         }
-        named.extend(absolute_paths(&dir).map(Path::to_path_buf).chain(created.clone()));
-        Command { rule, named, created }
+        mentioned.extend(absolute_paths(&dir).map(Path::to_path_buf).chain(created.clone()));
+        Command {
+            rule,
+            mentioned,
+            created,
+        }
     }
 
     fn place(&self) -> String {
@@ -57,6 +61,7 @@ impl<'r> Command<'r> {
     }
 }
 
+/// Whether one of the paths is at or below the absolute path `top`.
 fn has_below(paths: &[PathBuf], top: &BString) -> bool {
     top.starts_with(b"/") && paths.iter().any(|path| path.starts_with(top.as_path()))
 }
@@ -93,12 +98,13 @@ impl Host<'_> {
 
     /// Finds the paths in `watch=` that only a command changes.
     fn blind_watches(&self, prepared: &Prepared, commands: &[Command<'_>]) -> Vec<Finding> {
-        // A rule that creates the directory or sets modes does not bring a new version.
+        // The paths whose content a rule writes; `watch=` notices those changes. `directories:` and `files:` are left out, because
+        // creating a directory or setting modes does not bring a new version.
         let written = LazyCell::new(|| self.provided_by(&[Section::EditFiles, Section::Disable]));
         let mut findings = Vec::new();
         for attr in rules_of(prepared, Section::Services).flat_map(|rule| rule.attrs.all("watch")) {
             for path in prepared.context.iterate(attr.value.as_bstr()) {
-                if let Some(command) = commands.iter().find(|command| has_below(&command.named, &path))
+                if let Some(command) = commands.iter().find(|command| has_below(&command.mentioned, &path))
                     && !written.has(path.as_path())
                 {
                     let message = format!(

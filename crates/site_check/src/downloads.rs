@@ -76,6 +76,7 @@ impl Site {
         {
             return Err(tree.error(path, format!("{twin} gives the same file; remove one")));
         }
+        // Finally, the file must parse, and must pin its content.
         tree.download(path)?.pin().map(drop)
     }
 }

@@ -109,7 +109,8 @@ impl Site {
         if ["empty-group", UNUSED_ROLE].contains(&finding.check) {
             return true;
         }
-        // A strict site may predate these checks, and must still be accepted. Roles cannot predate them, and get no such exception.
+        // A strict site may be older than the advisory checks and those of `unusable`, and must still be accepted, so their findings
+        // stay warnings. No role is older than these checks, so a finding in a role is raised.
         let is_lenient = finding.is_advisory() || unusable::CHECKS.contains(&finding.check);
         is_lenient && self.tree.role_path(finding.what.pos.file.as_bytes()).is_none()
     }
@@ -186,7 +187,8 @@ impl Site {
     }
 }
 
-/// Keeps one of the [`OVERLAPPING`] checks for each place. The error of a template takes the hint of the check that knows its cause.
+/// Keeps the findings of only one of the [`OVERLAPPING`] checks for each place. If the error of a template is kept, it takes the hint of
+/// a dropped finding, whose check knows the cause better.
 fn without_repeats(mut all: Vec<SiteFinding>) -> Vec<SiteFinding> {
     // Sort the findings of each place by rank: the most severe first, then by `OVERLAPPING`, then those that name hosts. A check that is
     // not in `OVERLAPPING` has no rank, and is always kept.
@@ -197,6 +199,7 @@ fn without_repeats(mut all: Vec<SiteFinding>) -> Vec<SiteFinding> {
     all.sort_by_cached_key(|one| (one.finding.what.pos.clone(), rank(one)));
 
     // Drop what ranks below the first ranked finding of its place. Findings of equal rank are different messages of one check.
+    // `dedup_by` passes the later finding first, and removes it if the closure returns true.
     all.dedup_by(|later, first| {
         let is_repeat =
             later.finding.what.pos == first.finding.what.pos && rank(first).is_some() && rank(later) != rank(first);

@@ -72,7 +72,7 @@ pub fn check_uncopied_golden_files(program: &Program) -> Option<Finding> {
 
 /// Reads as much of a file as the lints look at. Empty if the file cannot be read, or no check would find anything in it.
 pub(crate) fn beginning(path: &Path) -> Vec<u8> {
-    // Without room for all of it, the reads would begin with 32 bytes.
+    // The buffer gets its full size at once. Otherwise `read_to_end` would begin with a read of only 32 bytes.
     let mut text = Vec::with_capacity(policy::LINTED_BYTES as usize);
     let read =
         dsau_base::sys::at::open_plain(path).and_then(|file| file.take(policy::LINTED_BYTES).read_to_end(&mut text));

@@ -70,12 +70,13 @@ pub(super) struct Host<'s> {
     key: PolicyKey,
 }
 
-/// A file such as `values/debian_13.toml` belongs to a class that only the host can evaluate. This says which of these files to use.
+/// A file such as `values/debian_13.toml` belongs to a class that only the host can evaluate. This says which of those classes the host
+/// is assumed to have, and so which of their values are used.
 #[derive(Clone, Copy)]
 pub(super) enum Assumed<'c> {
     None,
     One(&'c BStr),
-    /// All of them do, but only for the names that have no value from a certain class.
+    /// The values of all those classes are used, but only for the names that get no value from a class that the host certainly has.
     All,
 }
 
@@ -113,17 +114,20 @@ impl Prepared {
 impl Site {
     /// Adds the values that list the members of groups, with placeholders for their addresses.
     pub(super) fn add_members(&mut self) {
-        let named: Vec<_> = self
+        // The groups whose members a template or a rule uses, each with the first file that does.
+        let used_groups: Vec<_> = self
             .tree
             .member_groups
             .iter()
             .filter(|(group, _)| *group == "all" || self.groups.contains(*group))
             .collect();
-        let Some((_, file)) = named.first() else { return };
+        let Some((_, file)) = used_groups.first() else { return };
 
         let place = self.tree.name(file);
-        let mut members: BTreeMap<String, Vec<Member>> =
-            named.iter().map(|(group, _)| ((*group).clone(), Vec::new())).collect();
+        let mut members: BTreeMap<String, Vec<Member>> = used_groups
+            .iter()
+            .map(|(group, _)| ((*group).clone(), Vec::new()))
+            .collect();
         let mut hosts: Vec<&String> = self.hosts.iter().collect();
         hosts.sort();
         for name in hosts {
@@ -143,7 +147,8 @@ impl Site {
         self.tree.add_layer("all".into(), layer);
     }
 
-    /// Whether a template does more with the name of its host than to print it. Any variable may contain that name.
+    /// Whether a template may do more with the name of its host than print it, for example compare it. That is assumed if the success of
+    /// its rendering may depend on that name, on the class of a host, or on any variable of the policy, which may contain the name.
     pub(super) fn has_template_for_names(&self) -> bool {
         self.tree.templates().flat_map(GoldenTemplate::arguments).any(|name| {
             let is_variable = ["host", "fqhost", "domain"].contains(&name) || self.outline.assigns(name);
@@ -203,15 +208,15 @@ impl<'s> Host<'s> {
 
     /// Hosts with equal keys have the same verdict. The key is the profile, and those names of the host that make a difference.
     pub fn key(&self) -> (Profile, Vec<BString>) {
-        let mut named: Vec<BString> = self
+        let mut relevant_names: Vec<BString> = self
             .classes
             .own()
             .chain(self.classes.by_alias())
             .filter(|class| self.site.names_matter || self.site.tree.directory_classes.contains(*class))
             .map(BString::from)
             .collect();
-        named.sort();
-        (self.profile(), named)
+        relevant_names.sort();
+        (self.profile(), relevant_names)
     }
 
     /// Whether the host has a class. One that is neither a group nor the name of a host is unknown, because it may come from the
@@ -259,7 +264,7 @@ impl<'s> Host<'s> {
         Precedence::new(self.site.outline.site_rules(), self.classes.subgroups())
     }
 
-    /// The names in a directory that may be classes of this host, in order.
+    /// The names in a directory that may be classes of this host, each with its rank, sorted by name.
     fn candidates<'n>(&self, names: &'n ClassNames) -> impl Iterator<Item = (Rank, &'n BString)> {
         let groups = self.classes.groups().possible().map(|(group, _)| group);
         let of_this_host = self
@@ -312,7 +317,8 @@ impl<'s> Host<'s> {
         let mut layers = Vec::new();
         let mut errors = Vec::new();
         for (rank, class) in self.value_classes() {
-            // A class that the host is assumed to have gets the rank that it would have on the host.
+            // A class that the host certainly has keeps its rank. Of the possible classes, `All` keeps each as possible, `One` gives its
+            // class the rank that it would have on the host, and the rest are left out.
             let rank = match assumed {
                 _ if rank != Rank::Possible => rank,
                 Assumed::All => rank,
@@ -373,7 +379,8 @@ impl<'s> Host<'s> {
     /// Makes the rules of the host from its policy and values. Hosts that differ only in their golden files share the result.
     pub fn prepare(&self) -> Result<Rc<Prepared>, Vec<PolicyError>> {
         let prepare = || self.prepare_with(Assumed::All).map(Rc::new);
-        // A host that is listed by its address may have the name of any other.
+        // A host gets a result of its own if names make a difference on this site. So does a host that is listed by its address, because
+        // its real name may be that of any other host.
         let has_own_rules = self.site.names_matter || self.name.parse::<IpAddr>().is_ok();
         let has_own_values_or_triggers = || {
             let mut name_classes = self.classes.own().chain(self.classes.by_alias());
@@ -391,7 +398,7 @@ impl<'s> Host<'s> {
     /// Prepares the rules in the files that the host imports under classes that only it can evaluate. `None` if there are none.
     fn prepare_undecided(&self, prepared: &Prepared) -> Option<Prepared> {
         let policy = self.policy();
-        let whole = self.site.survey().main().next()?;
+        let of_all_classes = self.site.survey().main().next()?;
         let Ok(program) = &*policy else { return None };
         if self.site.outline.has_variable_imports() {
             return None;
@@ -399,7 +406,7 @@ impl<'s> Host<'s> {
 
         let is_undecided =
             |rule: &&Rule| self.holds(&rule.class) == Membership::Unknown && !has_read(program, &rule.pos);
-        let rules: Vec<_> = whole.rules.iter().filter(is_undecided).cloned().collect();
+        let rules: Vec<_> = of_all_classes.rules.iter().filter(is_undecided).cloned().collect();
         if rules.is_empty() {
             return None;
         }

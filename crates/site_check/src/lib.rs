@@ -80,10 +80,11 @@ pub struct Site {
     aliases: HashMap<String, Vec<String>>,
     /// The classes of the names of all hosts.
     host_classes: HashSet<BString>,
-    /// Hosts that differ only in their names may differ in their errors.
+    /// Whether the name of a host can change its findings, for example because a template compares `host`. If so, hosts that differ only
+    /// in their names are checked one by one.
     names_matter: bool,
     policies: Policies,
-    /// The prepared policies that hosts share. A host does so if it has no values of its own, and `names_matter` is false.
+    /// The prepared policies that hosts share. A host shares one only if it has no values of its own, and `names_matter` is false.
     prepared: RefCell<HashMap<host::Profile, Rc<host::Prepared>>>,
     renderings: RefCell<host::Renderings>,
     survey: OnceCell<survey::Survey>,
@@ -122,6 +123,7 @@ impl Site {
             aliases.extend(listed.into_iter().map(|host| (host.name, host.aliases)));
         }
 
+        // Collect the names that stand for hosts. Their classes become `host_classes`, except where a group has the same name.
         let mut names: Vec<_> = hosts
             .iter()
             .chain(aliases.values().flatten())

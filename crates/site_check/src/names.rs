@@ -101,6 +101,8 @@ impl SiteNames for Site {
 
     /// Whether a rule without `classdirs` copies `master_files/NAME`, or something below it.
     fn is_source(&self, name: &BStr) -> bool {
+        // The sorted sources that begin with the text `master_files/web` include `master_files/web2`, so whole components are compared
+        // too.
         let is_below = |path: &BString| path.split_str("/").take(2).eq([GOLDEN.as_bytes(), name.as_bytes()]);
         let start = bstr::concat([GOLDEN.as_bytes(), b"/", name]);
         let copied = self.copied.borrow();
@@ -117,6 +119,7 @@ impl SiteNames for Site {
         self.hosts.is_empty() || self.representatives().chain(master).any(has_both)
     }
 
+    /// Whether the check knows the names of all hosts, and has read every import whose name has no variable.
     fn is_complete(&self) -> bool {
         self.has_all_names
             && self

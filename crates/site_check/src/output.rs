@@ -65,9 +65,9 @@ impl Host<'_> {
             let is_tree = source.is_class_directory || source.rule.attrs.get("recurse").is_some();
             let below = Tree::below(entries, &source.path).filter(|(name, ..)| is_tree && is_selected(name));
             // The source itself is at its path, or with the suffix of a secret.
-            let named = [source.path.clone(), [&source.path, ENCRYPTED].concat().into()];
-            // The source itself has an empty name.
-            let files = named
+            let own_paths = [source.path.clone(), [&source.path, ENCRYPTED].concat().into()];
+            // The source itself comes first, with an empty name, and then the objects below it.
+            let files = own_paths
                 .iter()
                 .find_map(|path| entries.get(path))
                 .map(|entry| (BStr::new(""), entry))
@@ -218,7 +218,8 @@ impl Site {
             readable
         };
 
-        // Ask for current agents first, and then, for the files that they close, for agents without values.
+        // First find the files that are closed on all hosts whose agents support values (`true`). Then ask again about those files for
+        // agents without values (`false`); the second answer replaces the first.
         let mut closed = readability(&|path| is_open(path) && !path.ends_with(ENCRYPTED), true);
         closed.retain(|_, is_readable| !*is_readable);
         if !closed.is_empty() {
@@ -227,7 +228,8 @@ impl Site {
         closed
     }
 
-    /// For each of these golden files that a host gets: whether a host makes it readable by every user.
+    /// For each golden file that `wanted` selects and that some host gets: whether any host makes it readable by every user.
+    /// `knows_values` says for the name of a host whether its agent supports values.
     pub fn readable(
         &self,
         wanted: &dyn Fn(&BStr) -> bool,

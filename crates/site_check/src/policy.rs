@@ -18,7 +18,8 @@ use dsau_policy::{
     relative_import, survey,
 };
 
-/// What a function gets for the output of a command or the content of a file. A rule that has it is not checked any further.
+/// The placeholder for what only a host knows, such as the output of a command or the content of a file. A rule that contains the
+/// placeholder is not checked any further.
 pub(super) const UNKNOWN: &str = "$(unknown)";
 /// Variables whose use is an error unless they are set. If the site has values of these names, they get placeholders here, because the
 /// values are added only after loading.
@@ -43,7 +44,7 @@ pub(super) struct PolicyKey {
 #[derive(Default)]
 pub(super) struct Policies {
     loaded: RefCell<HashMap<PolicyKey, Loaded>>,
-    /// The files of the policy, see [`dsau_policy::Outline::without_host_lists`].
+    /// A cache of the files of the policy without their lists of hosts; see [`dsau_policy::Outline::without_host_lists`].
     shortened: RefCell<HashMap<PathBuf, Vec<u8>>>,
     /// The system is taken to be that of this machine.
     system: OnceCell<HostFacts>,
@@ -52,7 +53,8 @@ pub(super) struct Policies {
 impl Site {
     pub(super) fn policy(&self, key: &PolicyKey, name: &str) -> Loaded {
         let mut loaded = self.policies.loaded.borrow_mut();
-        // After an error, the files are loaded again as they are, so that the messages quote real lines.
+        // The first attempt uses shortened files, which is faster. After an error, the files are loaded again as they are, so that the
+        // messages quote real lines.
         let load = || Rc::new(self.load(key, name, true).or_else(|_| self.load(key, name, false)));
         Rc::clone(loaded.entry(key.clone()).or_insert_with(load))
     }
@@ -129,7 +131,7 @@ impl Site {
 /// A machine on which nothing runs, and about which nothing is known.
 struct Nowhere<'s> {
     site: &'s Site,
-    /// Every file is taken to exist, because cfservd.conf names programs that must.
+    /// Set while cfservd.conf is read. Every file is then taken to exist, because that policy names programs that must exist.
     is_server: bool,
     /// Files are read without their lists of hosts, because the groups are decided already.
     is_shortened: bool,

@@ -23,9 +23,10 @@ pub type Visitor<'a> = dyn FnMut(Option<&Path>) + 'a;
 #[derive(Clone, Copy)]
 pub struct Former<'a> {
     pub values: &'a ValueNames,
-    /// The paths on the hosts of their golden files that the site no longer has.
+    /// The golden files that those revisions have and the site no longer has, by their paths on the hosts.
     pub removed: &'a BTreeSet<BString>,
-    /// Calls the visitor with the directory of each revision, or with `None` if that is not available. It makes no calls without
-    /// staging, nor if the pushed tree is an existing revision, so that giving a revision to further hosts introduces no findings.
+    /// Calls the visitor with the directory of each of those revisions, or with `None` if that directory is not available. The visitor
+    /// finds out which findings are new. It is never called on a master without staging. Nor is it called if the pushed tree is an
+    /// existing revision, because giving a revision to further hosts must not make any finding new.
     pub visit: &'a dyn Fn(&mut Visitor<'_>),
 }

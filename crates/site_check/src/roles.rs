@@ -110,8 +110,9 @@ impl Site {
         ))
     }
 
-    /// Finds the directories in `roles` that have the name of a group, but no `role.cf`.
-    /// Such a directory is served like any other, so it is a mistake only if nothing is copied from it.
+    /// Finds the directories in `roles` that have the name of a group, but no `role.cf`. Such a directory is reported if it looks like
+    /// an unfinished role: it is empty, or has `defaults.toml` or `files`. It is not reported if a rule copies from it, because it is
+    /// then used as a plain directory.
     fn roles_without_rules(&self) -> Vec<Finding> {
         let mut found = Vec::new();
         let copied = self.copied.borrow();
@@ -176,7 +177,7 @@ fn layout_mistake(place: RolePath<'_>, entry: &Entry) -> Option<(String, &'stati
         return Some((format!("{class} is not a class of the system"), hint));
     }
 
-    // `place()` is the path on the host. A file directly in `/` is hardly intended.
+    // `place()` is the path on the host. A file directly in `/`, with no slash after the first, is hardly intended.
     if let Some(path) = place
         .place()
         .filter(|path| entry.kind == Kind::File && !path[1..].contains(&b'/'))
@@ -200,12 +201,13 @@ fn layout_mistake(place: RolePath<'_>, entry: &Entry) -> Option<(String, &'stati
         .to_ascii_lowercase();
     let stem = name.split(['.', '_', '-']).next()?;
     // Names that suggest a part of a role, here or in Ansible.
-    let is_meant = [
+    let looks_like_part = [
         "default", "defaults", "file", "files", "handlers", "tasks", "values", "vars",
     ]
     .contains(&stem)
         || is_typo(stem, "defaults")
         || name.ends_with(".cf");
     let hint = "a role has role.cf, defaults.toml, files/ and templates/; see cfroles(5)";
-    (place.part == RolePart::Other && is_meant && !name.contains('/')).then(|| ("no host reads this".into(), hint))
+    (place.part == RolePart::Other && looks_like_part && !name.contains('/'))
+        .then(|| ("no host reads this".into(), hint))
 }

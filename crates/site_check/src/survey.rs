@@ -16,10 +16,12 @@ pub(super) struct Survey {
     pub classes: BTreeSet<BString>,
     /// For each class, what may define it during a run.
     pub triggers: HashMap<BString, Vec<Trigger>>,
-    /// The classes that affect rules without being named in them: they have values, or a golden file that is a trigger.
+    /// The classes that affect the rules of a host although no rule need name them: a class with values, and a class with a golden file
+    /// whose change defines a class that the policy asks for.
     pub rule_classes: HashSet<BString>,
 }
 
+/// Something that may define a class during a run.
 pub(super) enum Trigger {
     /// A rule under these classes.
     Rule(ClassExpr),

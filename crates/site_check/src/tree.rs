@@ -61,7 +61,7 @@ pub(super) struct Tree {
     pub has_key_in_values: bool,
     /// A file outside of `inputs` was read as policy.
     pub has_outside_import: Cell<bool>,
-    /// The words of the lines of the policy that may define classes during a run.
+    /// The words in those lines of the policy that may define classes during a run. Each word may be such a class.
     pub defined_words: HashSet<BString>,
     /// See [`crate::Site::needs_staging`].
     pub needs_staging: Option<(String, &'static str)>,
@@ -69,6 +69,7 @@ pub(super) struct Tree {
     pub directory_classes: HashSet<BString>,
     pub allowances: Vec<Allowance>,
     pub empty_secrets: Vec<Finding>,
+    /// Caches of [`Tree::class_names`] and [`Tree::beginning`].
     class_names: RefCell<HashMap<BString, Rc<ClassNames>>>,
     beginnings: RefCell<HashMap<BString, Vec<u8>>>,
     errors: Vec<PolicyError>,
@@ -79,6 +80,7 @@ pub(super) struct Tree {
 pub(super) struct ClassNames {
     /// The names that stand for hosts and groups, by their class. Each host looks up its own classes.
     pub by_class: HashMap<BString, Vec<BString>>,
+    /// All other names, such as `all` or `debian`. Every host has to consider each of them.
     pub others: Vec<BString>,
 }
 
@@ -255,10 +257,10 @@ impl Tree {
             Some(ValueFile::Members) => Err(self.error(path, "the master writes this file itself".into())),
             None => {
                 let lower = name.to_ascii_lowercase();
-                let is_meant = [".toml", ".yml", ".yaml", ".json", ".age"]
+                let looks_like_values = [".toml", ".yml", ".yaml", ".json", ".age"]
                     .iter()
                     .any(|kind| lower.contains_str(kind));
-                if is_meant && !name.starts_with(b".") {
+                if looks_like_values && !name.starts_with(b".") {
                     let hint = "values are in CLASS.toml, secrets in CLASS/NAME.age".to_string();
                     self.errors
                         .push(self.error(path, "no host reads this file".into()).with_hint(Some(hint)));
@@ -310,6 +312,7 @@ impl Tree {
         did_you_mean(name.as_bytes(), self.value_names.iter().map(String::as_str))
     }
 
+    /// Notes the groups whose members a file of the policy or a template uses.
     fn note_members(&mut self, path: &BStr, text: &[u8], is_template: bool) {
         if let Some(path) = self.role_path(path)
             && looks_up_members(text, is_template)
@@ -321,7 +324,7 @@ impl Tree {
         }
     }
 
-    /// Without the key, only the form can be checked.
+    /// Checks a secret. Without the key, only its form can be checked.
     fn check_encrypted(&mut self, path: &BStr) -> Result<(), PolicyError> {
         self.needs_staging.get_or_insert((self.name(path), "secrets"));
         if !self.has_secrets {
@@ -347,7 +350,7 @@ impl Tree {
             .with_hint(Some(hint)))
     }
 
-    /// The content of a file whose comments may allow findings.
+    /// As [`Tree::content`], and also collects the comments in the file that allow findings.
     fn text(&mut self, path: &BStr, limit: u64) -> Result<Vec<u8>, PolicyError> {
         let content = self.content(path, limit)?;
         self.allowances.extend(allowances(&self.name(path), &content));

@@ -27,7 +27,8 @@ pub(super) const CHECKS: [&str; 5] = [
 ];
 
 impl Site {
-    /// Each finding with the hosts of one kind. `former` is `None` outside of a push.
+    /// The findings of these checks, each with the hosts of the kind that has it. `former` describes the revisions that a push replaces,
+    /// and is `None` outside of a push.
     pub(super) fn unusable_files(&self, former: Option<Former<'_>>) -> Vec<(Finding, &[String])> {
         let no_paths = BTreeSet::new();
         let mut found = self.find_unusable(former.map_or(&no_paths, |former| former.removed));
@@ -54,7 +55,8 @@ impl Site {
         found
     }
 
-    /// First looks for suspect files in each source. Most sites have none, and their hosts then need not list their files.
+    /// Finds the unusable files in two steps. A cheap look at each source picks the suspects: files that may have a finding. Only a host
+    /// with suspects then has its files installed and judged, which most sites never need. For `removed`, see [`Former::removed`].
     fn find_unusable(&self, removed: &BTreeSet<BString>) -> Vec<(Finding, &[String])> {
         let links = Links::new(&self.tree, removed);
         let mut by_source = BTreeMap::new();
@@ -87,6 +89,7 @@ impl Site {
             Flaw::of(b"", &text).is_some() || has_private_key(&text)
         };
         let is_suspect = |(name, entry): &(&BStr, &Entry)| match entry.kind {
+            // A secret is meant to be ciphertext. A template is suspect if it could print a private key from the values.
             Kind::File if tree.has_secrets && entry.path.ends_with(ENCRYPTED) => false,
             Kind::File if tree.has_key_in_values && tree.templates.contains_key(&entry.path) => true,
             Kind::File => has_suspect_text(entry.path.as_bstr()),
@@ -132,7 +135,7 @@ impl Host<'_> {
                     tree.is_enclosed(file.path.as_bstr())
                         || closed_directories.iter().any(|dir| destination.starts_with(dir))
                 };
-                // A file that the host only may get may come with a rule that restricts its mode.
+                // If it is uncertain whether the host gets the file, an equally uncertain rule may restrict its mode.
                 let may_be_restricted = || {
                     !file.is_certain && possible_rules.mode_for(&destination, file.entry.mode, false) & OTHERS_READ == 0
                 };

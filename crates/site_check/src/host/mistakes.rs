@@ -55,7 +55,8 @@ impl Host<'_> {
                 );
             }
 
-            // An action may be limited to some hosts on purpose, so one host that runs the rule is enough.
+            // An action may be limited to some hosts on purpose, so one host that runs the rule is enough. With `Unknown`, the finding
+            // is only a doubt, which is dropped if the rule has its turn on another host.
             if let Some(runs) = self.has_turn(rule, program) {
                 let finding = if runs {
                     None
@@ -82,7 +83,8 @@ impl Host<'_> {
         };
         let is_decided =
             |name: &&BStr| self.has(name) != Membership::Unknown || self.gets_at_times(name) != Membership::Unknown;
-        // If all that is left open is the time or a trigger, some run is taken to meet the condition.
+        // `is_decided` is false only for a class about which the check knows nothing. If the expression has no such class, it is open
+        // only because of the time or a trigger, and some run is taken to meet it.
         match Membership::of_expression(class, &possible) {
             Membership::Unknown if class.names().iter().all(is_decided) => Membership::Yes,
             membership => membership,
@@ -121,7 +123,7 @@ impl Host<'_> {
     /// Whether the action sequence of this host may have the action of a rule. `None` if all hosts have that action, or none has.
     fn has_turn(&self, rule: &Rule, program: &Program) -> Option<bool> {
         // The class expressions under which a policy has this action in its sequence.
-        let classes = |program: &Program| {
+        let classes_with_action = |program: &Program| {
             Vec::from_iter(
                 program
                     .main_sequence()
@@ -129,12 +131,12 @@ impl Host<'_> {
                     .map(|entry| entry.class.clone()),
             )
         };
-        let of_site = classes(self.site.survey().main().next()?);
+        let of_site = classes_with_action(self.site.survey().main().next()?);
         if of_site.is_empty() || of_site.iter().any(ClassExpr::is_any) {
             return None;
         }
 
-        let of_host = classes(program);
+        let of_host = classes_with_action(program);
         Some(
             of_site
                 .iter()
@@ -187,7 +189,8 @@ impl Host<'_> {
             .iterate(promiser)
             .into_iter()
             .filter_map(|source| path_in_site(&source));
-        // A clone has no `master_files` while that is empty.
+        // Find a source that the site lacks. Patterns are not checked. Nor is `master_files` itself, because a clone from git lacks that
+        // directory while it is empty.
         let path = paths
             .find(|path| path != GOLDEN && path.find_byteset(b"*?[").is_none() && !tree.may_have(path.as_bstr()))?;
         Some(Finding::new(
@@ -197,14 +200,17 @@ impl Host<'_> {
         ))
     }
 
-    /// Reports the `references` that had a value on this host, and now have none or mean a special variable.
+    /// Reports the `references` that had a value on this host, and now have none or mean a special variable. A reference is a name, the
+    /// classes under which it is used, and its place. `former` has the names of the earlier values, by class.
     pub fn removed_values(&self, former: &ValueNames, references: &[(&str, &ClassExpr, &Pos)]) -> Vec<Finding> {
         let (Ok(values), Ok(program)) = (self.values(Assumed::All), &*self.policy()) else {
             return Vec::new();
         };
 
         let outline = &self.site.outline;
-        // The hosts are taken to run the system of this machine.
+        // Of the classes that the host may have, a hard class such as `debian_13` is likely only if this machine has it too: the hosts
+        // are taken to run the same system. Any other class is likely. `likely_values` has the values of the host with each one of these
+        // classes, and with none.
         let mut likely_classes = self.possible_classes();
         likely_classes
             .retain(|class| program.context.has(canonify(class)) || !Outline::is_hard_class(canonify(class).as_bstr()));
@@ -217,6 +223,8 @@ impl Host<'_> {
 
         let removed = |&(name, class, pos): &(&str, &ClassExpr, &Pos)| {
             let membership = self.holds_at_times(class);
+            // If the name of an import has a variable, the reference may be in a file of another host, so this host must have read the
+            // file.
             let applies = membership != Membership::No && (has_read(program, pos) || !outline.has_variable_imports());
             // A rule that certainly runs needs the value from a likely class. For any other rule, a value from any class is enough.
             let is_kept = match membership {

@@ -108,7 +108,8 @@ impl Host<'_> {
                 directories.push((name.clone(), rank));
                 continue;
             }
-            // Any other name may be that of a host that is not listed yet, or of no class at all.
+            // A directory of rank `Possible` counts only if its name is known to be a class that the host may have. Any other name may
+            // be that of a host that is not listed yet, or of no class at all.
             let may_be_class = self.classes.has(canonify(name).as_bstr()) == Membership::Unknown;
             if rank != Rank::Possible || may_be_class {
                 directories.push((bstr::join("/", [top, name]).into(), rank));

@@ -19,9 +19,9 @@ pub type Renderings = HashMap<BString, Results>;
 pub struct Results {
     digests: ValueDigests,
     /// The template renders with all values of these shapes.
-    fitting: HashSet<Data>,
+    good_shapes: HashSet<Data>,
     /// For all other values: the error of the template, if any, with exactly these values.
-    others: HashMap<Data, Option<PolicyError>>,
+    by_exact_values: HashMap<Data, Option<PolicyError>>,
 }
 
 impl<'s> Host<'s> {
@@ -77,13 +77,13 @@ impl<'s> Host<'s> {
         let judged = self.with_input(source.origin(), prepared, |input| {
             // If the template has rendered with values of the same shape, it renders with these too.
             let shape = input.summary(template, Likeness::Shape, &mut results.digests)?;
-            if results.fitting.contains(&shape) {
+            if results.good_shapes.contains(&shape) {
                 return Ok(None);
             }
 
             // An error, or an unusually long result, is reused only for exactly the same values.
             let exact = input.summary(template, Likeness::Exact, &mut results.digests)?;
-            if let Some(error) = results.others.get(&exact) {
+            if let Some(error) = results.by_exact_values.get(&exact) {
                 return Ok(error.clone());
             }
 
@@ -93,14 +93,14 @@ impl<'s> Host<'s> {
                 .as_ref()
                 .is_ok_and(|content| content.len() <= MAX_TYPICAL_OUTPUT)
             {
-                results.fitting.insert(shape);
+                results.good_shapes.insert(shape);
                 return Ok(None);
             }
 
             let error = rendered
                 .err()
                 .and_then(|error| self.certain_error(path, template, source, &data, error));
-            results.others.insert(exact, error.clone());
+            results.by_exact_values.insert(exact, error.clone());
             Ok(error)
         });
         judged.unwrap_or_else(|error| Some(tree.template_error(path, error)))
@@ -115,7 +115,7 @@ impl<'s> Host<'s> {
         data: &Data,
         error: TemplateError,
     ) -> Option<PolicyError> {
-        let name = match &error {
+        let unset_name = match &error {
             TemplateError::Bad {
                 what: Cause::NoValue(name),
                 ..
@@ -130,12 +130,12 @@ impl<'s> Host<'s> {
             !(top.starts_with('@') || self.site.has_value(top) || self.site.outline.assigns(top))
         };
         let depends_on_host = template.arguments().any(|name| data.is_unknown(name));
-        if depends_on_host && !name.is_some_and(is_nowhere) {
+        if depends_on_host && !unset_name.is_some_and(is_nowhere) {
             return None;
         }
 
         let of_element = || Some(format!("it is rendered for {}", source.origin()?.element()?));
-        let hint = name.and_then(|name| self.hint_for(name).or_else(of_element));
+        let hint = unset_name.and_then(|name| self.hint_for(name).or_else(of_element));
         Some(self.site.tree.template_error(path, error).with_hint(hint))
     }
 }

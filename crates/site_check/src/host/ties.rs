@@ -147,7 +147,8 @@ impl Host<'_> {
         }
     }
 
-    /// The copies in roles whose destination comes from a value, and is a golden file too. The lint finds the fixed destinations.
+    /// Finds the copy rules of roles whose destination comes from a value, and is also the path of a golden file. The two would
+    /// overwrite each other in every run. The lint finds the same conflict for fixed destinations.
     pub fn copies_over_golden_files(&self, prepared: &Prepared) -> Vec<Finding> {
         if self.site.tree.roles.is_empty() {
             return Vec::new();
@@ -205,6 +206,7 @@ impl Host<'_> {
             for (path, mut candidates) in self.candidates_by_path(sources, &prepared) {
                 // Set aside the classes that only the host can evaluate. The last of the others wins.
                 let possible = Vec::from_iter(candidates.extract_if(.., |one| one.rank == Rank::Possible));
+                // The path is asked for if it is at or below `top`, or if it is a download that contains `top`.
                 let is_meant =
                     |one: &Candidate<'_>| path.starts_with(top) || (one.is_download() && top.starts_with(&path));
                 let Some(winner) = candidates
@@ -215,7 +217,8 @@ impl Host<'_> {
                 };
 
                 let replaced = candidates.iter().rev().map(|one| format!(", over {}", one.entry.path));
-                // A file that was set aside is mentioned if it could beat the winner. That of a role can beat only another role.
+                // A file that was set aside is mentioned if it would beat the winner on a host with its class. Such a file of a role can
+                // beat only the file of another role. Any other would have the rank `System`.
                 let may_win = |one: &&Candidate<'_>| match self.site.tree.role_path(&one.entry.path) {
                     Some(_) => winner.rank == Rank::Role,
                     None => winner.rank <= Rank::System,

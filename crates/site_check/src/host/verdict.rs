@@ -15,7 +15,7 @@ use super::{Assumed, FACTS, Host, Prepared, Source};
 /// A rule or template, and the name of a check of it.
 pub type Subject = (Pos, &'static str);
 
-/// What holds for all hosts that have the same classes and files.
+/// The result of checking one host. It holds for all hosts that have the same classes and files.
 #[derive(Default)]
 pub struct Verdict {
     /// The policy or the values cannot be read.
@@ -23,6 +23,7 @@ pub struct Verdict {
     pub findings: Vec<Finding>,
     /// Findings under classes that only the host can evaluate. They count unless the subject has passed for some host.
     pub doubts: Vec<(Subject, Finding)>,
+    /// The subjects under such classes that have no finding on this host. They cancel the doubts of other hosts.
     pub passed: Vec<Subject>,
 }
 
@@ -86,7 +87,8 @@ impl Host<'_> {
         };
         let mut examined = self.examine(&prepared);
 
-        // The agent of a strict site refuses a tie.
+        // A tie is a path that differs between two classes of which neither takes precedence. The agent of a strict site refuses it, so
+        // it is an error there, and a warning elsewhere.
         let tie = |what| {
             if self.site.outline.site_rules().subgroups_win {
                 site_error(what)
@@ -116,7 +118,8 @@ impl Host<'_> {
         verdict
     }
 
-    /// Drops each error that goes away with the values of one class that the host may have.
+    /// An error is uncertain if the host might avoid it through a class that only it can evaluate. So the rules are examined again with
+    /// the values of each such class in turn, and an error that goes away with any of them is dropped.
     fn drop_uncertain_errors(&self, examined: &mut [Examined]) {
         for class in self.possible_classes() {
             if examined.iter().any(|item| item.error.is_some())
@@ -206,7 +209,8 @@ impl Host<'_> {
         did_you_mean(name.as_bytes(), self.site.tree.value_names.iter().map(String::as_str))
     }
 
-    /// As [`Host::is_undecided`], and a name in capitals may come from the environment.
+    /// Whether the check cannot know the value of a name: [`Host::is_undecided`] holds, or the name is unset and has no lower case
+    /// letter, so that it may come from the environment of the host.
     pub(super) fn is_unknown(&self, name: &str, prepared: &Prepared) -> bool {
         let is_environment = !name.is_empty() && !name.contains(|c: char| c.is_ascii_lowercase());
         self.is_undecided(name, prepared)
@@ -252,6 +256,7 @@ impl Host<'_> {
         let has_value = |template: &GoldenTemplate| template.names().any(|name| prepared.context.values().has(name));
         let uses_values = |path: &BString| {
             let template = self.template(path.as_bstr(), source.rule).ok().flatten();
+            // A template that a rule names always needs such an agent. One in a class directory does only if it uses a value.
             !source.is_class_directory || template.is_some_and(has_value)
         };
         self.templates_of(source, &prepared.context)
