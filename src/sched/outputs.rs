@@ -74,8 +74,8 @@ impl Outputs {
         })
     }
 
-    /// Finishes the file of a run and links `previous` to it. Returns whether it differs from the one before, apart from
-    /// times.
+    /// Finishes the file of a run and links `previous` to it. Returns whether the output differs from that of the
+    /// previous run, apart from times.
     pub fn finish(&self, record: &mut RunOutput) -> Result<bool, SchedError> {
         record.writer.flush().map_err(SchedError::file(&record.file))?;
         let link = self.dir.join("previous");
@@ -87,7 +87,7 @@ impl Outputs {
         Ok(differs)
     }
 
-    /// Removes the oldest files except for `keep`; 0 keeps all. Returns the number of removed files. Ignores files with other
+    /// Removes all but the newest `keep` files; 0 keeps all. Returns the number of removed files. Ignores files with other
     /// names, and never removes the target of `previous`.
     pub fn prune(&self, keep: usize) -> io::Result<usize> {
         if keep == 0 {

@@ -85,7 +85,7 @@ impl Repository {
             .into())
     }
 
-    /// Returns the full name of the ref, and its commit.
+    /// Asks the remote repository for the ref of the download. Returns its full name, such as `refs/tags/v1`, and the ID of its commit.
     fn look_up(&self, download: &Download, progress: &mut dyn FnMut(u64)) -> Result<(String, String), DownloadError> {
         let name = download.reference.as_deref().unwrap_or("HEAD");
         let listing = self.ask(
@@ -97,6 +97,7 @@ impl Repository {
             .filter_map(|line| line.split_once('\t'))
             .map(|(id, name)| (name, id))
             .collect();
+        // The name may be a full name already, or that of a tag or a branch. Exactly one of the three must exist.
         let mut found = ["", "refs/tags/", "refs/heads/"].into_iter().filter_map(|prefix| {
             let full = format!("{prefix}{name}");
             // For an annotated tag, the commit is listed under `TAG^{}`.
@@ -140,7 +141,7 @@ impl Repository {
         };
         self.ask(&["init", "--quiet", "--bare", "--template=", format], progress)?;
 
-        // The tip needs no history. An older commit does.
+        // If the tip is wanted, one commit is enough. An older commit can only be reached through the whole history.
         let refspec = format!("+{name}:{FETCHED}");
         let mut fetch = |depth: &[&str]| {
             let words = [
@@ -210,6 +211,7 @@ impl Commit {
                 mode: 0o644,
                 size: 0,
             };
+            // The type is `tree` for a directory, `commit` for a submodule, and `blob` for a file or link. Only a blob has content.
             if kind == b"commit" {
                 header.kind = HeaderKind::Unusable("is a submodule");
             }
@@ -235,7 +237,7 @@ impl Commit {
                 _ => (HeaderKind::File, 0o644),
             };
             visit(&header, &mut content)?;
-            // A line feed follows the content.
+            // Skip what `visit` has left unread, and the line feed that follows the content.
             content.set_limit(content.limit() + 1);
             io::copy(&mut content, &mut io::sink())?;
         }

@@ -137,7 +137,7 @@ impl<'a> Members<'a> {
     pub fn count(&mut self, header: &Header) -> Result<u64, DownloadError> {
         self.headers += 1;
         self.bytes = self.bytes.saturating_add(header.size);
-        // Hosts get a copy for each name.
+        // A hard link has no content in the archive, but hosts get a full copy of the file for it, so its size counts again.
         if let HeaderKind::HardLink(original) = &header.kind
             && let Some(Ok(Member::File { content, .. })) = self.nodes.get(&normalized(original)?)
         {
@@ -272,6 +272,8 @@ impl<'a> Members<'a> {
         let top = self.top()?;
         let mut taken = BTreeMap::new();
         for (path, node) in self.nodes {
+            // `rest` is the path below `top`, and is empty for `top` itself. An empty `top` takes the whole archive. Members outside
+            // `top` are skipped: for the top `app`, that includes `apple`.
             let rest = match path.strip_prefix(top.as_slice()) {
                 Some(rest) if top.is_empty() || rest.is_empty() => rest,
                 Some([b'/', rest @ ..]) => rest,
@@ -283,6 +285,7 @@ impl<'a> Members<'a> {
             if installed_name(rest) != rest {
                 return Err(unusable("ends in .age, .cftemplate or .cfdownload"));
             }
+            // The top itself must not be a link.
             if let (Member::Link(target), []) = (&member, rest) {
                 return Err(refusal(&path, "is a link").hint(format!("take its target, {target:?}")));
             }

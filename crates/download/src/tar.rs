@@ -30,6 +30,7 @@ const BLOCK: u64 = 512;
 struct Bounded<'a, R> {
     inner: R,
     allowed: &'a Cell<u64>,
+    /// All bytes read so far. They have a fixed limit of their own.
     total: u64,
 }
 
@@ -56,7 +57,7 @@ pub(crate) fn walk(file: &File, visit: &mut Visit<'_>) -> Result<(), DownloadErr
     let mut output = program.output()?;
     let result = read(&mut output, visit);
 
-    // If the output has ended early, the program knows why.
+    // If the output is at its end, the decompressor may have failed. Its message then explains more than an error in `result`.
     if output.read(&mut [0])? == 0 {
         program
             .finish()

@@ -43,11 +43,11 @@ pub(super) struct ConnectionLimiter {
 #[derive(Default)]
 struct Slots {
     authenticated: usize,
-    /// By number, so the oldest comes first.
+    /// By the serial number of the connection, so the oldest comes first.
     unauthenticated: BTreeMap<u64, Unauthenticated>,
     next_number: u64,
     rejecting: usize,
-    /// Clients that may have one connection only, and have it.
+    /// The connected clients that are limited to one connection; see [`ConnectionSlot::claim`].
     exclusive: HashSet<ClientId>,
 }
 
@@ -131,6 +131,8 @@ impl ConnectionLimiter {
             .values()
             .filter(|waiting| waiting.network == network)
             .count();
+        // If this network has used up its half of the slots, only its own connections are evicted. If all slots are taken, those of any
+        // network are. The evicted connections release their slots a moment later, so the caller must retry.
         if from_same_network >= max_unauthenticated / 2 {
             slots.evict(Some(network), now);
             return Admission::Retry;

@@ -1,6 +1,6 @@
-//! A cache of the chunk lists of large files, for clients that have an older version of them. A list stays valid as
-//! long as the stamp of its file, under the rule for digests (`fsx/digests`): a list made within a clock tick of the
-//! file's last change is not cached.
+//! A cache of the chunk lists of large files, for clients that have an older version of them. A list stays valid while
+//! the *stamp* of its file (times and size) is unchanged. A second change within the same clock tick would leave the stamp as it is, so a
+//! list made within a tick of the file's last change is not cached. Digests follow the same rule (`fsx/digests`).
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -108,6 +108,7 @@ fn read_list(
     known_digest: Option<[u8; 32]>,
     tick: &mut dyn FnMut() -> io::Result<()>,
 ) -> Result<ChunkList, ReadError> {
+    // Errors of `tick` and of the file both come back as `io::Error`. This flag tells them apart.
     let mut tick_failed = false;
     let mut tick = || tick().inspect_err(|_| tick_failed = true);
     let read_at = |buffer: &mut [u8], at| file.read_at(buffer, at);

@@ -139,6 +139,7 @@ impl<'a> AccessView<'a> {
 
     /// Applies the access rules to `path`. `asked` is the path that the client requested, which a refusal names.
     fn granted(&self, path: &BStr, asked: &BStr) -> Result<Grant<'_>, RequestRefusal> {
+        // Only the components below `base`, the path of the admit rule, are checked for names of work files.
         let has_work_file_below = |base: &BStr| path[base.len().min(path.len())..].split_str("/").any(is_work_file);
         match self.access.decide(&self.resolved, path, self.peer) {
             Decision::Granted { base, .. } if self.exclude_work_files && has_work_file_below(base) => {
@@ -192,13 +193,13 @@ impl<'a> AccessView<'a> {
         };
 
         // Resolve the links: those of the whole path if the last one is to be followed, else those of its directory.
-        let parent = if follow { path } else { parent(path) };
-        let real = match std::fs::canonicalize(parent.to_path_lossy()) {
+        let to_resolve = if follow { path } else { parent(path) };
+        let real = match std::fs::canonicalize(to_resolve.to_path_lossy()) {
             Ok(real) => BString::from(real.into_os_string().into_encoded_bytes()),
             Err(error) => {
                 return Err(match base {
-                    Some(base) => self.unresolved_parent(base, parent, asked, &error),
-                    // What exists elsewhere is not disclosed.
+                    Some(base) => self.unresolved_parent(base, to_resolve, asked, &error),
+                    // No admit rule covers the path, so the answer must not disclose whether it exists.
                     None => {
                         let log = format!("{asked}: {}", Decision::NotAdmitted);
                         refused(asked, log)
@@ -206,15 +207,16 @@ impl<'a> AccessView<'a> {
                 });
             }
         };
-        // Then check the resolved path, and open it.
+        // Then check the resolved path, and open it. If the whole path has been resolved, `real` is the requested directory itself.
         if follow || path == "/" {
             self.granted(real.as_ref(), asked)?;
             let dir = open_dir(real.as_ref()).map_err(|e| failed(asked, &e))?;
             return Ok(OpenedPath { dir, name: None, real });
         }
 
+        // Only the parent directory has been resolved. The last component is appended unresolved, so a link there stays a link.
         let name = path
-            .get(parent.len()..)
+            .get(to_resolve.len()..)
             .unwrap_or_default()
             .trim_start_with(|c| c == '/');
         let whole = join(real.as_ref(), name.as_bstr());
@@ -251,9 +253,11 @@ impl<'a> AccessView<'a> {
         let mut select = select.clone();
         let tree = match (root, self.revision) {
             (Root::Staged { path, .. }, Some(revision)) => {
-                match staged::listing(revision, (path.as_ref(), asked), &select) {
-                    (Some(key), list) => trees.fixed((key, &select), list, tick)?,
-                    (None, list) => Arc::new(list()?),
+                // `make_snapshot` lists the tree when it is called. A listing without a key is not cached.
+                let (cache_key, make_snapshot) = staged::listing(revision, (path.as_ref(), asked), &select);
+                match cache_key {
+                    Some(key) => trees.fixed((key, &select), make_snapshot, tick)?,
+                    None => Arc::new(make_snapshot()?),
                 }
             }
             (Root::Staged { .. }, None) => return Err(missing(asked)),
@@ -269,7 +273,7 @@ impl<'a> AccessView<'a> {
         let visible = if self.may_see_all(root, &tree) {
             None
         } else {
-            Some(self.part(root, asked, &tree)?)
+            Some(self.visible_part(root, asked, &tree)?)
         };
         Ok(ClientManifest {
             tree,
@@ -286,21 +290,22 @@ impl<'a> AccessView<'a> {
             return false;
         };
 
+        // The tree records only the owners of its files that are not world-readable, so ask about a file without any mode bits.
         let private_mode = 0;
         let may_read_private_files =
             |uid: &u32| self.readable(map_root || self.has_owners_by_name(top), private_mode, *uid);
         !has_withheld_part && tree.private_owners.iter().all(may_read_private_files)
     }
 
-    /// The visible part of a tree.
-    fn part(&self, root: &Root, asked: &BStr, tree: &TreeSnapshot) -> Result<VisiblePart, RequestRefusal> {
+    /// Leaves out the entries that the client may not see, and the digests of files that it may not read.
+    fn visible_part(&self, root: &Root, asked: &BStr, tree: &TreeSnapshot) -> Result<VisiblePart, RequestRefusal> {
         // The last entry that the client may not see. Everything below that entry is hidden too.
         let mut hidden: Option<BString> = None;
         let mut visible = |path: &BStr| {
             if hidden.as_ref().is_some_and(|top| covers(top.as_ref(), path)) {
                 return false;
             }
-            let seen = self.visible(root, path);
+            let seen = self.is_visible(root, path);
             if !seen {
                 hidden = Some(path.to_owned());
             }
@@ -321,7 +326,7 @@ impl<'a> AccessView<'a> {
         let unread = tree
             .unread
             .iter()
-            .filter(|(path, _)| self.visible(root, path.as_ref()))
+            .filter(|(path, _)| self.is_visible(root, path.as_ref()))
             .cloned()
             .collect();
         Ok(VisiblePart { entries, unread })
@@ -333,7 +338,7 @@ impl<'a> AccessView<'a> {
         !trees::is_private(entry) || self.readable(map_root, entry.mode, entry.uid)
     }
 
-    fn visible(&self, root: &Root, path: &BStr) -> bool {
+    fn is_visible(&self, root: &Root, path: &BStr) -> bool {
         let whole = join(root.real(), path);
         let decision = self.access.decide(&self.resolved, whole.as_ref(), self.peer);
         matches!(decision, Decision::Granted { .. }) && self.check_served(root, whole.as_ref()).is_ok()
@@ -383,6 +388,7 @@ impl<'a> AccessView<'a> {
     /// root and `root=` names its host.
     fn readable(&self, map_root: bool, mode: u32, uid: u32) -> bool {
         let look_up = || User::from_name(self.user).ok().flatten().map(|user| user.uid.as_raw());
+        // A file whose owner is the placeholder `PERSON` counts as root's.
         let owner = if uid == PERSON { 0 } else { uid };
         (map_root && self.user == "root") || mode & WORLD_READABLE != 0 || *self.uid.get_or_init(look_up) == Some(owner)
     }
@@ -411,6 +417,7 @@ impl TreeReader {
             return Err(io::ErrorKind::NotFound.into());
         };
 
+        // The empty path stands for the root itself, which can be read only if it is a file.
         if path.is_empty() {
             return match &top.name {
                 Some(name) => top.dir.read(name.as_ref()),

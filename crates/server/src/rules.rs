@@ -3,6 +3,9 @@
 //!
 //! A rule that cannot be evaluated grants nothing: a host without a confirmed name matches no name in an admit rule and
 //! every name in a deny rule.
+//!
+//! The path of a rule has two forms: as *written* in the file, and *resolved*, with all links followed. If `/srv/www` is a link to
+//! `/data/www`, a rule for `/srv/www` *covers* both directories and everything below them.
 
 use std::cell::OnceCell;
 use std::fmt;
@@ -91,10 +94,10 @@ impl HostPattern {
     fn matches(&self, peer: &Peer, if_unnamed: bool) -> bool {
         match self {
             HostPattern::Any => true,
-            // A host that was added by its address keeps that as its name.
+            // The key of a host may be stored for an address in place of a name. That address is then the first name, and counts too.
             HostPattern::Range(range) => {
-                let named = peer.names.first().and_then(|name| name.parse().ok());
-                range.contains(peer.address) || named.is_some_and(|address| range.contains(address))
+                let name_as_address = peer.names.first().and_then(|name| name.parse().ok());
+                range.contains(peer.address) || name_as_address.is_some_and(|address| range.contains(address))
             }
             HostPattern::Name(_) if peer.names.is_empty() => if_unnamed,
             HostPattern::Name(pattern) => any_name_matches(pattern, &peer.names),
@@ -139,6 +142,7 @@ fn parse_pattern(part: &[u8], domain: Option<&str>, patterns: &mut Vec<HostPatte
     if text.split('.').any(str::is_empty) {
         return Err(wrong());
     }
+    // A plain name such as `web1`, without a dot or a wildcard, also stands for `web1.DOMAIN`.
     if let Some(domain) = domain
         && !part.contains_str(".")
         && !text.contains(['*', '?'])
@@ -193,24 +197,28 @@ pub struct ResolvedPaths {
 }
 
 impl AccessRule {
-    /// The rule's path, resolved or else as written, if it covers `path`.
-    fn base_of<'a>(&'a self, resolved: Option<&'a OnceCell<BString>>, path: &BStr) -> Option<&'a BStr> {
-        self.paths(resolved).into_iter().find(|base| covers(base, path))
+    /// If the rule covers `path`, returns the form of the rule's path that does so. The resolved form is tried first.
+    fn covering_path<'a>(&'a self, cache: Option<&'a OnceCell<BString>>, path: &BStr) -> Option<&'a BStr> {
+        self.both_paths(cache)
+            .into_iter()
+            .find(|rule_path| covers(rule_path, path))
     }
 
     /// Whether the rule's path, resolved or as written, is `top` or lies below it.
-    fn lies_in(&self, resolved: Option<&OnceCell<BString>>, top: &BStr) -> bool {
-        self.paths(resolved).into_iter().any(|base| covers(top, base))
+    fn lies_in(&self, cache: Option<&OnceCell<BString>>, top: &BStr) -> bool {
+        self.both_paths(cache)
+            .into_iter()
+            .any(|rule_path| covers(top, rule_path))
     }
 
-    fn paths<'a>(&'a self, resolved: Option<&'a OnceCell<BString>>) -> [&'a BStr; 2] {
-        [self.real(resolved).as_bstr(), self.path.as_bstr()]
+    fn both_paths<'a>(&'a self, cache: Option<&'a OnceCell<BString>>) -> [&'a BStr; 2] {
+        [self.resolved_path(cache).as_bstr(), self.path.as_bstr()]
     }
 
-    /// The rule's path with links resolved. `resolved` is the rule's cell in [`ResolvedPaths`].
-    fn real<'a>(&'a self, resolved: Option<&'a OnceCell<BString>>) -> &'a BString {
-        resolved.map_or(&self.path, |real| {
-            real.get_or_init(|| resolve_links(self.path.as_ref()))
+    /// The rule's path with links resolved. The first call stores the result in `cache`, the rule's cell in [`ResolvedPaths`].
+    fn resolved_path<'a>(&'a self, cache: Option<&'a OnceCell<BString>>) -> &'a BString {
+        cache.map_or(&self.path, |cell| {
+            cell.get_or_init(|| resolve_links(self.path.as_ref()))
         })
     }
 }
@@ -218,7 +226,7 @@ impl AccessRule {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision<'a> {
     Granted {
-        /// The path of the rule, with links resolved.
+        /// The path of the admit rule, in the form that covers the requested path: resolved, or else as written.
         base: &'a BStr,
         /// The client's root may read files that belong to others.
         root: bool,
@@ -248,6 +256,7 @@ impl fmt::Display for Decision<'_> {
 }
 
 impl AccessRules {
+    /// An empty cache for the resolved paths of these rules. Decisions fill it.
     pub fn resolved(&self) -> ResolvedPaths {
         ResolvedPaths {
             admit: vec![OnceCell::new(); self.admit.len()],
@@ -260,7 +269,7 @@ impl AccessRules {
     pub fn decide<'a>(&'a self, resolved: &'a ResolvedPaths, path: &BStr, peer: &Peer) -> Decision<'a> {
         let mut covering = None;
         for (i, rule) in self.admit.iter().enumerate() {
-            if let Some(base) = rule.base_of(resolved.admit.get(i), path) {
+            if let Some(base) = rule.covering_path(resolved.admit.get(i), path) {
                 covering = Some((i, rule, base));
                 break;
             }
@@ -270,29 +279,30 @@ impl AccessRules {
             return Decision::NotAdmitted;
         };
 
-        // `list` selects the hosts of a rule, or its `root=`. The peer may be in that list of any rule that has the same path as the first
-        // one, as written or with links resolved.
-        let real = |i: usize| self.admit[i].real(resolved.admit.get(i));
-        let is_listed_in = |list: fn(&AccessRule) -> &[HostPattern]| {
+        // Several admit rules may have the same path, as written or resolved, and then their lists add up. So the peer is looked for in the
+        // covering rule and in each later rule for that path. `list_of` picks the list to search: the hosts of a rule, or its `root=`.
+        let resolved_path = |i: usize| self.admit[i].resolved_path(resolved.admit.get(i));
+        let has_same_path = |i: usize| self.admit[i].path == rule.path || resolved_path(i) == resolved_path(first);
+        let is_peer_listed_in = |list_of: fn(&AccessRule) -> &[HostPattern]| {
             self.admit
                 .iter()
                 .enumerate()
                 .skip(first)
-                .filter(|(_, other)| !list(other).is_empty())
-                .any(|(i, other)| (other.path == rule.path || real(i) == real(first)) && grants(list(other), peer))
+                .filter(|(_, candidate)| !list_of(candidate).is_empty())
+                .any(|(i, candidate)| has_same_path(i) && grants(list_of(candidate), peer))
         };
-        if !is_listed_in(|rule| &rule.hosts) {
+        if !is_peer_listed_in(|rule| &rule.hosts) {
             return Decision::OtherHosts(rule);
         }
         for (i, deny) in self.deny.iter().enumerate() {
-            if deny.base_of(resolved.deny.get(i), path).is_some() && denies(&deny.hosts, peer) {
+            if deny.covering_path(resolved.deny.get(i), path).is_some() && denies(&deny.hosts, peer) {
                 return Decision::Denied(deny);
             }
         }
 
         Decision::Granted {
             base,
-            root: is_listed_in(|rule| &rule.root),
+            root: is_peer_listed_in(|rule| &rule.root),
         }
     }
 
@@ -303,20 +313,22 @@ impl AccessRules {
             return None;
         };
 
-        // An admit rule for a path inside the tree decides there, if it comes before the first rule that covers the tree.
+        // An admit rule for a path inside the tree decides about that part, if it comes before the first rule that covers the whole tree.
+        // Then there is no single answer for the tree.
         for (i, rule) in self.admit.iter().enumerate() {
-            let real = resolved.admit.get(i);
-            if rule.base_of(real, top).is_some() {
+            let cache = resolved.admit.get(i);
+            if rule.covering_path(cache, top).is_some() {
                 break;
             }
-            if rule.lies_in(real, top) {
+            if rule.lies_in(cache, top) {
                 return None;
             }
         }
 
         for (i, deny) in self.deny.iter().enumerate() {
-            let real = resolved.deny.get(i);
-            let overlaps = deny.lies_in(real, top) || deny.base_of(real, top).is_some();
+            let cache = resolved.deny.get(i);
+            // A deny rule matters if its path lies inside the tree, or if it covers the whole tree.
+            let overlaps = deny.lies_in(cache, top) || deny.covering_path(cache, top).is_some();
             if overlaps && denies(&deny.hosts, peer) {
                 return None;
             }
@@ -342,6 +354,7 @@ pub fn resolve_links(path: &BStr) -> BString {
         let dir = if head.is_empty() { b"/" } else { head };
         if let Ok(found) = std::fs::canonicalize(dir.to_path_lossy()) {
             let mut whole = BString::from(found.into_os_string().into_encoded_bytes());
+            // `rest` begins with a slash, which must not be doubled.
             if whole == "/" && !rest.is_empty() {
                 whole.clear();
             }

@@ -38,7 +38,7 @@ struct EntryState<V> {
 pub enum Lookup<V> {
     /// A valid cached value.
     Hit(Arc<V>),
-    /// The caller must compute the value. The old one, if any, is not known to be valid.
+    /// The caller must compute the value. The second field is the value that was cached, if any, which `is_valid` has rejected.
     Compute(ComputeGuard<V>, Option<Arc<V>>),
     /// Another caller has been computing it for longer than this one waits.
     TimedOut,

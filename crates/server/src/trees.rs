@@ -50,7 +50,7 @@ pub fn is_private(entry: &EntryRef<'_>) -> bool {
 }
 
 impl TreeSnapshot {
-    /// The result of a scan that began at `clock`. `stable`: every digest is valid as long as the stamp of its file.
+    /// The result of a scan that began at `clock`. `stable` says that every digest stays valid while the stamp of its file is unchanged.
     pub fn new(
         mut entries: Manifest,
         unread: Vec<(BString, String)>,
@@ -60,7 +60,8 @@ impl TreeSnapshot {
     ) -> Self {
         entries.shrink_to_fit();
         let began = clock.real();
-        // `stable` covers the files. Directories and links must not have changed within the last clock tick either.
+        // The argument `stable` speaks only for the files. For the snapshot to be reused, directories and links must not have changed within
+        // the last clock tick either.
         let settled = |entry: EntryRef<'_>| {
             !matches!(entry.kind, Kind::Dir | Kind::Link) || Stamp::of_entry(&entry).settled(began)
         };
@@ -120,6 +121,7 @@ impl TreeSnapshot {
                 Some(at) => (&path[..at], &path[at + 1..]),
                 None => (&b""[..], path),
             };
+            // Entries are in depth-first order, so close directories until the parent of this entry is on top.
             while dirs.last().is_some_and(|(dir, _)| *dir != parent) {
                 dirs.pop();
             }
@@ -147,6 +149,7 @@ impl TreeSnapshot {
 }
 
 fn is_same(entry: &EntryRef<'_>, meta: &Meta) -> bool {
+    // A manifest has sizes for plain files only.
     let size = if entry.kind == Kind::File { meta.size() } else { 0 };
     Kind::of(meta) == entry.kind
         && meta.ctime() == entry.ctime

@@ -72,8 +72,8 @@ pub(super) struct Child {
     log: Vec<u8>,
     /// ssh has said on standard error that the host closed the connection; that message does not go to its log.
     closed_by_host: bool,
-    /// The write end of `ssh_log`, which ssh opens through /proc. Held open so that the read end does not see end of file
-    /// before that.
+    /// The write end of `ssh_log`, which ssh opens through /proc. It is held open so that the read end does not see end of file before ssh
+    /// has done so.
     log_end: Option<OwnedFd>,
     /// What to start once the connection is made.
     launch: Option<Arc<Launch>>,
@@ -81,9 +81,11 @@ pub(super) struct Child {
     connection: Option<TcpStream>,
     /// Whether standard output and standard error have reached the end marker.
     marker_seen: [bool; 2],
-    /// The status of a command whose end marker was seen on both outputs, and since when.
+    /// Once the end marker has been seen on both outputs: the exit status of the command, and when the second marker came.
     command_ended: Option<(u8, Instant)>,
+    /// The `own_group` of [`Child::start`], kept for the processes that start once the connection is made.
     own_group: bool,
+    /// Why and since when the child is being stopped.
     stopping: Option<(StopReason, Instant)>,
     /// SIGKILL has been sent.
     killed: bool,
@@ -145,6 +147,7 @@ impl Child {
         match Self::session(index, job, attempt, target) {
             Ok(child) => Ok(child),
             Err(error) if no_master.contains(&error.kind()) => match &target.master {
+                // With a setup, this program makes the connection for the master. Without one, ssh does.
                 Some(setup) => Self::connecting(index, attempt, &launch, setup, own_group),
                 None => Self::with_master(index, job, attempt, &launch, own_group),
             },
@@ -311,7 +314,7 @@ impl Child {
         }
     }
 
-    /// Ends the protocol, if the job has one, and gives what went wrong on this side.
+    /// Ends the protocol, if the job has one, and returns messages about what went wrong on this machine.
     pub fn end_protocol(&mut self, succeeded: bool) -> Vec<String> {
         match self.protocol.take() {
             Some(mut protocol) => protocol.end(succeeded),
@@ -394,7 +397,7 @@ impl Child {
         true
     }
 
-    /// Gives whether there may be more.
+    /// Adds ssh's own messages to `log`. Returns whether there may be more to read.
     fn read_ssh_log(&mut self, buffer: &mut [u8]) -> bool {
         for _ in 0..READS_PER_TURN {
             let Some(pipe) = &mut self.ssh_log else {
@@ -430,6 +433,7 @@ impl Child {
                     acknowledge(connection);
                 }
             }
+            // No answer is awaited any more, so nothing is left to acknowledge.
             None => self.connection = None,
         }
     }

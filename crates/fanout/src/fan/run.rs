@@ -2,6 +2,9 @@
 //!
 //! One thread serves all. A host is done when its process has exited, not when its pipes are closed: a background process
 //! may hold them for ever.
+//!
+//! The *window* is the number of hosts that are served at once. The *sink* receives their output and their reports. A *gateway* is a host
+//! through which other hosts are served.
 
 use std::collections::VecDeque;
 use std::io;
@@ -224,13 +227,13 @@ impl EventLoop<'_> {
             ) {
                 Ok(child) => {
                     self.running.push(child);
-                    // The sink knows already of a host whose master has refused a session.
+                    // A dedicated connection follows a failed start over a shared one, which the sink has been told of. Do not tell it twice.
                     if next.mode == ConnectionMode::Shared {
                         self.sink.started(next.job);
                     }
                 }
                 Err(error) if out_of_room(&error) && !self.running.is_empty() => {
-                    // Serve fewer at once: it is tried again when another host is done.
+                    // This machine is short of descriptors, processes or memory. Try the job again when another host is done.
                     self.waiting.push_front(next);
                     return;
                 }
@@ -300,6 +303,7 @@ impl EventLoop<'_> {
                 .collect(),
         };
 
+        // Tell the sink if one of its descriptors is ready. It answers whether they are still to be polled.
         let woken = fds[first_watched..first_child].iter().any(ready);
         drop(fds);
         if woken && !self.sink.woken() {
@@ -360,6 +364,7 @@ impl EventLoop<'_> {
         let mut index = 0;
         while index < self.running.len() {
             let child = &mut self.running[index];
+            // Move a child that is still connecting or logging in to its next step. If that fails, its host gets a dedicated connection.
             if child.advance(&self.jobs[child.job], any_exited, now).is_err() {
                 let child = self.running.swap_remove(index);
                 self.waiting.push_front(QueuedJob::dedicated(&child));
@@ -396,7 +401,8 @@ impl EventLoop<'_> {
             self.waiting.push_front(QueuedJob::dedicated(&child));
             return;
         };
-        // At LogLevel=ERROR ssh prints nothing when the server closes the connection without an error.
+        // At LogLevel=ERROR ssh prints nothing when the server closes the connection without an error. dsau's own commands do not exit with
+        // 255, so for them that status must come from ssh, and the server counts as busy.
         if state == State::Exited(255) && self.options.own_commands && child.ssh {
             state = State::Unreachable(SshFailure::silent(Cause::Busy));
         }

@@ -37,7 +37,7 @@ impl OpenedPath {
         tick: &mut dyn FnMut() -> io::Result<()>,
     ) -> Result<Arc<TreeSnapshot>, RequestRefusal> {
         let name = self.name.as_ref().map(|name| name.as_bstr());
-        // With a trailing slash the target of a link was asked for, without one the link itself.
+        // The key for the cache ends with a slash if the request did, because `dir/` asks for the target of a link and `dir` for the link.
         let mut key = self.real.clone();
         if name.is_none() {
             key.push(b'/');
@@ -137,6 +137,7 @@ impl OpenedPath {
             match corrections.remove(&number) {
                 None => entries.push(entry)?,
                 Some(Ok(changed)) => entries.push(changed.as_ref())?,
+                // The file has been removed, so it is left out.
                 Some(Err(error)) if error.kind() == io::ErrorKind::NotFound => {}
                 Some(Err(error)) => {
                     record_unread(entry.path, error);
@@ -144,10 +145,12 @@ impl OpenedPath {
                 }
             }
         }
+        // A tree that changed during the scan is not cached.
         Ok(false)
     }
 
-    /// Reads files of one directory, and gives the unchanged ones their digests. Also returns whether all of these may be cached.
+    /// Reads files of one directory, and gives the unchanged ones their digests. Returns whether all those digests are settled,
+    /// and the corrections for the other files.
     fn read_group(
         &self,
         entries: &Mutex<&mut Manifest>,
@@ -182,8 +185,9 @@ impl OpenedPath {
                     entries().replace_digest(number, &found.digest);
                     settled &= found.settled;
                 }
-                other => {
-                    let changed = other.map(|(meta, found)| Entry {
+                // The file has changed, or cannot be read.
+                outcome => {
+                    let changed = outcome.map(|(meta, found)| Entry {
                         digest: Some(found.digest),
                         ..Entry::of(listed.path, &meta)
                     });
@@ -205,6 +209,7 @@ impl OpenedPath {
     }
 }
 
+/// An `io::Error` cannot be cloned, but each file of a directory that cannot be opened needs the error.
 fn copy_of(error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), error.to_string())
 }

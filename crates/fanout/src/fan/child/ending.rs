@@ -43,15 +43,17 @@ impl Child {
         }
     }
 
-    /// What the end means for the host. None: the command was not started, and a dedicated connection may work.
-    /// `writes_marker`: whether the command writes an end marker.
+    /// What the end means for the host. `None` says that the command was not started, so the caller may try a dedicated connection.
+    /// `limit` is how long the command may take. `writes_marker` tells whether the command writes an end marker.
     pub fn state(&self, exit: Exit, limit: Option<Duration>, writes_marker: &dyn Fn() -> bool) -> Option<State> {
         Some(match (self.stopped(limit), exit) {
             (Some(state), _) => state,
             (None, Exit::Process(status)) if matches!(self.step, Step::LoggingIn(_)) => match status.code() {
                 // The login has failed. If ssh has left no message, `?` returns `None`: a dedicated connection may still work.
                 Some(SSH_ERROR) => State::Unreachable(explain(&self.log)?),
+                // The master has exited with another status, before any command was started.
                 Some(_) => return None,
+                // A signal has killed the master.
                 None => self.process_state(status, writes_marker),
             },
             (None, Exit::Process(status)) => self.process_state(status, writes_marker),
@@ -136,7 +138,7 @@ impl Child {
     /// When the event loop must look at this child although no descriptor is ready.
     pub fn next_wake(&self, limit: Option<Duration>) -> Option<Instant> {
         let step_due = match &self.step {
-            // Ended without an event: reap it at once.
+            // The child has ended, and no event will announce that. `started` lies in the past, so the loop wakes at once and reaps it.
             Step::Session(session) if session.end().is_some() => Some(self.started),
             Step::Connecting(_) if self.stopping() => Some(self.started),
             Step::Connecting(connection) => Some(connection.deadline()),
@@ -150,6 +152,7 @@ impl Child {
     /// When [`Child::time_out`] is to be called. `limit`: how long the command may take.
     pub fn deadline(&self, limit: Option<Duration>) -> Option<Instant> {
         match self.stopping {
+            // SIGTERM has been sent, so SIGKILL is due next. After SIGKILL there is no deadline.
             Some((_, since)) => (!self.killed).then(|| since + TERM_TIMEOUT),
             None => {
                 let answer = match &self.step {
@@ -178,6 +181,7 @@ impl Child {
         };
 
         // An error means that it has exited already.
+        // ssh is signalled alone. A local command is signalled with its whole process group.
         let _ = if self.ssh {
             kill(Pid::from_raw(pid), signal)
         } else {

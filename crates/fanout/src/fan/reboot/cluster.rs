@@ -33,7 +33,7 @@ pub(super) struct Cluster {
     is_halt_allowed: bool,
     /// The warnings of the preview, such as a standby with other files.
     pub risks: Vec<String>,
-    /// The first other message of the preview.
+    /// The first line of the preview that is neither a step of a package nor `allowed`. It is the cause if the halt is not allowed.
     refusal: Option<String>,
 }
 
@@ -81,7 +81,7 @@ impl Cluster {
             .filter(|name| !name.contains('|'))
     }
 
-    fn others(&self) -> impl Iterator<Item = &str> {
+    fn other_nodes(&self) -> impl Iterator<Item = &str> {
         self.names("node:").filter(|node| *node != self.own_node)
     }
 
@@ -128,7 +128,7 @@ impl Cluster {
                 .map_or("the cluster is not running", String::as_str);
             return Err(Obstacle::Transient(cause.into()));
         }
-        if let Some(node) = self.others().find(|node| self.node_state(node) != "running") {
+        if let Some(node) = self.other_nodes().find(|node| self.node_state(node) != "running") {
             let state = self.node_state(node);
             return Err(Obstacle::Lasting(format!(
                 "node {node} is not running (its state is {state})"
@@ -169,7 +169,7 @@ impl Cluster {
             return self.serves();
         }
         self.is_ready()?;
-        if self.others().next().is_none() {
+        if self.other_nodes().next().is_none() {
             return Err(Obstacle::Lasting("there is no other node".into()));
         }
         if !self.is_halt_allowed {
@@ -178,8 +178,9 @@ impl Cluster {
         }
 
         // Each package that the halt stops must start on another node, unless it is a multi-node package that runs on one already.
-        let has_other_instance =
-            |name: &str| self.package(name, "type") != "failover" && self.others().any(|node| self.runs_on(name, node));
+        let has_other_instance = |name: &str| {
+            self.package(name, "type") != "failover" && self.other_nodes().any(|node| self.runs_on(name, node))
+        };
         let stranded = self
             .would_start
             .iter()

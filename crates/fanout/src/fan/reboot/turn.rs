@@ -1,6 +1,9 @@
 //! The *turn* of one host: it is taken out of service, runs the command, reboots, is checked and goes back into service.
 //!
 //! A *look* queries the [`Condition`] of the host. Each phase begins with one, so it can continue after an interruption at any point.
+//!
+//! The *baseline* is what worked on the host before the command; the check of health compares with it. A host that is a *node* of a cluster
+//! is *halted* first, so that the other nodes take over its *packages*, the applications of the cluster.
 
 use std::time::Duration;
 
@@ -32,7 +35,7 @@ pub(super) enum Depth {
     Health,
     /// `Upkeep` and `Health`, what a halt of the node would do, and the pauses of the other nodes.
     Preview,
-    /// The same without the upkeep. The nodes of the cluster check their readiness first.
+    /// `Preview` without `Upkeep`. The nodes of the cluster check their readiness first.
     Recheck,
 }
 
@@ -66,9 +69,9 @@ pub(super) trait Machine {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ending {
     Done,
-    /// It was skipped for this pause.
+    /// The host was skipped, because it is paused. The text describes the pause.
     Paused(String),
-    /// It was skipped, because the run would end with its reboot.
+    /// The host was skipped, because this program runs on it and would end with its reboot.
     ThisMachine,
     Failed(State),
 }
@@ -115,7 +118,7 @@ impl<M: Machine> Turn<'_, M> {
             self.progress.baseline.get_or_insert_with(|| condition.baseline());
             self.progress.boot_id.clone_from(&condition.boot_id);
             self.enter(Phase::Command)?;
-            // An upgrade restarts services.
+            // The command may be an upgrade, which restarts services, so the host is drained before it.
             if self.has_command {
                 self.drain(&condition)?;
             }
@@ -227,6 +230,7 @@ impl<M: Machine> Turn<'_, M> {
             .as_ref()
             .is_some_and(|cluster| cluster.is_node_running());
 
+        // Halt a node that runs, or complete a halt that was interrupted. If the halt fails, start the node again.
         if is_running || is_halting {
             for risk in condition.cluster.iter().flat_map(|cluster| &cluster.risks) {
                 self.machine.say(&format!("warning: {risk}"));
@@ -270,6 +274,7 @@ impl<M: Machine> Turn<'_, M> {
 
     /// Starts the halted node, and waits until its cluster serves again.
     fn rejoin(&mut self) -> Result<(), State> {
+        // A turn that has got no further than the halt is back at its beginning. Any later phase is kept.
         let phase = match self.progress.phase {
             Phase::Halting => Phase::Waiting,
             phase => phase,
@@ -308,7 +313,8 @@ impl<M: Machine> Turn<'_, M> {
             return Ok(());
         }
         self.machine.say("running the command");
-        // An upgrade may restart sshd or the network.
+        // An upgrade may restart sshd or the network. If the connection is lost, `Action::Command` is repeated: it does not start the
+        // command again, but waits for its result.
         let mut result = self.machine.act(Action::Command, &self.progress);
         if let Err(State::Unreachable(cause)) = &result {
             self.machine
@@ -330,7 +336,7 @@ impl<M: Machine> Turn<'_, M> {
     /// Waits until a reboot would cut nothing off. Returns false if the host needs no reboot.
     fn prepare_reboot(&mut self) -> Result<bool, State> {
         let limit = self.settings.reboot_timeout;
-        // A turn that is continued may find its host down.
+        // A turn that is continued may find its host down, so first wait until the host answers.
         self.wait(limit, "it has not returned", |turn| {
             turn.machine.look(Depth::Boot).map(Ok)
         })?;
@@ -342,6 +348,7 @@ impl<M: Machine> Turn<'_, M> {
                 return Ok(Ok(true));
             }
 
+            // A host that cannot tell whether it needs a reboot gets one.
             let is_due = turn.settings.when == When::Always || condition.reboot_needed != Some(false);
             let verdict = if is_due {
                 condition.can_reboot()
@@ -389,13 +396,14 @@ impl<M: Machine> Turn<'_, M> {
 
             // The host still runs its old boot, and must be asked to reboot.
             if !is_requested && !condition.is_stopping {
-                // Since the command began, another node may have failed, or somebody may have started this one.
+                // Since the command began, another node may have failed, or somebody may have started this node. So take it out again.
                 let condition = turn.take_out()?;
                 turn.forget_temporary_mounts(&condition)?;
                 turn.drain(&condition)?;
                 turn.machine.say("rebooting");
                 match turn.machine.act(Action::Reboot, &turn.progress) {
                     Ok(()) => is_requested = true,
+                    // Other work has just begun on the host. Wait for its end; the next round requests the reboot again.
                     Err(State::Exited(BUSY)) => {
                         turn.prepare_reboot()?;
                     }
@@ -433,7 +441,7 @@ impl<M: Machine> Turn<'_, M> {
             if condition.cluster.is_some_and(|cluster| cluster.is_node_running()) {
                 return Ok(Ok(()));
             }
-            // A node of an earlier release joins at its boot, and may be doing so now.
+            // A node of an earlier release joins by itself at its boot. That may make this join fail, so a failure is only retried.
             turn.attempt(Action::Join)
         })?;
         self.progress.is_halted = false;
@@ -474,6 +482,7 @@ impl<M: Machine> Turn<'_, M> {
         self.progress.lost_mounts = condition.lost_mounts(&before);
         self.progress.lost_services = condition.lost_services(&before);
         self.progress.failed_jobs = condition.newly_failed_jobs(&before);
+        // The user's check of health replaces the comparison with the baseline.
         if self.settings.health.is_some() {
             return self.attempt(Action::Check);
         }

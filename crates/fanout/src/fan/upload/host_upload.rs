@@ -26,7 +26,7 @@ const MAX_LINE: usize = 16 * 1024;
 /// How much a host may list of files that are not in the source, in bytes.
 const MAX_LISTED: usize = 64 << 20;
 
-/// Up to this many names, and bytes, a question is a single line.
+/// The most names, and the most bytes, of a question that is sent as a single line.
 const FEW: (usize, usize) = (16, 2048);
 
 /// Up to this many names, and bytes, the shell of the host splits a question by itself. They must fit into the arguments
@@ -34,7 +34,7 @@ const FEW: (usize, usize) = (16, 2048);
 const MANY: (usize, usize) = (4096, 64 << 10);
 
 /// A host without xargs is asked about this many names in a line. The longest ones just fit into the arguments of a command.
-const IN_LINE: usize = 30;
+const NAMES_PER_LINE: usize = 30;
 
 /// From this many bytes on, the host may use openssl for digests: it starts more slowly than sha256sum and computes
 /// several times faster.
@@ -85,6 +85,7 @@ pub(super) struct HostUpload {
     job: usize,
     phase: Phase,
     greeting: LoginOutput,
+    /// The beginning of a line from the host whose newline has not arrived yet.
     line: Vec<u8>,
     /// The single source gets the name of the target.
     renamed: bool,
@@ -99,16 +100,17 @@ pub(super) struct HostUpload {
     next: usize,
     /// Files that differ only in their time.
     wrong_time: Vec<usize>,
-    /// Directories whose mode, owner or time differ.
-    dirs: BTreeSet<usize>,
-    /// Owner and group of files that are replaced, where they are not those of the login.
+    /// Directories whose mode, owner and time must be set: they differ, or the copy will change their time.
+    dirs_to_fix: BTreeSet<usize>,
+    /// The user ID and group ID that a file has on the host, by the index of the entry. A replaced file gets them back. Files that belong
+    /// to the user and group of the login need no such record.
     owners: HashMap<usize, (u32, u32)>,
     /// The entries of the present question about links or digests.
     asked: Vec<usize>,
     /// The targets of the links in `asked`.
     answers: Vec<BString>,
     /// The names that the host has listed. After the decision, only those that are to be removed.
-    besides: Vec<BString>,
+    listed_names: Vec<BString>,
     listed_bytes: usize,
     /// The entries to send.
     wanted: Vec<usize>,
@@ -135,11 +137,11 @@ impl HostUpload {
             remote: vec![Remote::Missing; upload.files.entries.len()],
             next: 0,
             wrong_time: Vec::new(),
-            dirs: BTreeSet::new(),
+            dirs_to_fix: BTreeSet::new(),
             owners: HashMap::new(),
             asked: Vec::new(),
             answers: Vec::new(),
-            besides: Vec::new(),
+            listed_names: Vec::new(),
             listed_bytes: 0,
             wanted: Vec::new(),
             parts: HashMap::new(),
@@ -201,7 +203,7 @@ impl HostUpload {
                 // The script sends a newline in a name as NUL.
                 let name = BString::from(line.replace(b"\0", b"\n"));
                 match self.phase {
-                    Phase::List => self.besides.push(name),
+                    Phase::List => self.listed_names.push(name),
                     _ => self.answers.push(name),
                 }
             }
@@ -235,6 +237,7 @@ impl HostUpload {
             }
             (Phase::Look, ["end"]) if self.upload.options.delete => {
                 self.phase = Phase::List;
+                // The host lists the top directories of the source, which are those with an empty parent.
                 let source_dirs = self
                     .upload
                     .files
@@ -277,11 +280,11 @@ impl HostUpload {
     /// Asks about names, each of which ends with NUL.
     fn ask(&self, verb: &str, names: &Arc<[u8]>, reply: &mut Reply) {
         if self.has_xargs {
-            return list(verb, names, reply);
+            return ask_with_xargs(verb, names, reply);
         }
 
         let names: Vec<&[u8]> = names.split(|&b| b == 0).filter(|name| !name.is_empty()).collect();
-        for names in names.chunks(IN_LINE) {
+        for names in names.chunks(NAMES_PER_LINE) {
             let mut line = format!("{verb} +").into_bytes();
             for name in names {
                 line.push(b' ');
@@ -349,11 +352,11 @@ impl HostUpload {
         // the IDs.
         let same_owner = self.login_uid != 0 || {
             let (our_user, our_group) = upload.archives().owner(entry.uid, entry.gid);
-            let same = |name: &str, number: u32, theirs: &[u8], id: u64| {
-                if name.is_empty() || theirs == b"UNKNOWN" {
-                    u64::from(number) == id
+            let same = |our_name: &str, our_id: u32, their_name: &[u8], their_id: u64| {
+                if our_name.is_empty() || their_name == b"UNKNOWN" {
+                    u64::from(our_id) == their_id
                 } else {
-                    name.as_bytes() == theirs
+                    our_name.as_bytes() == their_name
                 }
             };
             same(&our_user, entry.uid, user, uid) && same(&our_group, entry.gid, group, gid)
@@ -363,7 +366,7 @@ impl HostUpload {
         self.remote[at] = match (&entry.kind, file_type) {
             (FileKind::Dir, S_IFDIR) => {
                 if keep && !(same_mode && same_time && same_owner) {
-                    self.dirs.insert(at);
+                    self.dirs_to_fix.insert(at);
                 }
                 Remote::Same
             }
@@ -432,7 +435,7 @@ impl HostUpload {
 }
 
 /// Asks a host with xargs about names, each of which ends with NUL. `upload.sh` reads three forms, and the cheapest that fits is used.
-fn list(verb: &str, names: &Arc<[u8]>, reply: &mut Reply) {
+fn ask_with_xargs(verb: &str, names: &Arc<[u8]>, reply: &mut Reply) {
     let each = || names.split(|&b| b == 0).filter(|name| !name.is_empty());
     let fit = |(most, bytes): (usize, usize)| names.len() <= bytes && each().count() <= most;
     // A few names go into the line of the question.

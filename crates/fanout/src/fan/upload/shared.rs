@@ -65,6 +65,7 @@ pub struct Upload {
     /// The same where the source gets the name of the target.
     renamed_names: OnceLock<Arc<[u8]>>,
     pub(super) archives: Mutex<ArchiveCache>,
+    /// What was done on each host, by the index of its job.
     pub(super) outcomes: Mutex<HashMap<usize, UploadStats>>,
     pub(super) written: Arc<AtomicU64>,
     pub(super) to_write: AtomicU64,
@@ -77,7 +78,7 @@ impl Upload {
         let mut keys = HashMap::new();
         for (number, entry) in files.entries.iter().enumerate() {
             if let FileKind::Large(..) = entry.kind {
-                // Two files may have the same content.
+                // The temporary name is the digest. Two files may have the same content, so a serial number follows it.
                 let duplicates = count.entry(entry.digest).and_modify(|n| *n += 1).or_insert(0);
                 keys.insert(number, format!("{}.{duplicates}", hex(&entry.digest)));
             }
@@ -101,6 +102,7 @@ impl Upload {
         // head may read beyond its count, so nothing else is sent until the script has answered.
         const BEGIN: &str = "S=$(head -c \"$1\") || exit 1; shift; eval \"$S\"";
         let several = self.files.count() != 1 || self.options.target.ends_with(b"/");
+        // The script gets the name of the source if there is just one, and otherwise an empty argument.
         let only = match self.files.sources.as_slice() {
             [only] => only.name.as_bytes(),
             _ => b"",
@@ -151,6 +153,7 @@ impl Upload {
             remote_path.extend_from_slice(path);
             return remote_path;
         }
+        // Replace the first component with the last one of the target: `src/a` copied as `/opt/app` becomes `./app/a`.
         let target = &self.options.target;
         let name_start = target.rfind_byte(b'/').map_or(0, |at| at + 1);
         remote_path.extend_from_slice(&target[name_start..]);

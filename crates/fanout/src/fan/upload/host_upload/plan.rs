@@ -1,7 +1,7 @@
 //! Decides what to send, remove or only show, once it is known what the host has.
 //!
 //! An *entry* is a file, directory, link or pipe of the source, and is given by its index. *Large* files are sent outside the archive,
-//! under a temporary name (their *key*), so that an interrupted copy can be resumed.
+//! under a temporary name (their *key*), so that an interrupted copy can be resumed. What such a copy has left on the host is a *part*.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -24,17 +24,17 @@ impl HostUpload {
     /// What `--delete` removes: the paths that the host has listed and the source lacks. Of such a directory only the directory itself is
     /// returned, not what is in it.
     fn extra(&self) -> Vec<BString> {
-        if self.besides.is_empty() {
+        if self.listed_names.is_empty() {
             return Vec::new();
         }
 
         let upload = &self.upload;
-        let known: HashSet<BString> = (0..self.remote.len())
+        let source_paths: HashSet<BString> = (0..self.remote.len())
             .map(|number| upload.remote_path(number, self.renamed))
             .collect();
         let left_out = &upload.files.left_out;
         let mut extra: Vec<BString> = Vec::new();
-        for name in &self.besides {
+        for name in &self.listed_names {
             let is_below = |other: &BString| {
                 name.strip_prefix(other.as_bytes())
                     .is_some_and(|rest| rest.starts_with(b"/"))
@@ -49,7 +49,7 @@ impl HostUpload {
             // What could not be read or copied here is not missing: neither it nor what is below it may be removed.
             let is_left_out = left_out.iter().any(|path| {
                 let remote_path = match (self.renamed, path.find_byte(b'/')) {
-                    // The first component, which is entry 0, has the name of the target on the host.
+                    // The source is renamed on the host: replace the first component with the remote path of entry 0, the source itself.
                     (true, Some(slash)) => [&upload.remote_path(0, self.renamed), &path[slash..]].concat(),
                     _ => [b"./", path.as_bytes()].concat(),
                 };
@@ -57,10 +57,11 @@ impl HostUpload {
                     .is_some_and(|rest| rest.is_empty() || rest.starts_with(b"/"))
             });
 
-            // Its directory is part of the source, and it is not inside the path that was last chosen for removal.
+            // A removed directory takes its content with it. So a name is returned only if its parent belongs to the source, and if it is
+            // not inside the path that was last chosen for removal.
             let is_topmost =
-                known.contains(&BString::from(parent(name.as_bstr()))) && !extra.last().is_some_and(is_below);
-            if is_safe && !is_left_out && is_topmost && !known.contains(name) {
+                source_paths.contains(&BString::from(parent(name.as_bstr()))) && !extra.last().is_some_and(is_below);
+            if is_safe && !is_left_out && is_topmost && !source_paths.contains(name) {
                 extra.push(name.clone());
             }
         }
@@ -88,7 +89,7 @@ impl HostUpload {
             let mut is_direct_parent = true;
             while let Some(&dir) = dirs.get(path) {
                 if upload.options.keep && is_direct_parent && self.remote[dir] == Remote::Same {
-                    self.dirs.insert(dir);
+                    self.dirs_to_fix.insert(dir);
                 }
                 is_direct_parent = false;
                 // A directory that is wanted already gets its own ancestors added anyway.
@@ -99,15 +100,15 @@ impl HostUpload {
             }
         }
 
-        // A removal changes the time of its directory too.
+        // A removal changes the time of its directory too, so with `keep` that time must be set again.
         if upload.options.keep && !extra.is_empty() {
             let places: HashSet<&BStr> = extra.iter().map(|name| parent(name.as_bstr())).collect();
             let touched = dirs
                 .values()
                 .filter(|&&n| places.contains(upload.remote_path(n, self.renamed).as_bstr()));
-            self.dirs.extend(touched);
+            self.dirs_to_fix.extend(touched);
         }
-        // A file that is sent gets its time with its content.
+        // A file that is sent gets its time with its content, so only the files that are not sent need their time set.
         self.wrong_time.retain(|&number| self.remote[number] == Remote::Same);
 
         let same = (0..entries.len()).filter(|&n| self.remote[n] == Remote::Same && entries[n].is_file());
@@ -124,14 +125,14 @@ impl HostUpload {
         }
 
         let has_nothing_to_do =
-            wanted.is_empty() && self.wrong_time.is_empty() && self.dirs.is_empty() && extra.is_empty();
+            wanted.is_empty() && self.wrong_time.is_empty() && self.dirs_to_fix.is_empty() && extra.is_empty();
         if has_nothing_to_do || upload.options.dry {
             self.phase = Phase::Done;
             reply.send_bytes("done\n");
             return reply.close();
         }
         self.wanted = wanted.into_iter().collect();
-        self.besides = extra;
+        self.listed_names = extra;
 
         // Before large files are sent, ask how much of each an interrupted copy has left.
         let large: Vec<&String> = self.wanted.iter().filter_map(|n| upload.keys.get(n)).collect();
@@ -151,7 +152,7 @@ impl HostUpload {
             match self.remote[number] {
                 Remote::Missing => reply.show(line("would create ", &name)),
                 Remote::Different | Remote::MaybeSame => reply.show(line("would replace ", &name)),
-                Remote::Same if self.dirs.contains(&number) || self.wrong_time.contains(&number) => {
+                Remote::Same if self.dirs_to_fix.contains(&number) || self.wrong_time.contains(&number) => {
                     reply.show(line("would change the attributes of ", &name));
                 }
                 Remote::Same => {}
@@ -183,12 +184,12 @@ impl HostUpload {
         }
 
         // `[2..]` drops the `./` of a remote path.
-        for name in &self.besides {
+        for name in &self.listed_names {
             text.extend_from_slice(b"gone ");
             text.extend_from_slice(&encode(&name[2..]));
             text.push(b'\n');
         }
-        for &number in self.wrong_time.iter().chain(&self.dirs) {
+        for &number in self.wrong_time.iter().chain(&self.dirs_to_fix) {
             let entry = self.entry(number);
             let verb: &[u8] = if entry.is_file() { b"time " } else { b"dir " };
             text.extend_from_slice(verb);
@@ -204,8 +205,8 @@ impl HostUpload {
             let (user, group) = upload.archives().owner(uid, gid);
             let name = |name: String, id: u32| if name.is_empty() { id.to_string() } else { name };
             let owner = format!("{}:{}", name(user, uid), name(group, gid));
-            let named = String::from_utf8_lossy(&encode(owner.as_bytes())).into_owned();
-            text.extend_from_slice(format!(" {:o} {named} {uid}:{gid} @{seconds}\n", entry.mode).as_bytes());
+            let owner_names = String::from_utf8_lossy(&encode(owner.as_bytes())).into_owned();
+            text.extend_from_slice(format!(" {:o} {owner_names} {uid}:{gid} @{seconds}\n", entry.mode).as_bytes());
         }
         text
     }
@@ -224,7 +225,7 @@ impl HostUpload {
 
     /// Whether only a few plain files are sent, into directories that exist, with names that need no escaping.
     fn has_few_simple_files(&self) -> bool {
-        // The wanted entries that are the same are only the directories above the others.
+        // `wanted` also has the existing directories above the entries to send. Skip those: they are the only ones that are `Same`.
         let mut files = self
             .wanted
             .iter()
@@ -299,7 +300,7 @@ impl HostUpload {
             reply.send_bytes("put much\n");
             match self.format {
                 Format::Tar => self.phase = Phase::Go,
-                // Only tar reports what it has read.
+                // Without tar the host does not report what it has read, so there is no start to wait for.
                 Format::Plain { .. } => self.send_archive(reply),
             }
         } else {
