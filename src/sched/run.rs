@@ -35,9 +35,9 @@ pub struct AgentRun {
 /// Finds the agent: `WORK/bin/cfagent`, or else the installed one. It must belong to root or this user, and nobody else may
 /// be able to write to it.
 pub fn agent(paths: &Paths) -> Result<PathBuf, SchedError> {
-    let own = paths.work_bin().join("cfagent");
+    let in_work_dir = paths.work_bin().join("cfagent");
     let installed = paths.opt().join("sbin/cfagent");
-    for path in [&own, &installed] {
+    for path in [&in_work_dir, &installed] {
         let Ok(meta) = fs::metadata(path) else { continue };
         if !meta.is_file() || meta.permissions().mode() & 0o111 == 0 {
             continue;
@@ -55,12 +55,12 @@ pub fn agent(paths: &Paths) -> Result<PathBuf, SchedError> {
         }
         return Ok(path.clone());
     }
-    Err(SchedError::NoAgent(own, installed))
+    Err(SchedError::NoAgent(in_work_dir, installed))
 }
 
 impl AgentRun {
     fn argv(&self) -> Argv {
-        let mut words = vec![BString::from(os(&self.agent))];
+        let mut words = vec![BString::from(path_bytes(&self.agent))];
         if self.no_splay {
             words.push("-q".into());
         }
@@ -128,12 +128,13 @@ impl AgentRun {
     fn summary(&self, outcome: &Outcome, now: &Zoned) -> Option<RunSummary> {
         let runs = Store::peek::<Runs>(&self.state.join(Runs::FILE)).ok()??;
         let began = now.timestamp().as_second();
+        // Process IDs are reused, so the recorded run must also have begun no earlier than this one.
         let ours = |run: &RunSummary| run.pid == outcome.pid && run.began >= began;
         runs.runs.into_iter().rev().find(ours)
     }
 }
 
-fn os(path: &Path) -> &[u8] {
+fn path_bytes(path: &Path) -> &[u8] {
     use std::os::unix::ffi::OsStrExt;
     path.as_os_str().as_bytes()
 }

@@ -98,7 +98,7 @@ const PACKAGE_MANAGERS: &[&str] = &[
     "apt", "apt-get", "aptitude", "dpkg", "rpm", "dnf", "dnf5", "yum", "microdnf", "zypper", "emerge",
 ];
 
-/// Whether a descendant of this process is a package manager.
+/// Whether a package manager runs below the process `run`.
 fn handles_packages(run: i32) -> bool {
     let is_below = |mut pid: i32| {
         while pid > 1 && pid != run {
@@ -115,13 +115,15 @@ fn kill_expired(file: &mut File, pid: i32) -> Result<bool, SchedError> {
         return Ok(false);
     }
 
-    // A new run may have taken the lock but not yet written its pid; then the old pid must not be killed.
+    // A new run may have taken the lock but not yet written its pid; then the old pid must not be killed. So give that run time to write,
+    // and read the file again.
     std::thread::sleep(Duration::from_millis(200));
     if read_holder(file).is_none_or(|(holder, _)| holder != pid) {
         return Ok(false);
     }
     for signal in [Signal::SIGTERM, Signal::SIGKILL] {
         let process = Pid::from_raw(pid);
+        // A run that leads a process group is signalled with the whole group. ESRCH means that it has ended already.
         let sent = match getpgid(Some(process)) {
             Ok(group) if group == process => killpg(process, signal),
             Ok(_) => kill(process, signal),

@@ -77,11 +77,13 @@ impl Unsent {
                 _ => None,
             };
             let stored = match &retry_for {
+                // All recipients are tried again, so the file stays as it is.
                 Some(to) if *to == mail.to => Ok(()),
                 Some(to) => {
                     mail.to.clone_from(to);
                     self.write(&name, &mail)
                 }
+                // The mail has been sent, or is given up.
                 None => fs::remove_file(&path),
             };
 

@@ -181,6 +181,7 @@ impl Acceptor {
             return;
         }
 
+        // A rejection needs a slot of its own kind. Without one, the connection is closed without an answer.
         let is_full = slot.is_none();
         let Some(slot) = slot.or_else(|| self.limiter.request_rejecting_slot()) else {
             return;

@@ -388,7 +388,7 @@ impl<'a> AccessView<'a> {
     /// root and `root=` names its host.
     fn readable(&self, map_root: bool, mode: u32, uid: u32) -> bool {
         let look_up = || User::from_name(self.user).ok().flatten().map(|user| user.uid.as_raw());
-        // A file whose owner is the placeholder `PERSON` counts as root's.
+        // In a strict revision, `PERSON` stands for any person on the master. Such a file counts as root's.
         let owner = if uid == PERSON { 0 } else { uid };
         (map_root && self.user == "root") || mode & WORLD_READABLE != 0 || *self.uid.get_or_init(look_up) == Some(owner)
     }

@@ -50,7 +50,7 @@ pub enum IdentityError {
     Unknown { fingerprint: String, file: String },
 }
 
-/// Accepts root on a host whose key is stored by name, and records where it is.
+/// Accepts root on a host whose key is stored by name, and records the address that the host has connected from.
 pub fn identify_named(
     config: &Config,
     store: &KeyStore,
@@ -70,6 +70,7 @@ pub fn identify_named(
         }),
         Err(error) => Some(format!("cannot record the address of {}: {error}", named.name)),
     };
+    // If the key is also stored for the address of the client, that file is reported. Otherwise it is the file with the name of the host.
     let (file, address) = if named.addresses.contains(&peer.address) {
         (store.trusted_file("root", peer.address)?, peer.address)
     } else {
@@ -121,6 +122,7 @@ pub fn identify(
 
     let fingerprint = key.fingerprint();
     let file = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    // A new key is stored on trust only if this user has no other key at this address, and the key is not known at another address.
     match (stored, elsewhere) {
         (Some(_), _) => Err(IdentityError::OtherKey { fingerprint, file }),
         (None, Some(trusted)) => Err(IdentityError::OtherAddress {

@@ -1,7 +1,7 @@
 //! Connections whose first TLS record is incomplete. Each costs a descriptor but no thread.
 //!
 //! When there are too many, the oldest incomplete one is closed. A client that works sends its ClientHello right after
-//! it has connected, so it is read before its turn comes.
+//! it has connected, so its record is complete before its connection becomes the oldest.
 //!
 //! A connection is *ready* once that record is complete. It then stays here until it gets a slot (see `admission`).
 
@@ -86,12 +86,12 @@ impl PendingConnections {
     /// is not ready is chosen, or else the oldest.
     pub fn add(&mut self, tcp: TcpStream, address: IpAddr, now: Instant) -> io::Result<()> {
         let network = client_network(address);
-        let crowded = self.per_network.get(&network).copied().unwrap_or(0) >= self.max / 4;
-        if crowded || self.connections.len() >= self.max {
+        let is_network_crowded = self.per_network.get(&network).copied().unwrap_or(0) >= self.max / 4;
+        if is_network_crowded || self.connections.len() >= self.max {
             let mut candidates = self
                 .connections
                 .iter()
-                .filter(|(_, pending)| !crowded || client_network(pending.address) == network);
+                .filter(|(_, pending)| !is_network_crowded || client_network(pending.address) == network);
             // A connection that was accepted at `now` has not been polled yet: its data may be there already.
             let is_silent = |pending: &PendingConnection| pending.ready.is_none() && pending.accepted < now;
             let oldest_silent = candidates.clone().find(|(_, pending)| is_silent(pending));
@@ -178,6 +178,7 @@ impl PendingConnections {
             // The record, or the rest of it, may still arrive.
             Ok(1..) if !closed => {}
             Err(error) if error.kind() == io::ErrorKind::WouldBlock && !closed => {}
+            // The client has hung up before the record was complete, or the connection has failed.
             _ => drop(self.remove(number)),
         }
     }
@@ -215,13 +216,13 @@ impl PendingConnections {
         taken
     }
 
-    /// Closes the incomplete connections that were accepted before a moment. Returns their number and the last one's
+    /// Closes the incomplete connections that were accepted before `cutoff`. Returns their number and the last one's
     /// address.
-    pub fn expire(&mut self, before: Instant) -> Option<(usize, IpAddr)> {
+    pub fn expire(&mut self, cutoff: Instant) -> Option<(usize, IpAddr)> {
         let late: Vec<u64> = self
             .connections
             .iter()
-            .take_while(|(_, pending)| pending.accepted < before)
+            .take_while(|(_, pending)| pending.accepted < cutoff)
             .filter(|(_, pending)| pending.ready.is_none())
             .map(|(number, _)| *number)
             .collect();

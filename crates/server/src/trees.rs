@@ -60,8 +60,8 @@ impl TreeSnapshot {
     ) -> Self {
         entries.shrink_to_fit();
         let began = clock.real();
-        // The argument `stable` speaks only for the files. For the snapshot to be reused, directories and links must not have changed within
-        // the last clock tick either.
+        // The argument `stable` speaks only for the files. For the snapshot to be reused, directories and links must not have changed
+        // within the last clock tick either.
         let settled = |entry: EntryRef<'_>| {
             !matches!(entry.kind, Kind::Dir | Kind::Link) || Stamp::of_entry(&entry).settled(began)
         };

@@ -94,6 +94,8 @@ impl StdinWriter {
 
     /// Passes output of the command to the protocol. Gives the lines that are for the user.
     pub fn reply(writer: &mut Option<StdinWriter>, protocol: &mut dyn HostProtocol, bytes: &[u8]) -> Vec<Vec<u8>> {
+        // After standard input has been closed, the protocol still needs a `Reply`, for the lines that it shows. What it sends is
+        // dropped.
         let mut closed = Reply::default();
         let reply = writer.as_mut().map_or(&mut closed, |writer| &mut writer.reply);
         protocol.receive(bytes, reply);

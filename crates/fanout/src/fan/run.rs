@@ -227,7 +227,7 @@ impl EventLoop<'_> {
             ) {
                 Ok(child) => {
                     self.running.push(child);
-                    // A dedicated connection follows a failed start over a shared one, which the sink has been told of. Do not tell it twice.
+                    // A dedicated connection follows a failed start over a shared one. The sink was told then, and is not told twice.
                     if next.mode == ConnectionMode::Shared {
                         self.sink.started(next.job);
                     }
@@ -402,7 +402,7 @@ impl EventLoop<'_> {
             return;
         };
         // At LogLevel=ERROR ssh prints nothing when the server closes the connection without an error. dsau's own commands do not exit with
-        // 255, so for them that status must come from ssh, and the server counts as busy.
+        // 255, so for them that status must come from ssh, and counts as a refusal before the login.
         if state == State::Exited(255) && self.options.own_commands && child.ssh {
             state = State::Unreachable(SshFailure::silent(Cause::Busy));
         }

@@ -11,7 +11,8 @@ const HALF: usize = 16;
 
 /// What the commands of a run write at the end of both outputs: a random text, then the exit status and a full stop.
 ///
-/// The command line has the two halves in the other order. The output of ps(1) on a host thus never holds the marker.
+/// The text consists of two halves, which the command line has in the reverse order. Otherwise the output of ps(1) on a host would contain
+/// the text of the marker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndMarker {
     halves: [String; 2],
@@ -83,6 +84,7 @@ impl EndMarkerFilter {
         }
 
         // There is no whole marker. If the last bytes are the beginning of one, hold them back: the next read may complete it.
+        // `tail` is the first position at which too few bytes are left for a whole marker.
         let tail = bytes.len().saturating_sub(mark.len() - 1).max(from);
         let end = (tail..bytes.len())
             .find(|&at| mark.starts_with(&bytes[at..]))
@@ -112,6 +114,7 @@ enum Status {
 fn status(after: &[u8]) -> Status {
     let digits = after.iter().take_while(|byte| byte.is_ascii_digit()).count();
     match after.get(digits) {
+        // An exit status has at most three digits.
         None if digits <= 3 => Status::Incomplete,
         Some(b'.') => after[..digits]
             .to_str()

@@ -1,5 +1,6 @@
-//! What the configuration of ssh says about sharing connections, ciphers and the way to a host. Read here because
-//! `ssh -G` would need a process for each host; what this reader cannot decide counts as a setting of the user's own.
+//! What the configuration of ssh says about sharing connections, ciphers and the way to a host. The files are read here because
+//! `ssh -G` would need a process for each host. Where this reader is in doubt, as with an `Include` that it cannot follow, it assumes that
+//! the user has configured the matter, and leaves it to ssh.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -110,9 +111,9 @@ pub fn read() -> UserConfig {
 /// The hosts that a line applies to.
 #[derive(Clone)]
 struct Scope {
-    /// All hosts, without doubt.
+    /// The line is certain to apply to all hosts.
     is_general: bool,
-    /// Patterns that cover at least those hosts. One that begins with `!` excludes hosts.
+    /// Patterns that cover at least the hosts that the line applies to, and perhaps more. A pattern that begins with `!` excludes hosts.
     patterns: Vec<String>,
 }
 
@@ -145,7 +146,8 @@ fn note_custom_multiplexing(found: &mut UserConfig, path: &Path, line: usize, wh
     found.custom_multiplexing.get_or_insert_with(text);
 }
 
-/// `scope`: the hosts of the lines before the first Host or Match line.
+/// Adds the settings in the text of one file to `found`. `scope` has the hosts of the lines before the first Host or Match line. `base` is
+/// the directory for relative paths after `Include`.
 fn scan(text: &[u8], path: &Path, base: &Path, mut scope: Scope, depth: u32, found: &mut UserConfig) {
     let is_file_general = scope.is_general;
     for (number, line) in (1..).zip(text.lines()) {
@@ -165,7 +167,8 @@ fn scan(text: &[u8], path: &Path, base: &Path, mut scope: Scope, depth: u32, fou
                 found.sections.push(scope.patterns.clone());
             }
             "match" => {
-                // `final all` is every host too, in the second pass of ssh.
+                // Most conditions are not evaluated here, so the section may apply to any host, unless it begins with a list of hosts. It
+                // is certain to apply to all with `all`, or with `final all`, which ssh applies in its second pass.
                 let words = rest.join(" ").to_ascii_lowercase();
                 scope = Scope::all();
                 scope.is_general = is_file_general && (words == "all" || words == "final all");
@@ -270,11 +273,11 @@ fn matches_pattern(pattern: &str, name: &str) -> bool {
                 n += 1;
             }
             _ => match star {
-                Some((at, from)) => {
+                Some((star_at, match_end)) => {
                     // The last star takes one more byte.
-                    p = at + 1;
-                    n = from + 1;
-                    star = Some((at, n));
+                    p = star_at + 1;
+                    n = match_end + 1;
+                    star = Some((star_at, n));
                 }
                 None => return false,
             },

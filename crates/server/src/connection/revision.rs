@@ -1,6 +1,7 @@
 //! The revision of a connection. It is chosen once, so that a run sees one version of the policy and the files.
 //!
-//! A revision is a frozen copy of the master's tree. With staging, each host is assigned one; without, the working tree is served.
+//! A revision is a frozen copy of the master's tree. With staging, each host is assigned a revision. Without staging, the
+//! *working tree*, which administrators edit, is served.
 
 use std::io;
 use std::sync::Arc;
@@ -55,6 +56,7 @@ fn unavailable(error: &StagingError) -> RequestRefusal {
 }
 
 impl Connection<'_> {
+    /// Who the client is for the catalog of revisions. Only the agent's user is identified by its address and key.
     fn client<'k>(&self, key: &'k str) -> Client<'k> {
         if is_agent_user(self.session.user()) {
             Client::Remote(self.key_address, key)
@@ -85,11 +87,13 @@ impl Connection<'_> {
         let Some(host) = assignment.host() else {
             return;
         };
+        // The members of the master's cluster share one key, so its use on several machines is expected.
         if self.has_own_key() {
             return;
         }
 
         match machine.claim(&Paths::from_env(), host, &self.key) {
+            // The key belongs to this machine.
             Ok(true) => {}
             Ok(false) => {
                 record_refusal(self.context, self.peer.address, self.session.user(), CLONE, now);
@@ -108,6 +112,7 @@ impl Connection<'_> {
                     .catalog
                     .pin(assignment, self.client(&key), &id.to_str_lossy())
             }
+            // Without staging there is no revision that could be served.
             Served::WorkingTree => Err(StagingError::Withdrawn),
             Served::Nothing(_) | Served::Clone => return,
         };
@@ -192,7 +197,7 @@ impl Connection<'_> {
         })
     }
 
-    /// Sends what has changed in a manifest. False if that would not be shorter; nothing is sent then.
+    /// Sends what has changed from `old` to `new`. If too much has changed, sends nothing and returns false.
     pub(super) fn send_delta(&mut self, id: u32, old: &Manifest, new: &Manifest) -> io::Result<bool> {
         let Some(delta) = Delta::between(old, new, wire::MAX_DELTA.min(new.len() / 2)) else {
             return Ok(false);

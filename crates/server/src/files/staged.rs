@@ -33,7 +33,7 @@ impl AccessView<'_> {
 
         let resolve = |path: &BStr| {
             revision.resolve(path).map_err(|error| match decision {
-                // What exists is not disclosed.
+                // No admit rule covers the path, so the answer must not disclose whether it exists.
                 Decision::NotAdmitted => refused(asked, format!("{asked}: {decision}")),
                 _ => refusal(asked, error),
             })
@@ -41,7 +41,8 @@ impl AccessView<'_> {
         let path = match resolve(asked)? {
             Resolved::Inside(path) => path,
             Resolved::Outside(outside) => {
-                // A link of this machine may lead back into the tree.
+                // The path ends outside the revision, but a link of this machine may lead back into the master's tree. So resolve the links
+                // of its directory and ask again. Only a path that is still outside is opened live.
                 let dir = parent(outside.as_bstr());
                 let real = [&resolve_links(dir)[..], &outside[dir.len()..]].concat();
                 match resolve(real.as_bstr())? {

@@ -24,7 +24,8 @@ impl Child {
         own_group: bool,
     ) -> io::Result<Self> {
         let step = Step::Connecting(PendingConnection::start(setup)?);
-        let mut child = Self::new(index, attempt, step, true);
+        let over_ssh = true;
+        let mut child = Self::new(index, attempt, step, over_ssh);
         child.launch = Some(Arc::clone(launch));
         child.own_group = own_group;
         Ok(child)
@@ -52,7 +53,8 @@ impl Child {
             .transpose()?;
 
         let master = ControlMaster::new(process, connection, socket, &target.socket);
-        let mut child = Self::new(self.job, self.attempt, Step::LoggingIn(master), true);
+        let over_ssh = true;
+        let mut child = Self::new(self.job, self.attempt, Step::LoggingIn(master), over_ssh);
         child.stderr = stderr;
         child.ssh_log = Some(log);
         child.log_end = Some(end);
@@ -60,7 +62,7 @@ impl Child {
         Ok(child)
     }
 
-    /// Takes the next step where the present one is complete: connect, log in, open the session. `any_exited`: as with
+    /// Takes the next step if the present one is complete: connect, log in, open the session. `any_exited` is as in
     /// [`Child::exit`]. When this fails, nothing was started on the host.
     pub fn advance(&mut self, job: &Job, any_exited: bool, now: Instant) -> io::Result<()> {
         if self.stopping() {
@@ -77,7 +79,7 @@ impl Child {
                 // Still connecting.
                 None => return Ok(()),
                 Some(Some(connection)) => self.log_in(target, setup, connection)?,
-                // The connection has failed. ssh knows further ways to connect, and says what is wrong.
+                // The connection has failed. Let ssh try by itself: it knows further ways to connect, and says what is wrong.
                 Some(None) => Self::with_master(self.job, job, self.attempt, &launch, self.own_group)?,
             },
             Step::LoggingIn(_) if !any_exited => return Ok(()),

@@ -181,6 +181,7 @@ struct HostDownload {
     line: Vec<u8>,
     phase: Phase,
     greeting: LoginOutput,
+    /// The sources that have not been requested yet.
     queue: VecDeque<Source>,
     /// The matches of the pattern that is being listed.
     matches: Vec<Source>,
@@ -198,6 +199,8 @@ impl HostDownload {
     fn request_next(&mut self, reply: &mut Reply) {
         self.stage = None;
         while let Some(Source { path, name, is_pattern }) = self.queue.pop_front() {
+            // Two sources with the same local name would overwrite each other. A pattern is exempt: its matches are checked in their
+            // turn.
             if !is_pattern && !self.names.insert(name.clone()) {
                 self.troubles.push(format!(
                     "{}: not copied: another source has the same file name",
@@ -240,6 +243,7 @@ impl HostDownload {
             }
             (Phase::Hello, _) => self.greeting.line(line, reply),
             (Phase::Listing, Some(b"listed")) => {
+                // The matches take the place of their pattern at the front of the queue, in their order.
                 for source in self.matches.drain(..).rev() {
                     self.queue.push_front(source);
                 }
@@ -251,7 +255,7 @@ impl HostDownload {
                         "a pattern matches more than {MAX_MATCHES} files"
                     )));
                 }
-                // `.` and `..`, which some shells give for `.*`, have no file name.
+                // `.` and `..`, which some shells give for `.*`, have no file name, so `Source::matched` drops them.
                 self.matches
                     .extend(message.strip_prefix(b"match ").and_then(Source::matched));
             }

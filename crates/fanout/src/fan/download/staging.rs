@@ -119,7 +119,7 @@ impl StagingDir {
 
     /// Moves everything that is complete to the target.
     pub fn finish(self, place: &Dir, name: &BStr, troubles: &mut Vec<String>) -> io::Result<()> {
-        // The files that remain in `sums` have got no digest from the host.
+        // Drop the files that could not be verified: those with another digest, and those still in `sums`, for which the host sent none.
         for path in self.mismatched.iter().chain(self.sums.keys()) {
             let shown = path.strip_prefix(b"f").unwrap_or(path).as_bstr();
             troubles.push(format!("{name}{shown}: file changed while being copied; skipped"));
@@ -127,7 +127,7 @@ impl StagingDir {
             dir.unlink(file_name)?;
         }
 
-        // Inner directories first: changes in a directory set its time.
+        // Set the modes and times of the directories last, and from the inside out, because a change in a directory sets its time.
         for (path, mode, mtime) in self.dirs.iter().rev() {
             let (dir, file_name) = self.dir.parent_of(path.as_bstr())?;
             let mtime = i128::from(*mtime) * 1_000_000_000;
@@ -138,6 +138,7 @@ impl StagingDir {
         }
 
         self.dir.sync_file_system()?;
+        // `f` is the top of the copy (see `path`). It is missing if nothing has arrived, or if the only file was dropped above.
         let from = BStr::new(b"f");
         if self.dir.look(from)?.is_some() {
             merge(&self.dir, from, place, name, name, troubles);

@@ -62,7 +62,8 @@ impl SendWindow {
 
     /// Doubles the window as long as that makes the copy nearly twice as fast. A smaller gain may be chance on a busy host.
     fn adjust(&mut self, speed: u64) {
-        // The speed must be at least 7/4 of that with half the window.
+        // During a trial, the speed must be at least 7/4 of that with half the window. Outside a trial there is nothing to compare with,
+        // and a doubling is always tried.
         let faster = self.speed_with_half_window.is_none_or(|before| speed / 7 >= before / 4);
         let bytes_to_skip = if faster && self.size < MAX_WINDOW {
             let old_size = self.size;

@@ -13,6 +13,7 @@ use dsau_base::text::abridged;
 /// Tells the lines of host.sh from those of a login script.
 const PREFIX: &str = "dsau-reboot ";
 
+/// What one host has reported about itself.
 #[derive(Clone, Debug, Default)]
 pub struct Condition {
     pub(super) boot_id: String,
@@ -47,8 +48,9 @@ pub struct Condition {
     fstab: Vec<String>,
     /// Which packages are half installed, and what to do.
     unfinished: Option<String>,
-    /// The units that are not started on demand: those that are active, and those that are enabled and are not.
+    /// The active units, except those that are started on demand.
     running_services: Vec<String>,
+    /// The units that are enabled but not active, with the same exception.
     stopped_services: Vec<String>,
     /// A sentence for each service of the policy that fails its checks.
     pub unhealthy: Vec<String>,
@@ -56,7 +58,7 @@ pub struct Condition {
     pub(super) drains: BTreeMap<String, bool>,
     /// The services stay drained until somebody runs `cfagent --undrain`.
     pub(super) is_held: bool,
-    /// Its agent is too old to check the services of its policy.
+    /// The agent of the host is too old to check the services of its policy.
     pub has_old_agent: bool,
     pub(super) cluster: Option<Cluster>,
     pub(super) is_quorum_server: bool,
@@ -153,7 +155,7 @@ impl Condition {
         (!reasons.is_empty()).then(|| abridged(&reasons))
     }
 
-    /// Fails while a package manager is at work, and before a reboot also while a program blocks that.
+    /// Fails while a package manager is at work. With `for_reboot`, also fails while a program blocks a shutdown.
     pub(super) fn is_idle(&self, for_reboot: bool) -> Result<(), Obstacle> {
         match (&self.installer, &self.inhibitor) {
             (Some(program), _) => Err(Obstacle::Transient(format!(
@@ -217,7 +219,7 @@ impl Condition {
             .collect()
     }
 
-    /// What fails the default checks of health.
+    /// What fails the default checks of health. A unit that had failed in the baseline already is not held against the host.
     pub(super) fn problems(&self, before: &Baseline) -> Vec<String> {
         let failed = self
             .failed_units

@@ -20,7 +20,8 @@ pub struct Entry {
     /// Its number in the run, `DSAU_RANK`.
     pub rank: usize,
     pub progress: Progress,
-    /// `None` for a host whose turn an earlier run has begun: it may be down.
+    /// The condition of the host, or why it could not be asked. A host whose turn an earlier run has begun may be down, so it is not asked
+    /// and has `None`.
     pub survey: Option<Result<Condition, State>>,
 }
 
@@ -29,7 +30,8 @@ impl Entry {
         self.survey.as_ref()?.as_ref().ok()
     }
 
-    /// Whether the two must not be out together. A quorum server may serve any cluster.
+    /// Whether the two hosts must not be out of service together: they are nodes of one cluster, or a node and a quorum server. Any
+    /// quorum server counts, because it may serve any cluster.
     pub fn conflicts_with(&self, other: &Entry) -> bool {
         let first = &self.progress;
         let second = &other.progress;
@@ -85,12 +87,12 @@ impl Plan {
         // A host has no survey if an earlier run has begun its turn.
         let (begun, new): (Vec<usize>, Vec<usize>) = (0..entries.len()).partition(|at| entries[*at].survey.is_none());
         let mut plan = Plan::default();
-        let mut taken_over = Vec::new();
+        let mut changed_earlier = Vec::new();
         let mut waiting = Vec::new();
         for at in new {
             match exclusion(&entries[at], entries, here, settings) {
                 Some(ending) => plan.excluded.push((at, ending)),
-                None if entries[at].progress.is_touched() => taken_over.push(at),
+                None if entries[at].progress.is_touched() => changed_earlier.push(at),
                 None => waiting.push(at),
             }
         }
@@ -102,7 +104,7 @@ impl Plan {
 
         // Turns that have begun are finished first. Then come the hosts that an unfinished turn of an earlier run has changed.
         plan.batches = divide(entries, begun, all, |_| all.len());
-        plan.batches.extend(divide(entries, taken_over, all, size));
+        plan.batches.extend(divide(entries, changed_earlier, all, size));
         plan.batches.extend(divide(entries, waiting, all, size));
         plan
     }
@@ -138,7 +140,8 @@ fn exclusion(entry: &Entry, entries: &[Entry], here: &Controller<'_>, settings: 
             let has_unfinished_peer = entries
                 .iter()
                 .any(|other| other.host != entry.host && other.conflicts_with(entry) && other.progress.is_touched());
-            // A cluster with an unfinished turn is judged when that turn has ended.
+            // The unfinished turn of another host may be the cause of the obstacle. So this host is not excluded; its cluster is judged
+            // when that turn has ended.
             if has_unfinished_peer {
                 return None;
             }
@@ -218,8 +221,8 @@ fn can_drain(entries: &[Entry], host: usize, batch: &[usize]) -> bool {
             **at == host || batch.contains(at) || entries[**at].condition().is_some_and(is_out_of_service)
         };
         let pool: Vec<usize> = (0..entries.len()).filter(has_service).collect();
-        let is_first = !batch.iter().any(has_service);
-        is_first || pool.iter().filter(would_be_out).count() <= pool.len() / 2
+        let is_first_of_service = !batch.iter().any(has_service);
+        is_first_of_service || pool.iter().filter(would_be_out).count() <= pool.len() / 2
     })
 }
 
@@ -243,10 +246,8 @@ fn divide(entries: &[Entry], hosts: Vec<usize>, all: &[Host], size: impl Fn(usiz
             && let Some(at) = rest.pop_front()
         {
             let room = room.entry(kind(&entries[at].host)).or_insert_with_key(share);
-            if *room == 0
-                || !can_drain(entries, at, &batch)
-                || batch.iter().any(|other| entries[*other].conflicts_with(&entries[at]))
-            {
+            let has_conflict = || batch.iter().any(|member| entries[*member].conflicts_with(&entries[at]));
+            if *room == 0 || !can_drain(entries, at, &batch) || has_conflict() {
                 deferred.push(at);
             } else {
                 *room -= 1;

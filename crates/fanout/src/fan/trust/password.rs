@@ -81,7 +81,7 @@ pub fn helper(arguments: &[OsString]) -> Option<Result<Vec<u8>, ()>> {
         .custom_flags(OFlag::O_NONBLOCK.bits())
         .open(&pipe)
         .and_then(|file| file.take(MAX_PASSWORD).read_to_end(&mut answer));
-    // Empty when it was read before: the password was wrong and is not tried again.
+    // The pipe is empty if an earlier question has read it. ssh asks again only if the password was wrong, so this question is refused.
     Some(if read.is_ok() && !answer.is_empty() {
         Ok(answer)
     } else {
@@ -96,7 +96,7 @@ fn is_for(question: &str, who: &str) -> bool {
     question.trim() == format!("{who}'s password:") || question.starts_with(&format!("({who}) "))
 }
 
-/// `Password: `, as older versions of ssh pass on what the server asks.
+/// Whether the question names neither a host nor a passphrase, like `Password: `. Older versions of ssh pass on the server's question so.
 fn is_nameless(question: &str) -> bool {
     let question = question.to_lowercase();
     !question.contains('@') && !question.contains("passphrase") && !question.starts_with('(')
@@ -199,7 +199,7 @@ impl Trust<'_> {
             }
         }
 
-        // Each refused key would count against MaxAuthTries.
+        // No key is offered, because each refused key would count against MaxAuthTries.
         option("PubkeyAuthentication=no");
         let mut launch = ssh.launch(&offer.host, command);
         let Some(password) = offer.password else {
@@ -216,8 +216,8 @@ impl Trust<'_> {
         Ok((launch, Some(pipe)))
     }
 
-    /// Adds a public key to the authorized_keys of hosts, in parallel. Tries each password once. `program`: one that
-    /// calls [`helper`]. `serial`: one host at a time, because ssh asks on the terminal.
+    /// Adds a public key to the authorized_keys of hosts, in parallel. Tries each password once. ssh starts `program`, which must call
+    /// [`helper`]. With `serial`, one host is served at a time, because ssh asks on the terminal.
     pub fn install(
         &self,
         offers: &[PasswordLogin<'_>],

@@ -20,7 +20,8 @@ impl Setup<'_> {
         let missing: Vec<usize> = (0..which.len()).filter(|&n| scanned[n].is_empty()).collect();
         if !missing.is_empty() {
             let hosts: Vec<usize> = missing.iter().map(|&n| which[n]).collect();
-            // The host may refuse connections after earlier ones without a login: this retries until it accepts one.
+            // A scan connects without logging in, and a host may then refuse connections for a while. `check` retries until the host
+            // accepts one, so that the second scan has a chance.
             self.check(&hosts)?;
             for (n, keys) in missing.into_iter().zip(self.scan(&hosts)?) {
                 scanned[n] = keys;
@@ -54,6 +55,7 @@ impl Setup<'_> {
             }
         }
 
+        // `None` if there is nothing to ask or the user has confirmed; otherwise why the keys are not trusted.
         let refusal = if to_confirm.is_empty() {
             None
         } else {
@@ -97,6 +99,7 @@ impl Setup<'_> {
 
         // Build the input of files.sh for each group. A host that is already in a group file stays in that group.
         let mut texts: BTreeMap<String, String> = BTreeMap::new();
+        // The group of each host, in the order of `trusted`.
         let mut groups = Vec::new();
         for (index, keys) in &trusted {
             let name = &self.hosts[*index].name;
@@ -168,8 +171,8 @@ impl Setup<'_> {
         // Each line is `host NAME KNOWN`, where KNOWN is the name in known_hosts.
         let names: BTreeSet<&str> = text.lines().filter_map(|line| line.split(' ').nth(2)).collect();
         let usual = ["known_hosts", "known_hosts2"].map(|name| self.trust.home.join(".ssh").join(name));
-        let named = self.effective.iter().flat_map(|effective| &effective.known_files);
-        let files: BTreeSet<&Path> = usual.iter().chain(named).map(PathBuf::as_path).collect();
+        let configured = self.effective.iter().flat_map(|effective| &effective.known_files);
+        let files: BTreeSet<&Path> = usual.iter().chain(configured).map(PathBuf::as_path).collect();
         for file in files.into_iter().filter(|file| file.exists()) {
             for name in &names {
                 self.trust.remove_key(name, file)?;
@@ -206,7 +209,7 @@ impl Setup<'_> {
             .collect();
         let states = self.check(&moved)?;
         if self.stopped() {
-            // An interrupted test proves nothing, and the new file is complete.
+            // An interrupted test proves nothing, and the group file is complete, so the keys stay there.
             return Ok(());
         }
 

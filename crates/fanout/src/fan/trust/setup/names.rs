@@ -51,7 +51,7 @@ impl PinnedKeys {
             .flatten()
             .filter(move |other| {
                 let (other_host, other_port) = host_and_port(other);
-                is_pair(host, other_host)
+                are_short_and_full_name(host, other_host)
                     && port == other_port
                     && self.by_name[*other].iter().any(|key| keys.contains(key))
             })
@@ -139,7 +139,8 @@ impl Setup<'_> {
         }
     }
 
-    /// The lines that name a host and its other name in a request to undo. They need no resolver: both names have the same key.
+    /// The `host` lines with which files.sh unpins a host under all its names. No resolver is asked for the other names: they are
+    /// recognised by having the same pinned key.
     pub(super) fn all_names(&self, index: usize, pinned: &PinnedKeys) -> String {
         let others = self
             .aliases(index, pinned)
@@ -237,11 +238,11 @@ fn other_name(name: &str) -> Option<String> {
         let found = (name, 0).to_socket_addrs();
         found.into_iter().flatten().map(|address| address.ip()).collect()
     };
-    (is_pair(name, &other) && addresses(name) == addresses(&other)).then_some(other)
+    (are_short_and_full_name(name, &other) && addresses(name) == addresses(&other)).then_some(other)
 }
 
 /// Whether one of the names is the other one without its domain.
-fn is_pair(a: &str, b: &str) -> bool {
+fn are_short_and_full_name(a: &str, b: &str) -> bool {
     a.contains('.') != b.contains('.') && first_label(a) == first_label(b)
 }
 
@@ -251,14 +252,14 @@ mod tests {
 
     #[test]
     fn names_differ_by_their_domain_only() {
-        assert!(is_pair("n1", "N1.example.com") && is_pair("n1.example.com", "n1"));
+        assert!(are_short_and_full_name("n1", "N1.example.com") && are_short_and_full_name("n1.example.com", "n1"));
         for (a, b) in [
             ("n1", "n1"),
             ("n1", "n10.example.com"),
             ("n1.a", "n1.b"),
             ("n1", "n2.a"),
         ] {
-            assert!(!is_pair(a, b), "{a} {b}");
+            assert!(!are_short_and_full_name(a, b), "{a} {b}");
         }
         assert_eq!(other_name("10.0.0.1"), None);
     }

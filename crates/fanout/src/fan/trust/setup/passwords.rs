@@ -31,18 +31,18 @@ enum Asker {
 #[derive(Default)]
 struct Refusals {
     password_refused: Vec<(usize, PasswordMethod)>,
-    /// The key is installed, and the host has named no reason.
+    /// The key is installed but is refused at the login, and files.sh has found no problem that explains it.
     key_refused: Vec<(usize, PasswordMethod)>,
 }
 
 fn choose_asker(version: Option<(u32, u32)>) -> Asker {
-    let set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     let required = std::env::var("SSH_ASKPASS_REQUIRE").unwrap_or_default();
     let terminal = OpenOptions::new().read(true).write(true).open("/dev/tty").is_ok();
-    let has_display = set("DISPLAY") || set("WAYLAND_DISPLAY");
-    let wanted = required == "force" || required == "prefer" || (!terminal && has_display);
+    let has_display = is_set("DISPLAY") || is_set("WAYLAND_DISPLAY");
+    let prefers_askpass = required == "force" || required == "prefer" || (!terminal && has_display);
     match (terminal, std::env::current_exe()) {
-        _ if set("SSH_ASKPASS") && wanted => Asker::Askpass,
+        _ if is_set("SSH_ASKPASS") && prefers_askpass => Asker::Askpass,
         (false, _) => Asker::Nobody,
         // SSH_ASKPASS_REQUIRE exists since 8.4.
         (true, Ok(program)) if version.is_none_or(|version| version >= (8, 4)) => Asker::Terminal(program),
@@ -127,7 +127,7 @@ impl Setup<'_> {
         let (answered, mut to_ask_singly): (Vec<_>, Vec<_>) =
             pending.iter().partition(|(index, _)| passwords.contains_key(index));
         let mut remaining = self.offer(&answered, &passwords, key, Some(program), serial)?;
-        // The user should read this hint before typing the same password again.
+        // sshd may reject even the correct password of root. Say so at once, before the user types the same password again.
         if let Some(hint) = remaining.iter().find_map(|(index, _)| self.root_hint(*index)) {
             self.dialog
                 .warn(None, &format!("the password of root was rejected{hint}"))?;
@@ -135,7 +135,7 @@ impl Setup<'_> {
 
         let mut tries = 1;
         if remaining.len() > 1 {
-            // A password that several hosts refuse was mistyped, or these have another one in common.
+            // If several hosts refuse the password, it was mistyped or those hosts share another one. So ask for them together once more.
             let Some(passwords) = self.ask_together(&remaining)? else {
                 return self.cancel(&remaining);
             };
@@ -243,8 +243,8 @@ impl Setup<'_> {
         })
     }
 
-    /// Tries the passwords on the hosts, and returns the hosts that refused theirs. A host that does not accept the installed key gets
-    /// others, as long as there are substitutes. `program` is the askpass helper that hands `passwords` to ssh. With `serial`, one host
+    /// Tries the passwords on the hosts, and returns the hosts that refused theirs. A host that refuses the installed key is offered
+    /// keys of other types in turn. `program` is the askpass helper that hands `passwords` to ssh. With `serial`, one host
     /// is tried at a time, because ssh asks on the terminal.
     fn offer(
         &mut self,
@@ -307,14 +307,18 @@ impl Setup<'_> {
             })
             .collect();
 
+        // Without a helper there are no passwords to hand over, so the empty path is never used.
         let program = program.unwrap_or(Path::new(""));
         let mut installed = self.trust.install(&offers, key, program, serial)?;
         // Hosts that have closed the connection before the login are tried again. `closed` has their positions in `pending`.
         let is_closed = |n: &usize| matches!(installed[*n], InstallResult::Closed(_));
         let closed: Vec<usize> = (0..pending.len()).filter(is_closed).collect();
-        if let Some(patient) = self.announce_retry(closed.iter().map(|&n| pending[n].0))? {
+        if let Some(with_retries) = self.announce_retry(closed.iter().map(|&n| pending[n].0))? {
             let offers: Vec<PasswordLogin<'_>> = closed.iter().map(|&n| offers[n].clone()).collect();
-            for (n, result) in closed.into_iter().zip(patient.install(&offers, key, program, serial)?) {
+            for (n, result) in closed
+                .into_iter()
+                .zip(with_retries.install(&offers, key, program, serial)?)
+            {
                 installed[n] = result;
             }
         }

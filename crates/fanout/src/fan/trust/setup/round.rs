@@ -1,4 +1,7 @@
 //! `--round-robin`: trust between all hosts, which are then called *members*. Hosts are given by their indices.
+//!
+//! To *pin* a host key is to record it in a known_hosts file. The script files.sh changes the files: `trust.there` runs it on hosts, and
+//! `trust.here` on this machine.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -9,17 +12,21 @@ use crate::fan::trust::files::{HomeReport, Verb};
 use dsau_base::hosts::HostName;
 use dsau_base::text::counted;
 
-/// The members that a member does not reach, each with the reason. The error says why that is unknown.
+/// The result of the test on one member: the name of each member that it does not reach, with the reason. `Err` says why the test
+/// could not be run.
 type Unreached = Result<Vec<(String, String)>, String>;
 
 /// Leaves out the full name of a host whose short name is there too.
-fn once_each(names: &[String]) -> impl Iterator<Item = &String> {
+fn one_name_per_host(names: &[String]) -> impl Iterator<Item = &String> {
     names.iter().filter(|name| {
         !names
             .iter()
             .any(|other| other != *name && other == HostName::new(name).short())
     })
 }
+
+/// The `token` of `trust.there` when no home directory is to be skipped as busy.
+const NO_TOKEN: &str = "";
 
 /// A wider table of connections does not fit a screen.
 const MAX_MATRIX_HOSTS: usize = 24;
@@ -121,7 +128,7 @@ impl Setup<'_> {
                     if !report.notes.is_empty() {
                         self.warn(index, &report.notes.join("; "))?;
                     }
-                    for name in once_each(&report.changed) {
+                    for name in one_name_per_host(&report.changed) {
                         let why = format!(
                             "rejects the host key of {name}: a different one is pinned there; if {name} was reinstalled, use --new-host-key"
                         );
@@ -138,7 +145,7 @@ impl Setup<'_> {
     /// Gives the keys to the members. With `--new-host-key`, they first forget the keys that a reinstalled member had.
     fn distribute(&self, members: &[usize], keys: &str) -> io::Result<Vec<Result<HomeReport, String>>> {
         let hosts = self.hosts_at(members);
-        let reports = self.trust.there(&hosts, Verb::Add, "", keys)?;
+        let reports = self.trust.there(&hosts, Verb::Add, NO_TOKEN, keys)?;
         // `outdated` are the members that have another host key pinned for some names, and `changed` are those names.
         let mut outdated = Vec::new();
         let mut changed = BTreeSet::new();
@@ -151,6 +158,7 @@ impl Setup<'_> {
             }
         }
 
+        // A member counts as reinstalled if its host key has changed for another member, or has just been replaced on this machine.
         let reinstalled = &changed | &self.replaced;
         if reinstalled.is_empty() || !self.options.replace_keys {
             return Ok(reports);
@@ -166,9 +174,12 @@ impl Setup<'_> {
             });
 
         // The result is not needed: a member that keeps an old host key reports that again when the keys are added.
-        self.trust.there(&outdated, Verb::Undo, "", &pins)?;
-        let undone = self.trust.there(&hosts, Verb::Undo, "", &String::from_iter(former))?;
-        let reports = self.trust.there(&hosts, Verb::Add, "", keys)?;
+        self.trust.there(&outdated, Verb::Undo, NO_TOKEN, &pins)?;
+        let undone = self
+            .trust
+            .there(&hosts, Verb::Undo, NO_TOKEN, &String::from_iter(former))?;
+        let reports = self.trust.there(&hosts, Verb::Add, NO_TOKEN, keys)?;
+        // A member has failed if the removal of the former keys has failed there, or the second installation.
         Ok(undone
             .into_iter()
             .zip(reports)
@@ -180,10 +191,12 @@ impl Setup<'_> {
     fn test_connections(&self, members: &[usize], with_ed25519: &[usize]) -> io::Result<Vec<Unreached>> {
         let hosts = self.hosts_at(members);
         let mut rows = self.trust.matrix(&hosts)?;
+        // The user has chosen a type of key, so no other type is tried.
         if self.trust.key_type.is_some() {
             return Ok(rows);
         }
 
+        // Try each type after the first, Ed25519, for the members that are still refused.
         for kind in &trust::TYPES[1..] {
             let is_refused = |row: &Unreached| match row {
                 Ok(unreached) => unreached.iter().any(|(_, why)| why.contains("Permission denied")),
@@ -195,14 +208,14 @@ impl Setup<'_> {
                 .filter(|(index, row)| with_ed25519.contains(index) && is_refused(row))
                 .map(|(&index, _)| self.hosts[index].clone())
                 .collect();
-            let text: String = refused
+            let new_keys: String = refused
                 .iter()
                 .zip(self.trust.collect(&refused, Some(kind))?)
                 .filter_map(|(host, member)| Some(format!("key {} {}\n", host.name, member.ok()?.key)))
                 .collect();
-            if !text.is_empty() {
-                // A host that does not take the keys fails the test.
-                self.trust.there(&hosts, Verb::Add, "", &text)?;
+            if !new_keys.is_empty() {
+                // The answers are not needed: a host that has not installed the new keys fails the test that follows.
+                self.trust.there(&hosts, Verb::Add, NO_TOKEN, &new_keys)?;
                 rows = self.trust.matrix(&hosts)?;
             }
         }
@@ -212,7 +225,7 @@ impl Setup<'_> {
     /// Prints which hosts reach which, unless all do. Rows are the origins.
     fn print_matrix(&mut self, members: &[usize], rows: &[Unreached]) -> io::Result<()> {
         let is_all_reached = rows.iter().all(|row| row.as_ref().is_ok_and(Vec::is_empty));
-        // Without the table nothing is lost: the lines before it have the same facts.
+        // A table that is too wide can be left out too, because the lines before it have the same facts.
         if members.len() > MAX_MATRIX_HOSTS || is_all_reached {
             return Ok(());
         }
@@ -248,7 +261,7 @@ impl Setup<'_> {
 
         let good = self.good_hosts();
         let mut gone = BTreeSet::new();
-        let reports = self.trust.there(&self.hosts_at(&good), Verb::Prune, "", &text)?;
+        let reports = self.trust.there(&self.hosts_at(&good), Verb::Prune, NO_TOKEN, &text)?;
         for (&index, report) in good.iter().zip(reports) {
             match report {
                 Ok(report) => gone.extend(report.went),
@@ -266,7 +279,7 @@ impl Setup<'_> {
             }
         }
 
-        for name in once_each(&Vec::from_iter(gone)) {
+        for name in one_name_per_host(&Vec::from_iter(gone)) {
             let text = format!(
                 "{name}: no longer a member; removed from {}",
                 counted(good.len(), "host")
