@@ -1,4 +1,5 @@
-//! What an action is. A new one is a file below `actions` and a line in the table there.
+//! An *action* carries out the rules of one section of the policy, such as `copy:`. A *promise* ([`Job`]) is a rule applied to one object,
+//! its *promiser*. To add an action, write a file below `actions` and add a line to the table there.
 
 use bstr::{BString, ByteSlice};
 
@@ -25,6 +26,7 @@ pub struct Action {
     pub work: Work,
 }
 
+/// The function that carries out the promises of an action.
 pub enum Work {
     /// Called for each promise whose class holds, that was not done yet and is not locked.
     Each(fn(&mut Run<'_>, &Job)),
@@ -78,7 +80,7 @@ pub struct ActionTable {
     /// Begins to watch the files of services and of sshd, before any rule changes one.
     pub watch: fn(&mut Run<'_>),
     pub unwatch: fn(&mut Run<'_>),
-    /// The promises of `services:` that must run again.
+    /// The promises of `services:` that must run again, by [`Job::id`].
     pub unsettled_services: fn(&mut Run<'_>) -> Vec<(usize, usize)>,
     /// A line for each service that should run, and is down or fails its checks.
     pub unhealthy_services: fn(&Run<'_>) -> Vec<String>,

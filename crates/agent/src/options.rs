@@ -82,8 +82,8 @@ pub struct RunOptions {
 impl RunOptions {
     /// Whether `-j` or `-o` excludes an action that needs no entry in the action sequence.
     pub(crate) fn excludes(&self, action: &str) -> bool {
-        let is_named = |list: &[BString]| list.iter().any(|word| word == action);
-        (!self.just.is_empty() && !is_named(&self.just)) || is_named(&self.avoid)
+        let is_listed = |list: &[BString]| list.iter().any(|word| word == action);
+        (!self.just.is_empty() && !is_listed(&self.just)) || is_listed(&self.avoid)
     }
 
     /// Whether the run takes the usual policy, and leaves none of it out.
@@ -96,7 +96,7 @@ impl RunOptions {
         is_local(server) && !self.force_net_copy
     }
 
-    /// Whether the policy is one that was named, not the one of this machine.
+    /// Whether `-f` or a method call names the policy to run, in place of the usual policy of this machine.
     pub fn is_named(&self) -> bool {
         self.file.is_some() || self.method.is_some()
     }

@@ -64,8 +64,8 @@ pub struct Inputs {
     pub account: Option<Digest>,
     /// The digest of the settings of sshd, if the rule has used them.
     pub sshd: Option<String>,
-    /// Set if the rule lacks something that any later rule may provide. It counts the changes and failures of the run so far, so that
-    /// each further one makes the rule due again.
+    /// Set if the rule lacks something that any later rule may provide. The value is the number of changes and failures of the run so far.
+    /// When that number rises, the rule becomes due again.
     pub activity: Option<u64>,
 }
 
@@ -110,7 +110,7 @@ fn update<T: PartialEq>(seen: &mut Option<T>, current: Option<T>) -> bool {
     has_changed
 }
 
-/// The directories count because a rule corrects the mode of `~/.ssh`.
+/// The version includes the permissions of the directories above the file, because a rule also corrects the mode of `~/.ssh`.
 fn version(path: &Path) -> Option<FileVersion> {
     let path = path.canonicalize().ok()?;
     let meta = path.metadata().ok()?;

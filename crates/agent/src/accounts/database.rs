@@ -71,7 +71,8 @@ impl Login {
         matches!(self.expiry, Some(0 | 1))
     }
 
-    /// Whether the password has expired or will. chage(1) takes 10000 days and more as no limit.
+    /// Whether the password has expired or will expire. A last change on day 0 forces a new password at the next login. chage(1) takes a
+    /// maximum age of 10000 days or more as no limit.
     pub fn ages(&self) -> bool {
         self.last_change == Some(0) || self.max_age.is_some_and(|days| days < 10_000)
     }
@@ -232,6 +233,7 @@ impl Database {
 
         let login = match &self.shadow {
             Ok(shadow) => {
+                // The fields of shadow(5), from 0: name, password, last change, minimum age, maximum age, warning, inactivity, expiry.
                 let entry = named(shadow, name).next();
                 let field = |index: usize| entry.as_ref()?.get(index).copied();
                 let days = |index: usize| field(index).and_then(number).map(i64::from);
@@ -271,7 +273,8 @@ impl Database {
             .find(|owner| owner.uid == uid && identity(owner) == Some(home));
         match owner {
             Some(owner) => owner.name != account.name,
-            // No local account with this home owns the directory.
+            // No local account with this home owns the directory. The account is then a guest if the directory does not belong to it, and
+            // another local account has the same home.
             None => account.uid != uid && self.others(account).any(|other| identity(&other) == Some(home)),
         }
     }

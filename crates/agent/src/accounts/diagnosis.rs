@@ -17,6 +17,7 @@ pub struct Expected {
     pub access: Option<Access>,
 }
 
+/// Who must be able to log in to an open account.
 pub struct Access {
     pub keys: Vec<Key>,
     /// No other key may log in.

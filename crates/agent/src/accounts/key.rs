@@ -58,6 +58,7 @@ impl Key {
 
         // The data of every key begins with `AAAA`. The shortest, that of an Ed25519 key, has 68 characters.
         let is_key_data = |word: &[u8]| word.starts_with(b"AAAA") && word.len() >= 68;
+        // The first two fields are the type and the data of the key itself.
         let has_key_in_comment = rest.fields().skip(2).any(is_key_data);
         if has_key_in_comment {
             return Err(KeyError::Joined);
@@ -111,7 +112,8 @@ impl Key {
             .unwrap_or_default()
     }
 
-    /// The point of an ECDSA key, also of one on a security key, as a plain key. Older versions of OpenSSH know only those.
+    /// For an ECDSA key, returns the line of a plain ECDSA key with the same curve and point. A key on a hardware token (`sk-ecdsa-…`) is
+    /// converted in this way because older versions of OpenSSH know only plain keys. `None` for a certificate, and for other types.
     pub fn plain_ecdsa(&self) -> Option<BString> {
         if !self.kind().contains_str("ecdsa-sha2-") || self.kind().contains_str("-cert-") {
             return None;

@@ -82,7 +82,8 @@ pub fn files(sshd: &mut Sshd, paths: &Paths, database: &Database, account: &Acco
     files
 }
 
-/// For `purgekeys=`: fails if a source that the rule cannot change may have other keys.
+/// For `purgekeys=`: fails if sshd may accept other keys than `named` from a source that the rule cannot change, such as a shared file or
+/// `AuthorizedKeysCommand`.
 pub(super) fn check_others(
     sshd: &mut Sshd,
     paths: &Paths,
@@ -93,7 +94,7 @@ pub(super) fn check_others(
     let settings = sshd.settings(&database.identity(account));
     let files = files(sshd, paths, database, account);
     let is_named = |line: &[u8]| Key::parse(line).is_ok_and(|key| named.iter().any(|own| own.is_same(&key)));
-    // sshd may accept a line that `Key` refuses. The data of every key begins with these letters.
+    // sshd may accept a line that `Key::parse` refuses. So any line with `AAAA`, the beginning of the data of every key, counts as a key.
     let is_other = |line: &[u8]| !is_comment(line) && line.contains_str("AAAA") && !is_named(line);
     let refuse = |why: String| Err(UserError::OtherKeys(why));
     if let Some(pattern) = files.unknown.first() {

@@ -154,7 +154,7 @@ pub(super) fn check_settings(settings: &Settings, identity: &Identity, account: 
     refuse("DenyGroups", settings.fixed("denygroups").iter().any(has_group))?;
     refuse("AllowGroups", lacks("allowgroups", &has_group))?;
 
-    // Each `publickey` in a list needs another key.
+    // A list of methods is usable if it has `publickey`, and if the rule has enough keys: `publickey,publickey` needs two different keys.
     let takes_keys =
         |list: &BString| list == "any" || (1..=keys.len().max(1)).contains(&list.find_iter("publickey").count());
     refuse("AuthenticationMethods", lacks("authenticationmethods", &takes_keys))?;
@@ -191,8 +191,8 @@ pub(super) fn check_settings(settings: &Settings, identity: &Identity, account: 
     }
 }
 
-/// Checks the file of `RevokedKeys`. Only a list in text form is read. sshd refuses all keys if it cannot read the file, or one of its
-/// lines.
+/// Checks the file of `RevokedKeys`. sshd refuses all keys if it cannot read the file, or one of its lines. Only a list in text form is
+/// examined; a binary list, which begins with `SSHKRL`, counts as empty.
 fn check_revocations(file: &BString, keys: &[Key]) -> Checked {
     let refuse = |is_blocked| refuse_if(is_blocked, || "sshd refuses it; see RevokedKeys in sshd_config".into());
     let text = fs::read(file.as_path());
@@ -201,7 +201,8 @@ fn check_revocations(file: &BString, keys: &[Key]) -> Checked {
         .ok()
         .filter(|text| !text.starts_with(b"SSHKRL"))
         .unwrap_or_default();
-    // Check the lines here first. ssh-keygen then finds damaged keys, which it omits, and the keys of certificates.
+    // There are two checks. The loop finds malformed lines and revoked plain keys. Then ssh-keygen lists the fingerprints, which covers
+    // the keys in certificates too. It omits damaged keys, so a list that is too short shows that there is one.
     let is_certificate = |line: &[u8]| {
         let mut fields = line.fields();
         fields.next().is_some_and(|kind| kind.contains_str("-cert-"))
@@ -320,7 +321,8 @@ pub(super) fn check_path(named: &Path, database: &Database, account: &Account, s
     let gids = database.gids(account);
     let mut has_strict_modes = settings.is("strictmodes", "yes");
     let meta_of = |path: &Path| fs::metadata(path).map_err(|error| format!("{}: {error}", path.display()));
-    // The directories above a link count too.
+    // The user needs permission to search (1) each directory and to read (4) the file. That holds for the resolved path, and also for the
+    // path as it is named, which may lead through links.
     for path in file.ancestors().chain(named.ancestors()) {
         let shown = path.display();
         let meta = meta_of(path)?;
@@ -343,6 +345,7 @@ pub(super) fn check_path(named: &Path, database: &Database, account: &Account, s
         refuse_if(has_strict_modes && is_open, || {
             format!("others can write to {shown}, which sshd refuses (StrictModes); run 'chmod go-w' on it")
         })?;
+        // sshd does not check the directories above the home.
         if home.as_deref() == Some(path) {
             has_strict_modes = false;
         }

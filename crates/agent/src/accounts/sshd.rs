@@ -25,13 +25,14 @@ const CONNECTION: &str = "host=host.invalid,addr=192.0.2.1,laddr=192.0.2.1,lport
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 pub const USUAL_FILE: &str = ".ssh/authorized_keys";
 
+/// The settings of sshd that apply to one account.
 #[derive(Default)]
 pub struct Settings {
     /// The arguments of each keyword, which is in lower case.
     values: HashMap<BString, Vec<BString>>,
     /// The arguments of lines that apply only to some connections.
     by_connection: Vec<(BString, Vec<BString>)>,
-    /// The values are those of sshd. Otherwise only the key files are known, from the configuration and the defaults.
+    /// The values come from `sshd -T`. Otherwise only the key files are known, from the configuration and the defaults.
     pub is_observed: bool,
     /// Why an installed sshd did not answer.
     pub failure: Option<String>,
@@ -46,7 +47,8 @@ impl Settings {
         self.words(keyword).first().is_some_and(|word| word == value)
     }
 
-    /// The arguments of a keyword, if they are the same for all connections.
+    /// The arguments of a keyword. The result is empty if a `Match` block sets the keyword for some connections only, because no single
+    /// value holds then.
     pub fn fixed(&self, keyword: &str) -> &[BString] {
         let varies = self.by_connection.iter().any(|(name, _)| name == keyword);
         if varies { &[] } else { self.words(keyword) }
@@ -56,11 +58,13 @@ impl Settings {
     fn complete_key_files(&mut self, lines: &[&Line]) {
         let mut configured = lines.iter().filter(|line| line.keyword == "authorizedkeysfile");
         if let Some(files) = self.values.get_mut(b"authorizedkeysfile".as_bstr()) {
-            // `sshd -T` prints no quotes around a name with blanks.
+            // `sshd -T` prints no quotes, so a name with a blank looks like two names. Take the words from the line of the configuration
+            // that has the same text.
             if let Some(line) = configured.find(|line| bstr::join(" ", &line.words) == bstr::join(" ", files.iter())) {
                 files.clone_from(&line.words);
             }
         } else {
+            // sshd has given no answer. Take the files of all lines, or else the defaults.
             let mut files: Vec<BString> = configured.rev().flat_map(|line| line.words.clone()).collect();
             if files.is_empty() {
                 files = default_files();

@@ -124,7 +124,8 @@ impl Config {
         };
 
         self.is_partial |= dir.as_os_str().as_encoded_bytes().find_byteset("*?[").is_some();
-        // Only a directory shows that a file was removed.
+        // A file that matched may have been removed. Only the change time of its directory shows that, so with a wildcard or a missing
+        // file the nearest existing directory counts too.
         if name.as_encoded_bytes().find_byteset("*?[").is_some() || !pattern.exists() {
             self.note_change(dir.ancestors().find(|dir| dir.exists()).unwrap_or(dir), 0);
         }

@@ -34,7 +34,7 @@ pub(super) fn listeners() -> Vec<Daemon> {
         .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
         .filter_map(Daemon::of)
         .collect();
-    // A child has the title of its listener for a moment.
+    // A child that a listener has just forked has the same title for a moment, so the children of listeners are dropped.
     let pids: Vec<u32> = daemons.iter().map(|daemon| daemon.pid).collect();
     daemons.retain(|daemon| !pids.contains(&daemon.parent));
     daemons.sort_by_key(|daemon| (daemon.config_file().is_some(), daemon.started));
@@ -48,7 +48,8 @@ impl Daemon {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
         let fields: Vec<&str> = stat.strip_prefix(&format!("{pid} (sshd) "))?.split(' ').collect();
         let title = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
-        // Before OpenSSH 8.2 only the processes of a connection have a title.
+        // Since OpenSSH 8.2, the title of a listener has `[listener]`. In older versions a listener keeps its command line, and only the
+        // processes of a connection get a title, which begins with `sshd:`.
         let listens = title.contains_str("[listener]") || (!title.is_empty() && !title.starts_with(b"sshd:"));
         let owner = fs::metadata(format!("/proc/{pid}")).ok()?.uid();
         if !listens || owner != 0 || is_in_container(pid) {

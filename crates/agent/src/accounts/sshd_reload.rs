@@ -1,5 +1,6 @@
-//! Whether the running sshd has the settings that `sshd -T` reads from the files. That is proved in one of two ways: no file
-//! has changed since the daemon read them, or a run has seen that before, and the settings that matter are still the same.
+//! Whether the running sshd has the settings that `sshd -T` reads from the files. There are two proofs. Either no file has changed since
+//! the daemon last loaded its configuration. Or an earlier run has recorded a digest of the settings of that load, and the files still
+//! give the same digest.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -52,7 +52,8 @@ fn commands(query: &Query<'_>, rule: &Rule) -> Vec<(BString, BString)> {
     let has_literal_separator = query.splits_itself(text.as_bstr());
     let bad = parts.iter().map(|(part, _)| part).find(|part| {
         let program = part.split(u8::is_ascii_whitespace).next().unwrap_or_default().as_bstr();
-        // An absolute path need not be a command: the separator splits `/bin/tar -f host:/file` into two of them.
+        // A part is no command if it does not begin with an absolute path. If the text itself has the separator, that is not enough:
+        // `/bin/tar -f host:/file` is split into `/bin/tar -f host` and `/file`. So the program must then also exist as a file.
         !part.starts_with(b"/") || (has_literal_separator && !program.as_path().is_file())
     });
     match bad {
@@ -91,7 +92,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
     // Run the test, even in a dry run. The command is needed if there is no test, or if the test exits with a status other than 0.
     let test_line = test_line(&run.query, job);
     let is_planned = |path: &Path| run.effects.files.changed(path).is_some();
-    let reads_planned = test_line
+    let test_reads_planned_file = test_line
         .as_ref()
         .is_some_and(|line| absolute_paths(line).any(is_planned));
     let test = test_line.map(|line| Test::of(line, &command));
@@ -101,7 +102,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
             exit: Exit::Status(_), ..
         })) => {}
         // The test has seen a file without the change that a dry run has planned, so its success proves nothing.
-        Some(Ok(())) if reads_planned => {
+        Some(Ok(())) if test_reads_planned_file => {
             run.would_run(job);
             run.may_follow(job, &job.object, "executed");
             return;
@@ -184,7 +185,7 @@ fn execute(run: &mut Run<'_>, job: &Job, command: &Command, test: Option<Test>, 
         ControlFlow::Continue(())
     });
 
-    // Other rules must not depend on a preview.
+    // A dry run has only shown the preview. Other rules must not depend on its result, so no outcome or class is recorded.
     if run.effects.dry {
         return;
     }
@@ -257,8 +258,9 @@ fn report_end(
     exit
 }
 
-/// After a service has reverted golden files: repeats the commands that their classes have triggered, so that what these have built
-/// fits the old files again. `is_resumed`: an interrupted run may have made the changes.
+/// To be called after a service has reverted the golden files in `restored`. Repeats the commands that the classes of these files have
+/// triggered, so that what the commands build fits the old files again. `is_resumed` says that an interrupted run may have made the
+/// changes and run the commands.
 pub(super) fn repeat_triggered(run: &mut Run<'_>, restored: &BTreeSet<PathBuf>, is_resumed: bool) {
     let options = run.query.options;
     if options.excludes(ACTION.name) || options.off.contains(&ACTION.name) {
@@ -312,7 +314,8 @@ pub(super) fn repeat_unfinished(run: &mut Run<'_>) {
     }
 }
 
-/// The services that watch the sources of a command have to load what it has built.
+/// To be called after a repeated command has succeeded. Its *sources* are the files whose changes trigger it. Each service that watches
+/// one of these files then owes a reload, so that it loads what the command has built.
 fn owe_loads(run: &mut Run<'_>, rule: &Rule) {
     let classes = rule.class.names().into_iter().map(BString::from).collect();
     let sources = run.effects.ledger.sources_of(&classes);
@@ -356,17 +359,17 @@ pub(super) fn renewal(
     let sources = reverted.iter().filter(is_trigger).cloned().collect();
     let renewal = Renewal::after(run.effects.state.triggers.last_end, sources);
     if !triggers.is_empty() {
-        let mut lost: BTreeSet<_> = removed()
+        let mut classes_of_removed: BTreeSet<_> = removed()
             .into_iter()
             .flat_map(|path| changed_classes(&path).collect::<Vec<_>>())
             .collect();
-        lost.retain(|class| triggers.contains(class.as_bstr()));
-        renewal.touch(&run.effects.ledger.sources_of(&lost));
+        classes_of_removed.retain(|class| triggers.contains(class.as_bstr()));
+        renewal.touch(&run.effects.ledger.sources_of(&classes_of_removed));
     }
     renewal
 }
 
-/// The program of a command that these classes have triggered, and that has not succeeded.
+/// Finds a command that `classes` have triggered, directly or through other commands, and that has not succeeded. Returns its program.
 pub(super) fn unfinished_step(run: &Run<'_>, mut classes: HashSet<BString>, is_resumed: bool) -> Option<String> {
     for number in 0..run.query.all_rules().len() {
         for job in triggered_jobs(run, number, &classes, is_resumed) {
@@ -451,7 +454,8 @@ fn test_line(query: &Query<'_>, job: &Job) -> Option<BString> {
     let [command, test] = [job.rule.promiser.as_bstr(), written].map(|text| query.current_context().command_text(text));
     let mut pairs = query.iterate_tied(command.as_bstr(), test.as_bstr());
     pairs.retain(|(command, _)| *command == job.object);
-    // That works only if exactly one test belongs to this command, and the text of the test has no separator of its own.
+    // The paired test is used only if exactly one test belongs to this command, and the text of the test has no separator of its own.
+    // Otherwise the test is expanded as a whole.
     match pairs.pop() {
         Some((_, line)) if pairs.is_empty() && !query.splits_itself(test.as_bstr()) => Some(line),
         _ => Some(query.expand(written)),
@@ -511,7 +515,7 @@ fn conclude(run: &mut Run<'_>, job: &Job, success: bool) {
         run.record(job, Outcome::Repaired);
     } else {
         run.record(job, Outcome::Failed);
-        // With a test, `elsedefine=` means that the command was not needed.
+        // With a test, `elsedefine=` means that the command was not needed, so a failure does not define those classes.
         if job.rule.attrs.get("unless").is_none() {
             for class in run.query.class_list(job, "elsedefine") {
                 run.define(class.as_bstr());

@@ -57,10 +57,12 @@ fn owed(run: &Run<'_>, job: &Job, failed: Option<Failed>) -> Owed {
 /// Whether a rule holds only because of changes of this run.
 pub fn is_triggered(run: &Run<'_>, rule: &Rule) -> bool {
     let classes = &run.effects.state.triggers.classes;
+    // Evaluate the condition as if the changes had defined no classes. The caller knows that it holds with them.
     !classes.is_empty() && !rule.class.eval(&|name| run.query.has(name) && !classes.contains(name))
 }
 
-/// Whether a rule holds only because of changes, and uses one of `classes`, which count as defined by changes.
+/// Whether `classes` trigger a rule. They are treated as if changes had defined them. The rule must use one of them, must hold with them,
+/// and must not hold without them and the other classes of changes.
 pub fn is_triggered_by(run: &Run<'_>, rule: &Rule, classes: &HashSet<BString>) -> bool {
     let known_triggers = &run.effects.state.triggers.classes;
     let with_changes = |name: &BStr| run.query.has(name) || classes.contains(name);
@@ -96,14 +98,16 @@ pub fn triggers_of(run: &Run<'_>, rule: &Rule) -> Vec<BString> {
         .collect()
 }
 
-/// Whether a change of this run may have defined one of these classes. Otherwise they come from a withdrawal before it.
+/// Whether a change of this run may have defined one of `classes`. If not, the classes are defined only because a withdrawal has restored
+/// files before the rules ran.
 pub fn may_be_triggered_anew(run: &Run<'_>, classes: &[BString]) -> bool {
     let state = &run.effects.state;
     let may_be_defined = |class: &BString| state.triggers.of_files.contains(class) || run.query.is_class_of_rule(class);
     state.trial.has_changed_files(&state.undo()) && classes.iter().any(may_be_defined)
 }
 
-/// Whether a command cannot be saved for a withdrawal, because it has a test or secrets.
+/// Whether a command can only be run from its policy, because it has a test (`unless=`) or secrets. Other commands are saved with the
+/// revision, so that a withdrawal can repeat them.
 pub fn needs_policy(rule: &Rule) -> bool {
     rule.attrs.get("unless").is_some() || rule.origin.as_ref().is_some_and(|origin| !origin.secrets.is_empty())
 }
@@ -114,7 +118,8 @@ fn is_owed(run: &Run<'_>, job: &Job) -> bool {
     is_triggered(run, &job.rule) && (attrs.get("elsedefine").is_none() || attrs.get("unless").is_some())
 }
 
-/// After an action has changed files: the classes that it has defined trigger commands.
+/// To be called after an action has changed files. Notes the classes that the action has defined as triggers of commands. `before` are the
+/// classes that held before the action.
 pub fn note_classes(run: &mut Run<'_>, before: &[BString]) {
     // The classes of `elsedefine=` and `failover=` mean that nothing has changed, so they are no triggers.
     let without_change: Vec<BString> = run
@@ -237,7 +242,7 @@ pub fn report(run: &mut Run<'_>) {
     let rules = run.query.rules(Section::ShellCommands);
     let mut obsolete = Vec::new();
     for (id, owed) in known.into_iter().filter(|(id, _)| id.policy == policy) {
-        // A command that is still only announced was not due any more when its turn came.
+        // A command that is announced but has never started was not due any more when its turn came, so it is not owed.
         let was_not_needed = triggers.announced.contains(&id);
         let is_in_policy = rules.iter().any(|rule| key_of(&rule.promiser) == id.written);
         if was_not_needed || !is_in_policy {

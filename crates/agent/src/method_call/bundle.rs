@@ -243,6 +243,7 @@ pub fn join(values: &[BString]) -> BString {
 /// Reverses [`join`].
 pub fn split(joined: &BStr) -> Vec<BString> {
     let mut values: Vec<BString> = joined.split(|byte| *byte == b',').map(unescape).collect();
+    // Each value ends with a comma, so the last piece is empty and is no value.
     values.pop();
     values
 }

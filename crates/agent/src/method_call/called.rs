@@ -136,7 +136,8 @@ impl Called {
         Ok(())
     }
 
-    /// The arguments that are files and must be written: the path and the content of each.
+    /// An argument is a file if its parameter in `MethodParameters` is an absolute path. Returns the path and the content of each such
+    /// file that does not have its content yet.
     pub(crate) fn outdated_files(&self, context: &Context) -> Vec<(BString, Vec<u8>)> {
         let words = context.list("MethodParameters");
         words
@@ -195,8 +196,9 @@ impl Called {
     }
 }
 
-/// Whether a file has this content already. Its mode and owner may differ, because the method may have changed them. In a shared
-/// directory such as /tmp, where anybody may have made the file, it must be protected.
+/// Whether a file has this content already, so that it need not be written. Its mode and owner may differ, because the method may have
+/// changed them. But in a shared directory such as /tmp anybody may have made the file, so there it counts only if [`is_protected`]
+/// accepts it.
 fn has_content(place: &Place, content: &[u8]) -> bool {
     let Ok(file) = place.dir.read(place.name()) else {
         return false;

@@ -23,7 +23,7 @@ struct Loan {
     /// may just have been upgraded, sends none.
     #[serde(default)]
     links: Vec<(OsString, Option<OsString>)>,
-    /// The caller holds back changes that the service has rejected.
+    /// The service has rejected changes, which the caller holds back; see [`Journal::is_contested`].
     is_contested: bool,
     early_load: Option<EarlyLoad>,
     /// The paths that the method has changed; `None` until it returns the journal.

@@ -83,7 +83,7 @@ pub(super) struct Results {
 }
 
 impl AgentRun<'_> {
-    /// Completes the journal of the revision and the undo log. Returns whether they have all changes.
+    /// Completes the journal of the revision and the undo log. Returns whether both have recorded every change of this run.
     pub(super) fn close_logs(&mut self) -> bool {
         let counts = self.results.counts;
         let is_whole = self.results.end == End::Whole && !self.results.dry;
@@ -91,7 +91,8 @@ impl AgentRun<'_> {
 
         let undo = parts.state.undo();
         if counts.repaired > 0 {
-            // A generation also records commands and services.
+            // The run may have repaired only commands or services. The record of the revision (its *generation*) covers those repairs too,
+            // so a missing journal matters even if no file has changed.
             undo.mark_missing_journal();
         }
 
@@ -158,7 +159,8 @@ impl AgentRun<'_> {
             statistics::keep(parts);
         }
         if is_whole && parts.state.is_resumed {
-            // After an error the next run ignores the locks once more.
+            // This is the first complete run after a pause, so the record of the pause can go. If its removal fails, the next run merely
+            // ignores the locks of promises once more.
             let _ = Pause::remove_if(&parts.paths.state(), clock::seconds(), |pause| pause.is_over);
         }
         messages::conclude(parts, run, is_recorded);

@@ -75,8 +75,8 @@ impl AgentRun<'_> {
         })
     }
 
-    /// Checks the policy that the update phase has just fetched, so that a broken `update.conf` is reported by the run
-    /// that received it. `before` has the files that the phase was read from, and `reported` their errors.
+    /// Checks the policy that the update phase has just fetched, so that the run which receives a broken `update.conf` reports it.
+    /// `before` has the policy files from before the fetch. `reported` has the errors in those files, which are not printed a second time.
     pub(super) fn check_fetched(&mut self, before: &PolicySnapshot, reported: &[PolicyError], context: Context) {
         if !self.duties.keeps_policy {
             return;
@@ -144,8 +144,8 @@ impl AgentRun<'_> {
         (loaded, snapshot)
     }
 
-    /// Names a valid policy in the undo log. If this run keeps its policy, also saves it as the last good one, and tells the servers
-    /// which main policy this host runs.
+    /// Writes the ID of a valid policy to the undo log. With `keeps_policy`, also saves the policy as the last good one, and in the main
+    /// phase tells the servers that this host runs it.
     fn record_policy(&mut self, snapshot: &PolicySnapshot, program: &Program, phase: Phase) -> std::io::Result<()> {
         let Some(store) = self.parts.state.store() else {
             return Ok(());

@@ -97,7 +97,8 @@ impl AgentRun<'_> {
             };
 
             let minutes = (now - since) / 60;
-            // A stuck agent is terminated once; a preview just goes on. The IDs up to 1 are not those of an agent.
+            // The holder counts as stuck after `ExpireAfter`. This run terminates at most one holder, and never a process ID up to 1,
+            // which cannot be an agent. A preview terminates nothing, and goes on without waiting.
             if minutes >= expire && pid > 1 && may_terminate {
                 if !options.uses_locks() {
                     return Ok(());

@@ -97,6 +97,7 @@ impl AgentRun<'_> {
 
         let report = &mut self.parts.report;
         let has_actions = !program.sequence.is_empty() || program.section(Section::Services).next().is_some();
+        // The class `any` holds unless it was removed, as by `-N any`. Without that class the policy counts as empty too.
         let is_empty = !has_actions || !program.context.has("any");
         if is_empty {
             warn_about_empty_policy(report, &program, entry);
@@ -202,7 +203,8 @@ fn define_persistent_classes(parts: &RunParts<'_>, context: &mut Context) {
     }
 }
 
-/// Takes the identity that the update phase has fetched or removed, or would have in a dry run.
+/// The update phase may have fetched or removed the identity of this host, so reads the identity again and updates `context`. A dry run
+/// sees the identity that a real update phase would have left.
 fn follow_identity(parts: &mut RunParts<'_>, context: &mut Context) {
     let identity = parts.files.identity(parts.machine.inputs());
     parts.machine.change_host(context, |host| host.identity = identity);

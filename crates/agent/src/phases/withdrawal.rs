@@ -26,7 +26,7 @@ enum Forecast {
     Incomplete,
 }
 
-/// Drops the messages of that dry run.
+/// Drops the messages of the dry run that precedes a shortcut.
 struct Discard;
 
 impl Sink for Discard {
@@ -150,7 +150,8 @@ impl AgentRun<'_> {
             forecast = Some(self.forecast(way));
         }
 
-        // Take the shortcut if its forecast is complete. Otherwise revert, unless that would not lead to the wanted revision.
+        // There are three cases. With a complete forecast, take the shortcut. If the host needs a shortcut but cannot fetch the next
+        // revision, and its current revision is not on trial, keep the current revision. In every other case, revert.
         let withdrawal = match (forecast, way) {
             (Some(Forecast::Shortcut(shortcut)), _) => match shortcut.take(paths, &undo, &options.withdraw) {
                 // The disk may be full. The host has had this revision, so a revert leads there too, and that needs no room in

@@ -46,14 +46,15 @@ impl Subject {
     }
 }
 
+/// One entry of the list that `cfagent --leftovers` prints.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leftover {
     pub subject: Subject,
     /// One line, which begins with `left behind`, `not undone` or `rewritten`.
     pub text: String,
-    /// It is a file that a rollback could not revert.
+    /// The leftover is a file that a rollback could not revert.
     pub is_unreverted: bool,
-    /// This run has found it.
+    /// This run has added the leftover to the list.
     #[serde(skip)]
     pub is_new: bool,
     /// What is left behind and why, if this run has found it.

@@ -152,7 +152,8 @@ impl Rewrites {
         self.0.get(&key(path))
     }
 
-    /// Records that a copied file was rewritten. From the second time on that is expected, whoever the writer is.
+    /// Records that a copied file was rewritten. If the file has been rewritten before, by any writer, the rewrite becomes expected (see
+    /// [`Rewrite::is_expected`]).
     pub fn note(&mut self, path: &Path, mut rewrite: Rewrite, version: Version) {
         if let Some(earlier) = self.0.remove(&key(path)) {
             rewrite.is_expected = true;
@@ -195,8 +196,8 @@ impl Rewrites {
         has_changed
     }
 
-    /// Forgets the files that no longer have a rewritten version, and removed ones that are no longer copied. Returns whether there
-    /// were any.
+    /// Forgets a file if its content is none of its rewritten versions, or if its writer has removed it and no rule copies it any more.
+    /// Returns whether any file was forgotten.
     pub fn prune(&mut self, digests: &Digests, is_copied: impl Fn(&Path) -> bool) -> bool {
         let count = self.0.len();
         self.0.retain(|key, rewrite| {
@@ -218,6 +219,7 @@ impl Rewrites {
         let line = |(writer, mut files): (&Writer, Vec<&str>)| {
             let is_old = |key: &&str| !new.contains(&path_of(key));
             let is_new = !files.iter().all(is_old);
+            // `false` sorts first, so the new files are named first.
             files.sort_by_key(is_old);
 
             let named = files[..files.len().min(NAMED_FILES)].join(", ");

@@ -24,6 +24,7 @@ pub struct CommandId {
     pub expansion: usize,
 }
 
+/// A triggered command that has not succeeded.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Owed {
     pub command: String,
@@ -31,7 +32,8 @@ pub struct Owed {
     pub at: i64,
     /// `None`: the agent was terminated before the command ended.
     pub failed: Option<Failed>,
-    /// It has failed with the files that a service has restored, so the service lacks what it builds. Each run repeats it.
+    /// A service has reverted its files, and the command has failed when it was repeated with the restored files. The service then lacks
+    /// what the command builds, so each run repeats the command.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_repeated: bool,
 }

@@ -2,7 +2,7 @@
 //!
 //! A download is an archive that the master has unpacked. Its *top* is the directory that it fills, and its files are its *members*.
 //!
-//! A host remembers where it has downloads, because a revert and a removal have no manifest that would say so.
+//! The manifest of a copy says which files are members. A revert and a removal have no manifest, so the host stores the tops.
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
@@ -74,7 +74,8 @@ impl Downloads {
         self.has_changed |= self.places.insert(path.into(), true) != Some(true);
     }
 
-    /// Notes a file or link that a copy provides.
+    /// Notes a file or link that a copy provides. If the file is below the top of a download but is no member, it is stored as an
+    /// exception, so that its changes stay out of the summary. If it is a member, an earlier exception for it is dropped.
     pub fn note_file(&mut self, path: &str, is_member: bool) {
         if is_member {
             self.has_changed |= self.places.remove(path).is_some();
@@ -84,7 +85,8 @@ impl Downloads {
         }
     }
 
-    /// Notes a member that replaces a file which no release has brought.
+    /// Notes that a member replaces a local file, which no release of the download has brought. That change is reported on a line of its
+    /// own.
     pub fn note_local_file(&mut self, path: &str, is_private: bool) {
         if is_private || self.named.len() < MAX_NAMED {
             self.named.insert(path.into());
@@ -108,8 +110,8 @@ impl Downloads {
         is_download.then_some(top)
     }
 
-    /// The top of the download whose summary includes this change of a path. Only copies and reverts are summarized; an edit or a link
-    /// is a change of its own. A revert happens outside of any action, or in `services`.
+    /// The top of the download whose summary includes the change that `action` makes at `path`. Only copies and reverts are summarized; an
+    /// edit or a link is a change of its own. A revert happens outside of any action, where `action` is empty, or in `services`.
     pub(super) fn covering<'p>(&self, action: &str, path: &'p str) -> Option<&'p str> {
         let top = self.top_of(path)?;
         let is_summarized = matches!(action, "" | "copy" | "services") && !self.named.contains(path);

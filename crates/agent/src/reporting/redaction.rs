@@ -27,10 +27,12 @@ const MAX_PIECES: usize = 1024;
 const MAX_FILE: u64 = 1 << 20;
 const MASK: &str = "(secret)";
 
-/// The secret values of this process. A word of a file may be a part of one, so both are searched for together.
+/// The secret values that this process knows. A word of a secret file may be a part of a secret value, so one [`Redaction`] masks both the
+/// values and the words, the longest first.
 static VALUES: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
-/// What the secret files had when this process began. Other hosts may still use a secret that this run replaces.
+/// The content of the secret files when this process began. This run may replace a secret that other hosts still use, so the old content
+/// is masked too.
 static FIRST_TEXTS: OnceLock<Vec<String>> = OnceLock::new();
 
 #[derive(Default)]
@@ -50,7 +52,8 @@ fn keys_of(path: &Path) -> [String; 2] {
     [path, real.components().as_path()].map(|path| key_of(path.as_os_str().as_encoded_bytes()))
 }
 
-/// For a function of the policy: what it has got from a secret file is a secret value from now on.
+/// Notes the result `text` of a function of the policy that has read the files in `sources`. If one of these files has had a secret,
+/// `text` is a secret value from here on.
 pub fn note_input<'p>(mut sources: impl Iterator<Item = &'p Path>, text: &[u8]) {
     let files = recorded_files(&Paths::from_env());
     if !files.is_empty() && sources.any(|path| keys_of(path).iter().any(|key| files.contains(key))) {
@@ -128,7 +131,7 @@ impl Redaction {
         self.add(values.iter().map(String::as_str));
     }
 
-    /// The length of the longest start of a secret with which a text ends.
+    /// If `text` ends with the beginning of a secret, returns the length of the longest such beginning.
     fn start_at_end(&self, text: &[u8]) -> Option<usize> {
         self.lines
             .iter()

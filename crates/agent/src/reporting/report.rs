@@ -54,15 +54,15 @@ pub trait Sink {
     fn before_locks(&mut self) -> std::io::Result<()> {
         Ok(())
     }
-    /// A promise did not run, because another promise has not defined a class. `is_locked` says whether the other one was skipped by
-    /// its lock, or was checked. Called only if somebody reads events.
+    /// `promise` did not run, because it needs a class that another promise, the definer, has not defined. `is_locked` is true if the
+    /// definer was skipped by its lock, and false if it was checked. Called only if somebody reads events.
     fn dependent(&mut self, _promise: &PromiseEvent, _is_locked: bool) {}
     /// A change, a failure or owed work. Called only if somebody reads events.
     fn finding(&mut self, _finding: &ActionFinding) {}
     /// With `--diff`: the same change once more, to be shown.
     fn shown_change(&mut self, _finding: &ActionFinding) {}
-    /// The files that the policy of a phase was read from; one without content is missing. An update phase that has fetched new
-    /// files is named again with those. Called only if somebody reads events.
+    /// The files that the policy of a phase was read from; a file without content is missing. If the update phase has fetched new policy
+    /// files, this is called again with the new files. Called only if somebody reads events.
     fn policy_files(&mut self, _phase: Phase, _files: &[PolicyFile]) {}
     /// A receiver for the manifests of servers. It is a separate object, because a copy has the run borrowed when they arrive.
     fn listing_observer(&self) -> Option<ListingObserver> {
@@ -86,6 +86,7 @@ pub struct Listing<'a> {
 
 pub type ListingObserver = Box<dyn Fn(&Listing<'_>)>;
 
+/// Filters the messages and findings of a run by level, masks their secrets, and passes them to a [`Sink`].
 pub struct Report<'a> {
     sink: &'a mut dyn Sink,
     prefix: String,
@@ -374,7 +375,8 @@ impl<'a> Report<'a> {
         if is_summarized {
             return;
         }
-        // The summary of the files must come before the restart that they cause.
+        // A finding that is no change of a file may be the restart which the files of a download have caused. The summary of those files
+        // must come first, so it is sent now.
         if file_change(finding).is_none() {
             self.summarize_downloads();
         }

@@ -1,4 +1,5 @@
-//! The mode and owner that `files:` gives to a path. A copy installs its files with them: git keeps neither on the master.
+//! The mode and owner that the rules of `files:` give to a path. On the master, git keeps neither modes nor owners, so a copy looks them
+//! up here and installs its files with them.
 
 use std::path::{Path, PathBuf};
 
@@ -46,7 +47,8 @@ impl FileRules {
                 _ => continue,
             };
 
-            // If the rule may skip directories, what it reaches depends on the disk, and only its top is certain.
+            // With `ignore` or `xdev`, the directories that the rule enters depend on the disk. Only its top is certain, so it counts as
+            // not recursive.
             let skips_directories =
                 has_ignore_section || ["ignore", "xdev"].iter().any(|name| rule.attrs.get(name).is_some());
             let recurse = match value("recurse").to_ascii_lowercase().as_slice() {
@@ -138,6 +140,7 @@ impl FileRule {
             .map(|end| &rest[..end])
             .chain([rest])
             .any(|path| any_matches(&self.exclude, path));
+        // `include=` selects only files, so with that attribute no directory is selected.
         !is_excluded && (self.include.is_empty() || (!is_dir && any_matches(&self.include, rest)))
     }
 }

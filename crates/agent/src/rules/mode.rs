@@ -27,7 +27,8 @@ impl ModeChange {
     /// For directories: with `rxdirs`, whoever may read may also search.
     pub fn apply_to_dir(self, mode: u32, rxdirs: bool) -> u32 {
         let wanted = self.apply(mode);
-        // Only the read bits that the mode string sets add search bits, not those that the directory has already.
+        // Shifting a read bit by two gives the search bit of the same class of users (0o400 becomes 0o100). Only the read bits that the
+        // mode string sets count, not those that the directory has already.
         if rxdirs {
             wanted | ((self.set & 0o444) >> 2)
         } else {
@@ -98,7 +99,8 @@ impl ModeChange {
         }
 
         if letters.is_empty() {
-            // cfengine 2 ignores `+x` without a class of users; the parser warns about it. There is one sticky bit for all.
+            // Without a class of users, cfengine 2 ignores a part such as `+x`, and the parser warns about it. Only `+t` and `-t` are
+            // applied, because the sticky bit belongs to no class of users.
             if rest == b"t" && operator != b'=' {
                 self.change(operator, 0o1000, 0o1000);
             }

@@ -44,8 +44,11 @@ impl Conflicts {
         self.rule.as_ref()
     }
 
-    /// Records which rule gave a file its content. Reports a conflict if another rule did so before and one of the two restores
-    /// the content of a source, or if another rule has removed the file.
+    /// Records that the rule at `pos` has given a file its content. `restores` says that the rule is a copy, which writes the file
+    /// whenever it differs from the source.
+    ///
+    /// Two rules that write the same file are in conflict if at least one of them is such a copy; two edits are not. A rule is also in
+    /// conflict with an earlier rule that has removed the file.
     pub fn gave_content(&mut self, report: &mut Report<'_>, path: &Path, pos: &Pos, restores: bool) {
         if self.contents.len() >= MAX_FILES {
             return;
@@ -77,8 +80,8 @@ impl Conflicts {
         self.contents.get(path).is_some_and(|rule| !rule.restores)
     }
 
-    /// Records that the current rule changed the permissions of a file. Reports a conflict if this restores what they were
-    /// before another rule changed them.
+    /// Records that the current rule has changed the permissions of a file. Reports a conflict if the rule undoes the change of another
+    /// rule, as when one rule changes mode 644 to 600 and this rule changes it back to 644.
     pub fn gave_permissions(&mut self, report: &mut Report<'_>, path: &Path, before: Perms, after: Perms) {
         let Some(pos) = self.rule.clone() else { return };
         match self.permissions.get(path) {

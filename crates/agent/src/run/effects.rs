@@ -89,7 +89,8 @@ pub(crate) enum Part {
 /// A promise that has begun.
 pub(crate) struct OpenPromise {
     pub part: Option<Part>,
-    /// The files of [`Part::Prerequisites`]. The rules after the copy have run for them too, so they are not copied again.
+    /// The files that were copied ahead as [`Part::Prerequisites`]. Later rules may have edited these files since, so the rest of the
+    /// promise does not copy them again.
     pub copied_early: HashSet<PathBuf>,
     /// Its lock (`IfElapsed`) kept it from running.
     pub locked: bool,
@@ -171,7 +172,8 @@ impl Effects<'_> {
         }
     }
 
-    /// As [`Effects::say`], about the change of a path that may be in a download.
+    /// As [`Effects::say`], for a notice about the change of `path`. The files of a download get one summary instead, so their diffs are
+    /// dropped, and their other notices are printed only with `--verbose`.
     pub fn say_about(&mut self, path: &Path, notice: Notice) {
         let is_said = match notice {
             Notice::Diff(_) => !self.report.is_in_download(path),

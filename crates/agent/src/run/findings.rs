@@ -60,7 +60,8 @@ impl Effects<'_> {
         // The trial of the revision must know of reverts, and of changes that a withdrawal cannot undo.
         match (kind, self.report.action()) {
             (ChangeKind::Reverted, _) => self.state.trial.note_revert(&object),
-            // These actions report access lists and compression as `Changed`. The journal has neither.
+            // These actions report a change of an access list, or a compression, as `Changed`. The journal records neither, so a
+            // withdrawal cannot undo them.
             (ChangeKind::Changed, Some("copy" | "directories" | "files" | "tidy")) => {
                 self.state.trial.note_irreversible(|| format!("{object}: {detail}"));
             }
@@ -136,6 +137,7 @@ impl Effects<'_> {
             return (diff::secret(path), false);
         }
 
+        // 0o004 is the permission of others to read.
         let private = !lines.is_empty() && modes.iter().any(|mode| mode & 0o004 == 0);
         if private && self.hides_private {
             self.report.diff(&diff::private(path));

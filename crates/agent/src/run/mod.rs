@@ -96,7 +96,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Whether the class of a rule holds, or would hold with the classes of the changes that its service has yet to load.
+    /// Whether the rule with this index is to run. That is so if its class holds. It is also so for a rule of a service that has yet to
+    /// load the changes of an earlier run, if the class of the rule would hold with the classes that those changes had defined.
     pub fn applies(&self, rule: usize) -> bool {
         let class = &self.query.all_rules()[rule].class;
         let holds_with = |further: &Vec<BString>| {
@@ -218,8 +219,8 @@ impl<'a> Run<'a> {
         options: &OpenOptions,
         work: impl FnOnce(&mut Self, &mut dyn Source) -> T,
     ) -> Result<T, SourceError> {
-        // The source borrows the connections, and `work` borrows the whole run, so they are taken out of it meanwhile.
-        // `Unavailable` has no size, so nothing is leaked.
+        // The source borrows the connections, and `work` borrows the whole run. So the connections are taken out of the run for this time,
+        // and `Unavailable` stands in for them. That type has no size, so `Box::leak` leaks nothing.
         let sources = std::mem::replace(&mut self.query.sources, Box::leak(Box::new(Unavailable)));
 
         let result = sources.open(server, options).map(|mut source| {
@@ -365,7 +366,7 @@ impl Run<'_> {
 
     /// As [`Run::record_classes`], for a test that changes nothing. As in cfengine 2, a match counts as repaired.
     pub fn record_match(&mut self, job: &Job, outcome: Outcome) {
-        // The rest of the promise checks the object again.
+        // If only an early part of the promise is running, the rest will check the object again, so it is too early for `elsedefine=`.
         if outcome == Outcome::Kept && self.effects.part_of(job).is_some() {
             return;
         }
@@ -410,7 +411,8 @@ impl Run<'_> {
         is_absolute_or_home(job.object.as_bstr()) || self.is_absolute(job)
     }
 
-    /// Reports a path that an empty variable widens to the directory above.
+    /// Whether an empty variable widens the path of the promise, as when `/srv/$(app)` becomes `/srv/`. If so, the promise fails with an
+    /// error, and the caller must skip it.
     pub fn is_widened(&mut self, job: &Job) -> bool {
         let written = job.rule.promiser.as_bstr();
         let Some(name) = self.query.empty_name(written, job.object.as_bstr()) else {

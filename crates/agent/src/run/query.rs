@@ -82,8 +82,8 @@ impl Query<'_> {
         &self.context
     }
 
-    /// The classes that the change of a golden file defines. The first is that of the file; those of its directories follow,
-    /// except for names that a rule defines itself.
+    /// The classes that the change of a golden file defines. The class of the file comes first, and the classes of its directories follow.
+    /// The class of a directory is left out if a rule defines a class of the same name, as with `define=`.
     pub(crate) fn changed_classes(&self, path: &Path) -> Vec<BString> {
         let mut classes = crate::records::triggers::changed_classes(path);
         let of_file = classes.next();
@@ -140,8 +140,9 @@ impl Query<'_> {
             .any(|variable| self.iterate(variable).iter().any(|value| value.is_empty()))
     }
 
-    /// The name in a written path that chooses everything because a variable in it is empty: with an empty `app`, `/srv/$(app)`,
-    /// `/srv/$(app)*` and `/srv/$(app)/*` mean all of `/srv`.
+    /// Finds the component of a path that selects a whole directory because a variable in the component is empty. With an empty `app`,
+    /// `/srv/$(app)`, `/srv/$(app)*` and `/srv/$(app)/*` all mean everything in `/srv`. `written` is the path as the rule has it, and
+    /// `expanded` is the same path with its variables replaced.
     pub fn empty_name<'t>(&self, written: &'t BStr, expanded: &BStr) -> Option<&'t BStr> {
         let mut written = written.as_bytes();
         let mut expanded = expanded.as_bytes();
@@ -152,7 +153,8 @@ impl Query<'_> {
             if chosen.iter().all(|byte| *byte == b'*') && self.has_empty_variable(name.into()) {
                 return Some(name.into());
             }
-            // A plain name, or a variable with a value, limits the path. Only a literal pattern, an empty name or `.` does not.
+            // A plain name, or a variable with a value, limits the path, so the search ends there. A literal pattern, an empty name or `.`
+            // limits nothing, so the search goes on with the component above.
             let is_unspecific = name == chosen && (is_pattern(name.into()) || name.is_empty() || name == b".");
             if !is_unspecific {
                 return None;
@@ -284,7 +286,7 @@ impl Query<'_> {
         if let Some(error) = rule.origin.as_ref().and_then(|origin| origin.error.as_ref()) {
             return Some(error.to_string());
         }
-        // Without values, only a strict site refuses an unknown variable.
+        // An unknown variable is refused only on a strict site, or on a site that has values (cfvalues(5)).
         if context.values().is_empty() && !context.site_rules().refuses_unknown_names {
             return None;
         }

@@ -21,7 +21,7 @@ use dsau_base::sys::clock;
 use dsau_policy::{Section, canonify};
 use dsau_transfer::state::key_of;
 
-/// The rewritten files during the main phase of the host's own policy. Other phases know of none.
+/// What this run knows about rewritten files. It is filled only in the main phase of the host's own policy, and is empty otherwise.
 #[derive(Debug, Default)]
 pub(crate) struct RewriteState {
     pub known: Rewrites,
@@ -44,7 +44,7 @@ pub(crate) struct BeforeStep {
     time: i128,
     origins: Origins,
     saved: SavedCopies,
-    /// Copies that exist now, and whose removal would be the work of the step.
+    /// The related copied files that exist before the step. If one of them is missing afterwards, the step has removed it.
     present: BTreeSet<PathBuf>,
 }
 
@@ -157,7 +157,7 @@ impl Run<'_> {
         self.with_copies(before, |path| is_watched(spec, path))
     }
 
-    /// Adds the content and the names of the copied files that are related to the step.
+    /// Adds to `before` the content and the paths of the copied files that pass `is_related`, which the step is likely to rewrite.
     fn with_copies(&self, mut before: BeforeStep, is_related: impl Fn(&Path) -> bool) -> BeforeStep {
         if self.tracks_rewrites() {
             before.saved = self.save_copies(&is_related);
@@ -185,13 +185,13 @@ impl Run<'_> {
         for (path, version) in &found {
             // If the file is one of the triggers of the command, each repair of it would run the command, which rewrites it again.
             // Only a test with `unless=` breaks that circle.
-            let is_trigger = self
+            let triggers_its_writer = self
                 .query
                 .changed_classes(path)
                 .iter()
                 .any(|class| triggers.contains(class));
             let triggers = triggers.iter().map(|class| key_of(class)).collect();
-            let rewrite = Rewrite::new(writer.clone(), triggers, is_trigger && !has_test);
+            let rewrite = Rewrite::new(writer.clone(), triggers, triggers_its_writer && !has_test);
             self.effects.state.rewrites.known.note(path, rewrite, version.clone());
         }
         self.report_rewritten(&writer, found);
@@ -203,13 +203,15 @@ impl Run<'_> {
 
         let writer = Writer::Service(spec.key().into());
         for (path, version) in &found {
+            // The repair of a file in `scope` would make the service load and rewrite the file again, so such a rewrite is expected.
             let rewrite = Rewrite::new(writer.clone(), BTreeSet::new(), scope.contains(path));
             self.effects.state.rewrites.known.note(path, rewrite, version.clone());
         }
         self.report_rewritten(&writer, found);
     }
 
-    /// Finds the copied files that a step has changed. It examines those that this run has installed, and those that pass `related`.
+    /// Finds the copied files that a step has changed. The candidates are the files that this run has installed, and the files in the
+    /// ledger that pass `related`.
     fn find_rewritten(
         &mut self,
         before: &BeforeStep,
@@ -244,8 +246,8 @@ impl Run<'_> {
         found
     }
 
-    /// The digest of a copy that this run has installed or found in order. In doubt there is none, because a wrong one would keep
-    /// an old file in place.
+    /// The digest of the content that a copy has installed at `path` in this run, or has found to be current. In doubt the result is
+    /// `None`, because a record with a wrong digest would make later copies leave an outdated file in place.
     fn delivered_digest(&self, path: &Path) -> Option<String> {
         let entry = self.effects.ledger.get(path).ok()??;
         let observed = self.effects.ledger.observed.borrow();

@@ -57,7 +57,7 @@ impl SavedCopies {
 impl Run<'_> {
     /// Before a step: reads the copied files that pass `is_related`, as many as the limits allow. The ledger lists all copied files.
     ///
-    /// A file that no copy would repair is left out. It may hold the data of its service, which a revert must not take back.
+    /// A file that no copy would repair is left out, because the file may hold the data of a service, which a revert must not take back.
     pub(super) fn save_copies(&self, is_related: impl Fn(&Path) -> bool) -> SavedCopies {
         let ledger = &self.effects.ledger;
         let repairing_rules = &self.effects.state.rewrites.exact_providers;

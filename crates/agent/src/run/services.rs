@@ -15,7 +15,8 @@ use crate::services::links::with_links;
 use crate::services::{self, Activated, ConfigChange, Failure, Files, Retiring, Spec, Status, Step};
 use dsau_base::sys::Paths;
 
-/// Promises of these actions may be open while others run. A held change is not theirs, and they must not be repeated for it.
+/// A promise of these actions may stay open while other promises run. A change that is held back then belongs to one of the other
+/// promises, so the promises of these actions are neither marked as skipped nor repeated for it.
 const BACKGROUND_ACTIONS: [&str; 3] = ["shellcommands", "packages", "methods"];
 
 impl Effects<'_> {
@@ -32,7 +33,8 @@ impl Effects<'_> {
         self.state.services.has_rejections() && self.hold(path, None)
     }
 
-    /// Returns whether the change is held back. If so, the promises that are making it count as skipped.
+    /// Returns whether the change is held back. If so, the promises that are making the change count as skipped. `intent` is the change,
+    /// or `None` if the promise only needs the object at `path`.
     fn hold(&mut self, path: &Path, intent: Option<Intent<'_>>) -> bool {
         if self.state.services.by_key.is_empty() {
             return false;
@@ -135,6 +137,7 @@ impl Effects<'_> {
     /// Returns a service that still needs the path, because its stop has failed.
     fn stop_users_of(&mut self, path: &Path) -> Option<String> {
         let mut all = std::mem::take(&mut self.state.services.retiring);
+        // The services are in the order of their rules. Stop them up to and including the last service that needs the path.
         let count = all
             .iter_mut()
             .rposition(|service| needs(service, path))
@@ -145,7 +148,8 @@ impl Effects<'_> {
             if !self.state.services.early_stops.contains_key(&key) {
                 let mut result = Activated::default();
                 let failure = self.stop(service, &mut result.steps).err();
-                // Only a failure of the first step counts. The promise of the service repeats a later one.
+                // Only a failure of the first step holds the removal back. If a later step fails, the promise of the service repeats that
+                // step.
                 if result.steps.is_empty() {
                     result.failure = failure;
                 }
@@ -185,9 +189,11 @@ fn needs(Retiring { spec, paths, needs }: &mut Retiring, path: &Path) -> bool {
     let scope = needs.get_or_insert_with(|| {
         let mut manager = services::manager_of(spec, paths);
         if !manager.status().is_ok_and(|status| !status.stopped) {
+            // The service is stopped already, or its status is unknown, so it needs no file.
             return Scope::Below(Vec::new());
         }
-        // A directory among the arguments may be large, and is not searched for links.
+        // The stop command may name files and directories. The links of the files are needed too. A directory may be large, so it is not
+        // searched for links.
         let (directories, files): (Vec<_>, Vec<_>) = manager.stop_files().into_iter().partition(|path| path.is_dir());
         let named = [files, spec.watch.clone()].concat();
         Scope::below(

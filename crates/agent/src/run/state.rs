@@ -149,7 +149,8 @@ impl RunState {
         }
     }
 
-    /// A lock must not outlast the result of its promise: if the results are damaged, removes them and all locks, and returns false.
+    /// Checks the stored results of promises. A lock without its result could hide a failure, so if the results are damaged, this removes
+    /// them and all locks, and returns false.
     pub fn verify_results(&self, report: &mut Report<'_>) -> bool {
         let Some(store) = &self.store else { return true };
         let file = store.dir().join(Promises::RESULTS);
@@ -233,13 +234,14 @@ impl RunState {
     /// Minutes since the promise was last checked.
     pub fn elapsed(&self, key: &str, now: i64) -> Option<i64> {
         let last = self.fresh.last.get(key).or_else(|| self.known.last.get(key))?;
-        // Another run may have set the lock while this one waited.
+        // `now` is the start of this run. Another run may have set the lock later, while this run was waiting, so for a lock that is newer
+        // than `now` the clock is read again.
         let now = if *last <= now {
             now
         } else {
             jiff::Timestamp::now().as_second()
         };
-        // After the clock was set back the lock would hold too long.
+        // If the lock is still in the future, the clock was set back. The lock would hold too long, so it is ignored.
         (*last <= now).then(|| (now - last) / 60)
     }
 
@@ -267,7 +269,8 @@ impl RunState {
     pub fn save(&mut self, report: &mut Report<'_>) {
         let Some(store) = &self.store else { return };
         self.watched.save(store, report);
-        // The results are written first. Without them, the new locks stay in memory, so the next run checks those promises again.
+        // The results of the promises are written before their locks. If that fails, the new locks are kept only in memory and the locks
+        // of failed promises are removed, so that the next run checks those promises again.
         if let Err(error) = report.before_locks() {
             let dir = store.dir().display();
             let text = format_args!("Cannot write the results of promises in {dir}: {error}; no locks are set");
@@ -307,7 +310,8 @@ impl RunState {
         self.known.merge(&fresh, newest - LOCK_LIFETIME);
     }
 
-    /// At the end of a run: limits what a power cut can take of the unsynced state. After an error the next run tries again.
+    /// At the end of a run: syncs the state files that have gone unsynced for too long, so that a power cut loses little. After an error
+    /// the next run tries again.
     pub fn checkpoint(&self) {
         let max_age = match self.undo.changes() {
             0 => CHECKPOINT_AGE,

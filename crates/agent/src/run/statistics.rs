@@ -15,7 +15,7 @@ use dsau_policy::facts::{MEASURES, Measure, measure};
 use dsau_policy::{Context, Phase, Section};
 use dsau_transfer::state::{Audit, AuditEntry, DamagedFile, Durability, History, Hosts, RunningAverage, Store, key_of};
 
-/// Shorter promises are recorded only if they were slow before.
+/// The duration of a promise is recorded if it is at least this long, or if the promise has a recorded duration from an earlier run.
 const SLOW: Duration = Duration::from_millis(10);
 /// The durations of these actions are always recorded, because they wait for other programs.
 const ALWAYS_TIMED: &[&str] = &["shellcommands", "packages", "processes", "methods"];
@@ -65,6 +65,7 @@ pub(crate) fn show_measure(run: &mut Run<'_>, measure: &Measure, past: RunningAv
 pub(crate) fn note_promise(run: &mut Run<'_>, job: &Job, action: &str, outcome: PromiseOutcome, took: Duration) {
     let record = &run.effects.state.history;
     let slow = took >= SLOW || ALWAYS_TIMED.contains(&action);
+    // `timed` has the names of the promises with a recorded duration. If it is empty, the name of a fast promise need not be built.
     if outcome != PromiseOutcome::Skipped && (slow || !record.timed.is_empty()) {
         let name = key_of(&timed_name(&run.query, job, action));
         let record = &mut run.effects.state.history;
@@ -123,7 +124,8 @@ pub(crate) fn note_phase(run: &mut Run<'_>) {
     let records_hosts = run.query.get("LastSeen").and_then(|value| boolean(&value)) != Some(false);
     let classes = run.query.classes();
 
-    // A power cut must not bring back an older time of a contact, which would cause a false `FriendStatus` alert.
+    // If a power cut brought back an older time of a contact, `FriendStatus` would raise a false alert. So with such an alert in the
+    // policy, the file of hosts is synced.
     let alerts = run.query.rules(Section::Alerts);
     let has_friend_alert = alerts.iter().any(|rule| rule.promiser.contains_str("FriendStatus"));
     let record = &mut run.effects.state.history;

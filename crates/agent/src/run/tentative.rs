@@ -10,7 +10,8 @@ use crate::reporting::outcome::Outcome;
 use crate::rules::promise::Job;
 use dsau_policy::ClassExpr;
 
-/// Tentative classes of one predicate whose combinations are tried. With more, any result counts as possible.
+/// A class is *tentative* if a real run may or may not define it. All combinations of the tentative classes in a predicate are tried, up
+/// to this many classes. With more, the predicate counts as possible but not certain.
 const MAX_UNKNOWN: usize = 10;
 
 /// Whether a predicate holds with some values of the classes that may be defined, and whether it holds with all.
@@ -81,8 +82,9 @@ impl Run<'_> {
         self.query.tentative.insert(BString::from(class));
     }
 
-    /// For a promise that lacks a file or a user. After [`Run::would_run`] that is no failure: the change is reported as one
-    /// that may follow, the promise is counted, and the result is true. Otherwise nothing happens.
+    /// To be called for a promise that lacks a file or a user. In a dry run that has skipped a command ([`Run::would_run`]), the command
+    /// might have brought what is missing. The change is then reported as one that may follow, the promise counts as repaired, and the
+    /// result is true. In any other run this does nothing and returns false.
     pub fn may_follow(&mut self, job: &Job, object: impl Display, change: impl Display) -> bool {
         if !self.effects.may_follow(object, change) {
             return false;

@@ -19,8 +19,8 @@ use crate::services::key_of_name;
 use dsau_transfer::fsx::digest_of;
 
 impl Run<'_> {
-    /// Lets the rules react to the files that a withdrawal has restored, as they do to those that they change. To be called before
-    /// the first rule of the main phase, or when that phase is the first to reach the master.
+    /// Lets the rules react to the files that a withdrawal has restored, as if a rule had changed those files. To be called before the
+    /// first rule of the main phase, or when that phase is the first to reach the master.
     pub fn follow_withdrawal(&mut self) {
         if !self.query.options.applies_revision() {
             return;

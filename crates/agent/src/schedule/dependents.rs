@@ -38,7 +38,8 @@ struct WaitingRule {
 
 /// The classes that a promise may define each time it is checked.
 pub(super) fn classes_of(run: &Run<'_>, job: &Job) -> Vec<BString> {
-    // The `define=` of a file is left out: its change is not repeated, and the commands that it triggers are recorded as owed.
+    // For a rule that changes files, `define=` is left out. The next check will find the file repaired and will not define those classes
+    // again; the commands that the classes trigger are recorded as owed instead.
     let attributes: &[&str] = if changes_files(job.rule.section) {
         &["elsedefine", "failover"]
     } else {
@@ -86,7 +87,8 @@ impl Schedule {
         locks
     }
 
-    /// Names the promises that wait for a class of a locked or a checked one, and those that wait for them in turn.
+    /// Reports the dependents that have not run: first those of definers that a lock has skipped, then those of definers that were
+    /// checked. The dependents of a dependent are reported too.
     pub(super) fn report_dependents(&mut self, run: &mut Run<'_>) {
         let locked = std::mem::take(&mut self.locked_classes);
         let checked: HashSet<_> = self.definers.drain(..).flat_map(|definer| definer.classes).collect();
@@ -114,8 +116,8 @@ impl Schedule {
         }
     }
 
-    /// Records with the revision which commands a changed golden file would trigger on this host. If the next revision triggers such
-    /// a command, that does not count as a new one.
+    /// Records with the revision the commands that a changed golden file would trigger on this host. If the next revision does trigger one
+    /// of these commands, the command is known already and does not count as new.
     pub(super) fn note_steps(&self, run: &mut Run<'_>) {
         if !run.effects.state.trial.is_open() {
             return;

@@ -62,7 +62,8 @@ pub struct Schedule {
     entry_class: ClassExpr,
     /// The stage of the current entry.
     stage: Stage,
-    /// See [`turn::providers_follow`]. It is true only in the first pass, so that every promise gets its turn.
+    /// A later entry may bring files or accounts; see [`turn::providers_follow`]. This is true only in the first pass, so that no promise
+    /// waits forever.
     providers_follow: bool,
     waiting: Waiting,
     /// Promises of which only a part is done.
@@ -207,7 +208,8 @@ impl Schedule {
         }
         self.pass_over_left_out(run);
 
-        // A released change of a shared file is a new one for the other services that watch it.
+        // To *release* a held promise is to let it make its change after all. If several services watch the changed file, that is a new
+        // change for the other services and may release their promises too. So repeat until nothing is released.
         while run.effects.stop.is_none() {
             self.released = run.effects.state.services.release(run.effects.dry);
             if self.released.is_empty() {
@@ -298,7 +300,7 @@ impl Schedule {
         }
     }
 
-    /// Runs an entry of a pass in which the `later` ones follow.
+    /// Runs one entry. `later` are the entries that follow in this pass; a promise may wait for them to bring a file or an account.
     fn entry_before(&mut self, run: &mut Run<'_>, entry: &SequenceEntry, later: &[SequenceEntry]) {
         if run.effects.stop.is_some() {
             return;
@@ -493,6 +495,8 @@ impl Schedule {
     /// Whether a rule under `before_packages` holds by now, although it has missed that stage.
     fn has_early_rule(&self, run: &Run<'_>) -> bool {
         run.query.all_rules().iter().enumerate().any(|(number, rule)| {
+            // `(number, 0)` is the first promise of the rule. The rule counts if it has not begun, and if its class does not hold now but
+            // would hold together with `before_packages`.
             let has_begun = self.done.contains(&(number, 0));
             let holds_in_stage = || rule.class.eval(&|name| name == BEFORE_PACKAGES || run.query.has(name));
             !has_begun && !run.query.holds(&rule.class) && holds_in_stage()

@@ -178,7 +178,8 @@ impl Schedule {
             ..OpenPromise::new(action.name)
         };
         if let Some((_, first_part)) = self.unfinished.remove(&job.id) {
-            // Only the repairs carry over. Objects that were kept or have failed are checked again.
+            // An earlier stage has carried out a part of this promise. Of the counts of that part, only the repairs carry over, because
+            // the objects that were kept or have failed are checked and counted again. If a file has failed, all files are copied again.
             begun.objects.repaired = first_part.objects.repaired;
             begun.earlier = first_part.earlier;
             if first_part.objects.failed == 0 {
@@ -242,15 +243,17 @@ impl Schedule {
         }
 
         let took = begun.since.elapsed();
-        // A failed promise normally keeps its lock, and the report of the host remembers the failure. In two cases the next run retries
-        // it at once: a method has no such report, and a new revision may be withdrawn and repaired.
+        // A failed promise normally keeps its lock, and the report of the host remembers the failure until the lock ends. In two cases the
+        // lock is removed, so that the next run retries at once. A method has no report that could remember the failure. And in the first
+        // run of a revision, the master may react to the failure with a withdrawal or a repair.
         let is_retried = run.query.options.method.is_some() || run.effects.state.trial.is_first_run();
         if let Some(key) = begun.key.take() {
             let now = run.query.now.timestamp().as_second();
             run.effects.state.record(key, now, durability_of(job, &begun));
         }
         if begun.objects.failed > 0 && !run.effects.dry {
-            // The promise can only run again if those that define its classes do, so their locks are treated alike.
+            // A failed promise can only run again if the promises that define its classes run too. So their locks are removed or kept
+            // together with the lock of the failed promise.
             let mut keys = self.locks_of_definers(&job.rule);
             keys.push(lock_key(run, begun.operator, job));
             if is_retried {
@@ -267,7 +270,8 @@ impl Schedule {
         record_outcome(run, job, begun, took);
     }
 
-    /// Ends the promises whose rest had no turn, because the run was stopped or their class no longer holds.
+    /// Ends the promises of which only a first part was carried out, because the run was stopped or their class has ceased to hold. They
+    /// get no lock, so the next run completes them.
     pub(super) fn end_unfinished(&mut self, run: &mut Run<'_>) {
         for (job, mut begun) in std::mem::take(&mut self.unfinished).into_values() {
             begun.left = true;
@@ -313,6 +317,7 @@ impl Schedule {
     }
 }
 
+/// Whether the rules of a section act whenever they run, and not only when they find a difference.
 fn acts_each_time(section: Section) -> bool {
     matches!(section, Section::ShellCommands | Section::Alerts | Section::Methods)
 }
@@ -322,9 +327,11 @@ fn has_script(job: &Job) -> bool {
     matches!(&job.rule.body, Body::Edit(edits) if edits.iter().any(|edit| edit.name.starts_with("RunScript")))
 }
 
-/// Whether the lock and the result of a promise must be synced, so that it does nothing twice after a power cut. If they are lost, the
-/// promise is checked again too early. That does no harm if it has only looked, or if it acts only on a difference that it has removed,
-/// as a copy and a service do.
+/// Whether the lock and the result of a promise must be synced to the disk.
+///
+/// If a power cut loses the lock, the next run checks the promise too early. A promise that has acted, such as a daily command, could then
+/// act twice, so its lock is synced. No sync is needed for a promise that has only looked, or that its lock has skipped. Nor is one needed
+/// for a copy or a service: they act only on a difference, and that difference is gone.
 fn durability_of(job: &Job, begun: &OpenPromise) -> Durability {
     let has_acted =
         acts_each_time(job.rule.section) || has_script(job) || begun.objects.repaired + begun.objects.failed > 0;
@@ -350,14 +357,15 @@ fn enter(run: &mut Run<'_>, action: &Action, job: &Job) {
     effects.report.doing(&RunState::shown(action.operator, job));
 }
 
-/// Under staging no lock skips a copy from a server: policy and files must come from the same revision.
+/// Whether the promise copies from a server under staging. No lock skips such a copy, because the policy and the files must come from the
+/// same revision.
 fn copies_revision(run: &Run<'_>, job: &Job) -> bool {
     job.rule.section == Section::Copy
         && job.rule.attrs.get("server").is_some()
         && trial::has_revision(&run.query.paths.state())
 }
 
-/// Tells the services that this run does not show what the promise would change.
+/// Notes that a promise was skipped or has failed. The services must not conclude from this run that the promise has nothing to change.
 fn note_unchecked(run: &mut Run<'_>, action: &str, job: &Job) {
     let services = &mut run.effects.state.services;
     if !services.by_key.is_empty() {

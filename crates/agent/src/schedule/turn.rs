@@ -14,6 +14,7 @@ use crate::rules::{owner, prerequisites};
 use crate::run::{Part, Query, Run};
 use dsau_policy::{BEFORE_PACKAGES, Body, Section, SequenceEntry, Stage};
 
+/// What happens to a promise at the current entry.
 pub(super) enum Turn {
     /// The promise belongs to a later stage.
     Later,
@@ -37,6 +38,7 @@ pub(super) fn of(run: &Run<'_>, job: &Job, stage: Stage, providers_follow: bool)
         Stage::Main => Turn::Whole,
     };
     match turn {
+        // The stage has chosen a turn. Postpone or reduce that turn if the promise needs a file or an owner that is missing.
         Turn::Only(Part::Prerequisites) if lacks_file(run, job) => Turn::Later,
         Turn::Whole if providers_follow && lacks_file(run, job) => Turn::Wait,
         Turn::Whole if providers_follow && lacks_owner(query, job) => Turn::Only(Part::KnownOwners),
@@ -71,8 +73,8 @@ impl Waiting {
         self.has_grown = true;
     }
 
-    /// Whether a command must wait too, because it uses a class of a waiting promise. It runs only once, so it must not overtake a
-    /// change that triggers it.
+    /// Whether `job` is a command that must wait too, because its condition uses a class that a waiting promise may define. A command runs
+    /// only once in a phase, so it must not run before a change that would trigger it.
     pub fn holds_up(&self, job: &Job) -> bool {
         matches!(job.rule.section, Section::ShellCommands | Section::Processes)
             && job.rule.class.names().iter().any(|name| self.classes.contains(*name))
@@ -84,7 +86,8 @@ impl Waiting {
         }
     }
 
-    /// The entries to repeat after this one. Promises that must still wait are added again.
+    /// The entries to repeat after `entry`. Only `packages`, `users` and `copy` can bring a missing file or account, so after other
+    /// entries there are none. The promises that must still wait add themselves again when they are repeated.
     pub fn take_after(&mut self, entry: &SequenceEntry) -> Vec<SequenceEntry> {
         let may_provide = ["packages", "users", "copy"].iter().any(|word| entry.is_of(word));
         if may_provide {

@@ -37,9 +37,9 @@ pub struct Servers {
     candidate: Option<String>,
     /// Opens the revision of this machine, if it is a master with staging.
     open_own: Option<OpenRevision>,
-    /// Kept for the whole run, which pins it.
+    /// The result of `open_own`. It stays open for the whole run, so that all copies read the same revision.
     own_revision: Option<Box<dyn Source>>,
-    /// The name of the master, if that was this machine. In a cluster it may be another one by the next report.
+    /// The name of the master, if the master is this machine. In a cluster, another node may have that name by the next report.
     own_master: Option<String>,
 }
 
@@ -91,9 +91,9 @@ impl Servers {
         })
     }
 
-    /// Sends the report of the run to the servers that it was connected to, or otherwise to those of `known` that answer at
-    /// once. Returns the servers to remember for the next report: those that accepted this one,
-    /// and this machine if it is the master.
+    /// Sends the report of the run to the servers that the run was connected to. If the run has reached no server, it tries the `known`
+    /// servers, with a short timeout. Returns the servers to remember for the next report: those that have accepted this report, and this
+    /// machine if it is the master.
     pub fn report(&mut self, report: &[u8], known: &[String]) -> Vec<String> {
         if self.open.is_empty() && self.own_master.is_none() {
             for name in known.iter().filter(|name| !self.unreachable.contains_key(*name)) {

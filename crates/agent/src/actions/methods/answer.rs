@@ -18,8 +18,8 @@ const SKEW: i64 = 3600;
 /// The number of characters of an error that are sent back.
 const MAX_ERROR: usize = 500;
 
-/// Runs a promise whose method is called by other hosts. It is never locked.
-pub fn serve_call(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job, rule: &MethodRule, own: &BStr) {
+/// Runs a promise whose method is called by other hosts. The promise is never locked. `own_name` is the name of this host in `server=`.
+pub fn serve_call(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job, rule: &MethodRule, own_name: &BStr) {
     if !promises.begin_unlocked(run, job) {
         return;
     }
@@ -42,7 +42,7 @@ pub fn serve_call(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job, rul
         if peers::is_own_name(&run.query, peer) {
             continue;
         }
-        if let Err(why) = serve_peer(run, job, rule, own, peer) {
+        if let Err(why) = serve_peer(run, job, rule, own_name, peer) {
             super::failed(run, job, &why);
         }
         if run.effects.stop.is_some() {
@@ -52,8 +52,8 @@ pub fn serve_call(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job, rul
     promises.end(run, job);
 }
 
-/// Fetches and answers the new calls of one peer. `own` is the name of this host in `server=`.
-fn serve_peer(run: &mut Run<'_>, job: &Job, rule: &MethodRule, own: &BStr, peer: &BStr) -> Result<(), String> {
+/// Fetches and answers the new calls of one peer.
+fn serve_peer(run: &mut Run<'_>, job: &Job, rule: &MethodRule, own_name: &BStr, peer: &BStr) -> Result<(), String> {
     let done = if run.effects.dry {
         // In a dry run an unreadable record does no harm.
         results::answered(run).unwrap_or_default()
@@ -61,14 +61,14 @@ fn serve_peer(run: &mut Run<'_>, job: &Job, rule: &MethodRule, own: &BStr, peer:
         results::answered(run)?
     };
     let now = run.query.now.timestamp().as_second();
-    let dir = peers::left_for(&run.query, own);
+    let dir = peers::left_for(&run.query, own_name);
     let is_new_call = |name: &BStr| digest_in(name, rule).is_some_and(|digest| !done.contains_key(digest));
 
     for (name, content) in peers::calls(run, peer, &dir, &is_new_call)? {
         let refused = |why: &str| format!("call {name} from {peer} rejected: {why}");
         let result = content
             .map_err(|why| refused(&why))
-            .and_then(|bytes| decode_call(&bytes, name.as_bstr(), rule, own, now).map_err(|why| refused(&why)));
+            .and_then(|bytes| decode_call(&bytes, name.as_bstr(), rule, own_name, now).map_err(|why| refused(&why)));
         match result {
             Ok(Some((digest, call))) => answer_call(run, job, rule, peer, &digest, call)?,
             Ok(None) => {}
@@ -94,7 +94,7 @@ fn decode_call(
     bytes: &[u8],
     name: &BStr,
     rule: &MethodRule,
-    own: &BStr,
+    own_name: &BStr,
     now: i64,
 ) -> Result<Option<(String, Call)>, String> {
     let digest = bundle::digest(bytes);
@@ -106,7 +106,7 @@ fn decode_call(
     if call.name != rule.name {
         return Ok(None);
     }
-    if !call.server.eq_ignore_ascii_case(own) {
+    if !call.server.eq_ignore_ascii_case(own_name) {
         return Err(format!("it comes from {}", call.server));
     }
     if call.until < now {
@@ -118,7 +118,8 @@ fn decode_call(
     Ok(Some((digest, call)))
 }
 
-/// Runs a call and leaves the answer. The error concerns all calls of the peer; errors of one call are in its answer.
+/// Runs a call, and leaves its answer in `rpc_out`. An `Err` stops the serving of this peer, as when its queue is full. The failure of the
+/// method itself goes into the answer instead.
 fn answer_call(
     run: &mut Run<'_>,
     job: &Job,
@@ -140,8 +141,8 @@ fn answer_call(
     }
 
     let reply_to = BString::from(call.reply_to.to_ascii_lowercase());
-    let to_peer = peers::listed(&run.query).contains(&peers::qualified(&run.query, &reply_to));
-    if !bundle::is_host(&reply_to) || !to_peer {
+    let replies_to_peer = peers::listed(&run.query).contains(&peers::qualified(&run.query, &reply_to));
+    if !bundle::is_host(&reply_to) || !replies_to_peer {
         super::failed(
             run,
             job,

@@ -57,6 +57,7 @@ pub(crate) fn execute(run: &mut Run<'_>, call: &Call) -> Result<Reply, String> {
     }
 
     let digest = bundle::digest(&bytes);
+    // A call from this machine has no client.
     let client = if call.client.is_empty() {
         &b"localhost"[..]
     } else {
@@ -67,6 +68,7 @@ pub(crate) fn execute(run: &mut Run<'_>, call: &Call) -> Result<Reply, String> {
     users::announce_sources(run);
 
     let id = run.agent_id().call(&call.name, &call.args);
+    // `true` says that the method is due, so it will record its claims on accounts anew.
     users::note_call(run, &id, true);
     services::note_call(run, id);
     services::publish_rules(run);
@@ -182,7 +184,8 @@ fn start(run: &mut Run<'_>, call: &Call, digest: &str) -> Result<(), String> {
         Err(error) => Err(format!("it cannot be started: {error}")),
         Ok(outcome) if outcome.timed_out => Err(format!("it timed out after {seconds} s")),
         Ok(outcome) if outcome.status == i32::from(Called::UNRECORDED) => {
-            // The method has printed the paths. The run fails, but not the promise.
+            // The method has made changes that its logs lack, and has printed their paths itself. That makes the run fail, but not this
+            // promise.
             run.effects.undo().count_unrecorded();
             run.effects
                 .failed(&call.name, "its changes were not recorded", &[] as &[&str]);

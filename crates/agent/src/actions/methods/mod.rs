@@ -53,6 +53,7 @@ fn expand(query: &Query<'_>, rule: &Rule) -> Vec<(BString, BString)> {
     for arg in bundle::meant(args) {
         let values = query.iterate(arg.as_bstr());
         let mut longer = Vec::new();
+        // Extend each list of arguments so far by each value of this argument.
         for call in &calls {
             for value in values.iter().take(MAX_CALLS - longer.len()) {
                 longer.push([call.as_slice(), std::slice::from_ref(value)].concat());
@@ -89,15 +90,17 @@ fn all(run: &mut Run<'_>, promises: &mut dyn Promises) {
     }
 }
 
-/// The service rules of each call of a method are remembered between runs. If the policy has changed `Site(old)` to `Site(new)`, this
-/// forgets those of `Site(old)`. Otherwise their checks would still judge the changes that the old call has left.
+/// The service rules of each call of a method are remembered between runs. If the policy has changed the call `Site(old)` to `Site(new)`,
+/// this function forgets the rules of `Site(old)`. Otherwise the health checks of those rules would still run on the changes that the old
+/// call has left.
 fn forget_old_arguments(run: &mut Run<'_>) {
     let caller = run.agent_id();
     let rules = run.query.rules(Section::Methods);
     let mut calls = BTreeSet::new();
     let mut unknown = Vec::new();
     for (name, args) in rules.iter().flat_map(|rule| expand(&run.query, rule)) {
-        // Another method may set an unexpanded variable, so the arguments are not known yet.
+        // An argument still has a variable, which another method may set. The real arguments are not known yet, so no earlier call of this
+        // method may be forgotten.
         if args.contains(&b'$') {
             unknown.push(caller.call(&name, &[]));
         }

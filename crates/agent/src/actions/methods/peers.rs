@@ -59,14 +59,15 @@ pub fn left_for(query: &Query<'_>, host: &BStr) -> PathBuf {
     spool::outgoing(query.paths).join(host.as_path())
 }
 
-/// The calls that a peer left and `fits` accepts.
+/// Fetches the calls that a peer has left in `dir`, and whose file names pass `fits`.
 pub(crate) fn calls(
     run: &mut Run<'_>,
     peer: &BStr,
     dir: &Path,
     fits: &dyn Fn(&BStr) -> bool,
 ) -> Result<Vec<Fetched>, String> {
-    // With a slash at its end, because a server grants access to the directory and not to those above it.
+    // `join("")` adds a slash at the end. That slash is needed because the server grants access to the directory only, and not to the
+    // directories above it.
     let dir = &dir.join("");
     let found = ask(run, peer, |source| {
         let entries = source.manifest(dir, &direct_children())?;

@@ -159,7 +159,7 @@ fn fetch(run: &mut Run<'_>, rule: &MethodRule, host: &BStr, waiting: &PendingCal
         return Err(format!("answer from {host} rejected: it belongs to another call"));
     }
 
-    // Forgotten first, so that an answer is never taken twice.
+    // The call is forgotten before its answer is used, so that the answer is never used twice.
     forget(run, rule)?;
     take_back(&run.query, host, waiting);
     run.effects

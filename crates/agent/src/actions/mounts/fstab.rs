@@ -50,6 +50,7 @@ impl Fstab {
     pub fn parse(content: &[u8]) -> Fstab {
         let mut lines: Vec<BString> = content.split_str("\n").map(BString::from).collect();
         let open = !content.is_empty() && !content.ends_with(b"\n");
+        // After a final line feed, the split has given an empty piece that is no line.
         if !open {
             lines.pop();
         }

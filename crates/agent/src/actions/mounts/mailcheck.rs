@@ -36,8 +36,8 @@ pub static MAILCHECK: Action = Action {
 /// The mail spool of Linux.
 const SPOOL: &str = "/var/spool/mail";
 
-/// If at least this many boxes have no user, and they outnumber those that have, nothing is deleted: then a part of the user
-/// database cannot be read, perhaps because a directory server is down.
+/// If at least this many mailboxes have no user, and they outnumber the mailboxes that have one, nothing is deleted. A part of the user
+/// database is probably unreadable then, perhaps because a directory server is down.
 const TOO_MANY: usize = 3;
 
 fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {

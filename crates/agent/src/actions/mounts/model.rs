@@ -36,13 +36,13 @@ pub fn split(source: &[u8]) -> Option<(&BStr, &BStr)> {
     let at = source.find(":/")?;
     let host = &source[..at];
     let path = &source[at + 1..];
-    let named = host
+    let begins_like_host = host
         .first()
         .is_some_and(|byte| byte.is_ascii_alphanumeric() || *byte == b'[');
-    let plain = host
+    let has_host_characters = host
         .iter()
         .all(|byte| byte.is_ascii_alphanumeric() || b".-_:[]%".contains(byte));
-    (named && plain).then(|| (host.as_bstr(), path.as_bstr()))
+    (begins_like_host && has_host_characters).then(|| (host.as_bstr(), path.as_bstr()))
 }
 
 /// The file system of a rule; `None`: it is our own, or that of a server we do not use.

@@ -72,6 +72,7 @@ pub(crate) fn children_of(run: &mut Run<'_>, from: &BStr) -> Result<PathBuf, Str
         .split_str("/")
         .filter(|part| !part.is_empty() && *part != b".")
         .collect();
+    // `parts[at]` is the component in which an export must end. The components after it are appended to the path of that export.
     for at in (0..parts.len()).rev() {
         for (_, path) in &resources {
             let last_component = path.trim_end_with(|c| c == '/').rsplit_str("/").next();

@@ -59,7 +59,7 @@ fn remove_file_system(run: &mut Run<'_>, job: &Job) -> Result<bool, String> {
     let lines = fstab.table.remove(&job.object);
     let listed = |target: &BString| lines.iter().any(|entry| entry.target == *target);
     if !run.query.flag(job, "deletefstab", true) {
-        // A line in the table needs its mount point.
+        // The lines stay in the table, so their mount points must stay too.
         targets.retain(|target| !listed(target));
     } else if !lines.is_empty() {
         targets.extend(lines.iter().map(|entry| entry.target.clone()));

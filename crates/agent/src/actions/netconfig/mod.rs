@@ -74,8 +74,8 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
     }
 }
 
-/// The interface of `InterfaceName` or the resource file gets `netmask` and the address of `broadcast:`. Without a name it is
-/// the first one that is up.
+/// Applies the variable `netmask` and the rule of `broadcast:` to the main interface. That is the interface which `InterfaceName` or the
+/// resource file names, or else the first interface that is up and is no loopback.
 fn usual_interface(run: &mut Run<'_>, addresses: &[Address], broadcast: Option<&Job>) {
     let named = run
         .query
@@ -90,7 +90,7 @@ fn usual_interface(run: &mut Run<'_>, addresses: &[Address], broadcast: Option<&
         return;
     };
 
-    // If the policy does not set `netmask`, the variable has the mask of the first interface, which asks for no change.
+    // Unless the policy sets `netmask`, the variable holds the mask of the first interface. That value therefore counts as not set.
     let mask = run.query.get("netmask").map(|mask| run.query.expand(mask.as_bstr()));
     let mask_of_first = first.map(|first| BString::from(first.mask.to_string()));
     let mask = mask.filter(|mask| Some(mask) != mask_of_first.as_ref());

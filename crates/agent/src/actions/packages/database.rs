@@ -92,7 +92,8 @@ impl Database {
         line.extend(name.map(BString::from));
 
         let mut output = capture(line)?;
-        // rpm calls a package "not installed" also when it cannot open its database.
+        // rpm says "not installed" also when it cannot open its database. So a failed query means an unknown package only if it has
+        // printed no error.
         let is_damaged = output.lines.iter().any(|line| line.starts_with(b"error:"));
         let is_unknown = match self.system {
             PackageSystem::Dpkg => output.status == 1,

@@ -51,7 +51,8 @@ impl Demands {
                 return Err(rule.contradicted_by("remove"));
             }
             let changes = |step: &Step| step.kind == ChangeKind::Upgraded && step.name == rule.package();
-            // A rule that is not met, or that asks for the newest version, wants a change itself.
+            // A held package may be changed if its own rule wants a change: the rule is not met, or asks for the newest version. Otherwise
+            // the rule is settled, and an upgrade contradicts it.
             let is_settled = || !rule.wants_newest() && rule.is_met(database);
             if rule.hold == Some(true) && steps.iter().any(changes) && is_settled() {
                 return Err(rule.contradicted_by("change"));
@@ -80,7 +81,8 @@ fn is_lost(database: &Database, rule: &PackageRule, steps: &[Step]) -> Result<bo
         return Ok(false);
     }
 
-    // The steps may replace one provider of a virtual package by another.
+    // If the rule names a virtual package and the steps also install something, they may replace one provider by another, so the package
+    // does not count as lost.
     if !steps.iter().all(Step::is_removal) && rule.state(database)?.is_provided {
         return Ok(false);
     }

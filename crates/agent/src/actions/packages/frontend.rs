@@ -173,7 +173,8 @@ impl Frontend {
         }
     }
 
-    /// The argument that makes an installation do without an installed package. dnf and yum may still count on it.
+    /// The argument that makes an installation remove an installed package. dnf and yum have only an exclusion, so they may still use that
+    /// package to satisfy a dependency.
     pub fn removal_argument(self, name: &BString) -> BString {
         match self {
             Frontend::Zypper => format!("!{name}").into(),
@@ -199,7 +200,8 @@ impl Frontend {
 fn apt_argument(database: &Database, rule: &PackageRule) -> Result<BString, PackageError> {
     let name = without_release(&rule.name);
     let ask = |arguments: &[&str], name: &[u8]| capture([words(arguments), vec![name.into()]].concat());
-    // apt-get(8) takes an unknown name for a regular expression, or for a removal if it ends in "-". So such a name must be known.
+    // apt-get(8) takes an unknown name with `.`, `+` or `^` for a regular expression, and an unknown name that ends in `-` for a removal.
+    // So such a name is passed on only if the package lists have it.
     let bare = rule.package();
     if bare.find_byteset(b".+^").is_some() || bare.ends_with(b"-") {
         let known = ask(&[APT_CACHE, "pkgnames", "--all-names", "--"], bare)?;

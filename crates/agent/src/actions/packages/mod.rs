@@ -230,7 +230,7 @@ fn run_batch(
     protection.invalidate();
     for pending in batch {
         let database = transaction.database;
-        // A joint call that has failed may have done the work of this rule all the same.
+        // If the joint call has failed, it may have done the work of this rule all the same. Otherwise the rule gets a call of its own.
         let is_repaired = || !is_dry && matches!(pending.verify(database), Ok(Outcome::Repaired));
         let result = match failure.take() {
             Some(error) => Err(error),
@@ -333,8 +333,8 @@ impl Pending {
         }
     }
 
-    /// The outcome of a dry run. What fails with the current package lists may succeed with newer ones, or with a repository
-    /// that an earlier rule adds.
+    /// The outcome of a dry run. A simulation that fails with the current package lists may succeed with newer lists, or with a repository
+    /// that an earlier rule adds. So such a failure only makes the change one that "may follow".
     fn predict(
         &self,
         run: &mut Run<'_>,
@@ -350,12 +350,15 @@ impl Pending {
             Ok(None) => None,
             Ok(Some(steps)) => {
                 let step_of_package = steps.iter().find(|step| step.name == self.rule.package());
+                // Whether the simulated steps would meet the rule.
                 let is_reached = match (step_of_package, self.rule.target()) {
                     // The package is the newest already.
                     (None, _) if self.rule.wants_newest() => return Ok(Outcome::Kept),
                     (Some(step), Some(target)) => target.accepts(database, step.version.as_bstr())?,
+                    // The rule wants a certain version, but no step installs the package.
                     (None, Some(_)) => false,
-                    // Any step will do, because a package of another name may provide this one.
+                    // The rule has no target version. A removal counts as done. For an installation any step will do, because a package of
+                    // another name may provide the name of the rule.
                     (_, None) => is_removal || !steps.is_empty(),
                 };
                 if is_reached {

@@ -67,7 +67,8 @@ pub(super) fn of_apt(output: &Output) -> Option<Vec<Step>> {
 /// The table of `dnf --assumeno`: headings, and below them rows of name, architecture and version. yum continues a row
 /// with a long name in the next line.
 pub(super) fn of_dnf(output: &Output) -> Option<Vec<Step>> {
-    // Without a table, there is either nothing to do or an error. With one, the status says nothing: `--assumeno` makes dnf fail.
+    // Without a table, the status tells whether there is nothing to do or an error. With a table the status says nothing, because
+    // `--assumeno` makes dnf fail.
     if !output.contains("Transaction Summary") {
         return (output.status == 0).then(Vec::new);
     }

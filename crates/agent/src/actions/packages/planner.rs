@@ -88,7 +88,8 @@ impl Planner<'_, '_> {
         Ok(prepared)
     }
 
-    /// Whether an installation in this run has already removed or replaced the version that a rule removes.
+    /// Whether a rule of removal has nothing left to do, because an installation in this run has already removed or replaced the version
+    /// that the rule names. A dry run finds that in its forecast, and a real run in the database.
     fn is_obsolete(&self, rule: &PackageRule) -> bool {
         let replaces = |step: &Step| {
             step.name == rule.name
@@ -99,7 +100,7 @@ impl Planner<'_, '_> {
     }
 
     fn request(&self, rules: &[&PackageRule]) -> Request {
-        // Any target but a lower bound may lie below the installed version.
+        // A target such as `= 1.2` or `< 2.0` may lie below the installed version. Only `>` and `>=` never need a downgrade.
         let may_downgrade = rules
             .iter()
             .filter_map(|rule| rule.target())
@@ -107,7 +108,8 @@ impl Planner<'_, '_> {
 
         Request {
             operation: self.operation,
-            // The solver may then propose removals, which are checked afterwards.
+            // If other rules remove packages, the installation may replace those. The solver is then free to propose any removal, and
+            // `check_side_effects` refuses the removals that no rule allows.
             may_remove: self.allows_removal(rules) || !self.unwanted.is_empty(),
             may_downgrade,
             wants_newest: rules.iter().any(|rule| rule.wants_newest()),

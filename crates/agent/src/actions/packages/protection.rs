@@ -89,7 +89,8 @@ impl<'a> Protection<'a> {
             {
                 return Ok(true);
             }
-            // Compare with the state before `lift`. Putting back a lifted hold is no change, but leaving it lifted is one.
+            // `lift` has released the hold for the time of the command, and the result must be compared with the state before that. If the
+            // hold was set again just now, nothing has changed overall. If it was not, the package has lost its hold.
             Ok(is_changed_now) if self.lifted.contains(name) => !is_changed_now,
             result => result?,
         };
@@ -138,6 +139,7 @@ impl<'a> Protection<'a> {
         // An entry of apt may have an architecture: `libc6:i386`.
         let is_of = |entry: &BString, name: &BString| entry == name || entry.split_str(":").next() == Some(name);
         // `autoremove` could take the package away only if all its providers are marked as automatic.
+        // Marking one of them as manual is therefore enough.
         let is_exposed = names
             .iter()
             .all(|name| automatic.iter().any(|entry| is_of(entry, name)));
@@ -204,7 +206,8 @@ impl<'a> Protection<'a> {
     }
 }
 
-/// apt-mark(8) takes a bare name for the package of the native architecture.
+/// The name to pass to the package manager. apt-mark(8) takes a bare name to mean the native architecture, so the package that the rule
+/// names keeps the architecture of the rule, as in `libc6:i386`.
 fn with_architecture<'n>(package: &'n BString, rule: &'n PackageRule) -> &'n BStr {
     if package == rule.package() {
         without_release(&rule.name).as_bstr()

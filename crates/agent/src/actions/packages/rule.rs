@@ -163,7 +163,8 @@ impl PackageRule {
         bare_name(&self.name)
     }
 
-    /// The error for another rule that would do this to the package.
+    /// The error for another rule whose command would contradict this rule. `effect` is the verb for what that command would do to the
+    /// package, such as `remove`.
     pub fn contradicted_by(&self, effect: &'static str) -> PackageError {
         let demand = match (self.action, self.hold) {
             (PackageAction::Remove, _) => "removes",
@@ -178,7 +179,8 @@ impl PackageRule {
         }
     }
 
-    /// Whether only a package that works counts. One that is only unpacked is still there to be removed or upgraded.
+    /// Whether a package counts as present only if it is completely installed. That is so for a rule that installs or only tests. For a
+    /// removal or an upgrade, a package that is only unpacked counts as present too.
     fn needs_working_package(&self) -> bool {
         matches!(self.action, PackageAction::Nothing | PackageAction::Install)
     }

@@ -18,7 +18,8 @@ pub(super) enum Operation {
     Remove,
 }
 
-/// The database of each package system. rpm(8) is on some Debian systems too, without packages.
+/// The database of each package system. The database decides, and not the program, because some Debian systems have rpm(8) without any rpm
+/// packages.
 static DATABASES: &[(&str, PackageSystem)] = &[
     ("/var/lib/dpkg/status", PackageSystem::Dpkg),
     ("/var/lib/rpm", PackageSystem::Rpm),

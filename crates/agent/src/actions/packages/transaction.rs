@@ -83,7 +83,8 @@ impl Transaction<'_, '_> {
             Operation::Install => frontend.map(Frontend::refresh),
             Operation::Remove => None,
         };
-        // Old lists can succeed with the wrong version, and anything may have changed a repository since they were fetched.
+        // With outdated package lists, an installation may succeed but bring the wrong version. So the lists are refreshed before the
+        // first installation of a run.
         if let Some(words) = &refresh
             && !self.history.remedies.contains_key(words)
         {
@@ -92,8 +93,9 @@ impl Transaction<'_, '_> {
 
         loop {
             let result = self.prepare(rules).and_then(|prepared| self.execute(prepared));
-            // While a rule is not met, look for a remedy and try again. After a success, only old package lists can be the cause. After
-            // a failure, the output may show a specific remedy.
+            // While a rule is not met, look for a remedy and try again. If the command has succeeded, only outdated package lists can be
+            // the cause, so the remedy is a refresh. If it has failed, its output may point to a specific remedy; otherwise a refresh is
+            // tried too. The loop ends when there is no remedy, or when the remedy has been tried already.
             let remedy = match &result {
                 _ if rules.iter().all(|rule| rule.is_met(self.database)) => None,
                 Ok(()) => refresh.clone(),

@@ -80,7 +80,7 @@ enum Response {
 fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
     let mut tables: HashMap<BString, Rc<Table>> = HashMap::new();
     let mut options = BString::from(OPTIONS);
-    // Includes rules that do not run now: an option string holds for all rules below it.
+    // A `SetOptionString` holds for all rules below it. It never begins as a promise, so it stays due and is seen in every pass.
     for job in promises.due(run) {
         if job.rule.body == Body::SetOptionString {
             options.clone_from(&job.object);
@@ -145,6 +145,7 @@ fn execute(run: &mut Run<'_>, job: &Job, table: &Table) -> Result<(), String> {
     // Read the rule.
     let ere = Ere::new(&job.object).map_err(|e| e.to_string())?;
     let written = &job.rule.promiser;
+    // An expression that matches the empty text matches every line.
     if ere.found_in(b"") && run.query.has_empty_variable(written.as_bstr()) {
         return Err(format!(
             "a variable in \"{written}\" is empty; the rule is skipped because it would match every process"
@@ -217,7 +218,7 @@ fn execute(run: &mut Run<'_>, job: &Job, table: &Table) -> Result<(), String> {
         has_acted = true;
     }
 
-    // The classes depend on matches, not on repairs.
+    // `define=` means that a process has matched, and `elsedefine=` that none has. Whether anything was repaired does not matter.
     let classes = run
         .query
         .class_list(job, if count > 0 { "define" } else { "elsedefine" });

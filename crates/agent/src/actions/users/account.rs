@@ -61,7 +61,7 @@ impl User<'_, '_> {
         })
     }
 
-    /// Locking the password does not stop ssh keys; an expired account does.
+    /// Locks the password, and also lets the account expire: a locked password alone does not stop ssh keys.
     pub(super) fn lock(&mut self, account: &Account) -> Result<(), UserError> {
         if account.login()?.is_locked() {
             return Ok(());
@@ -126,7 +126,7 @@ impl User<'_, '_> {
         }
         match self.database()?.account(&self.job.object)? {
             Some(account) if account.is_local() => Err(UserError::NotApplied),
-            // The local account has hidden this one.
+            // The local account is gone, and an account of a directory service with the same name has become visible.
             Some(_) => Err(UserError::NotLocal),
             None => self.shared.directory.confirm_missing(("passwd", &self.job.object)),
         }
@@ -268,7 +268,8 @@ impl User<'_, '_> {
         self.verified(wanted)
     }
 
-    /// For `purgegroups=` in a rule that has failed: leaves the groups that no rule names.
+    /// For `purgegroups=` in a rule that has failed: removes the account from the groups that none of its rules names, because access must
+    /// be revoked despite the failure.
     pub(super) fn revoke_groups(&mut self) -> Result<(), UserError> {
         let query = &self.run.query;
         let name = &self.job.object;
@@ -286,7 +287,7 @@ impl User<'_, '_> {
                 match database.group(&group)? {
                     Some(found) => kept.insert(found.name),
                     None if rule::is_name(&group) => continue,
-                    // An undefined variable may stand for any group.
+                    // An invalid name is probably an undefined variable, which may stand for any group. So no group is revoked.
                     None => return Ok(()),
                 };
             }
@@ -346,7 +347,8 @@ impl User<'_, '_> {
         Ok(database)
     }
 
-    /// Sets the hash of the rule. A lock on the password stays.
+    /// Sets the password hash of the rule. A lock on the old password stays. `locks` says that the rule locks the account, so that the new
+    /// password is locked too.
     pub(super) fn set_password(
         &mut self,
         account: Option<&Account>,
@@ -400,7 +402,8 @@ impl User<'_, '_> {
     /// For an account without a password: removes what would still block its keys, namely password ageing and the `!` of useradd(8).
     pub(super) fn admit_keys(&mut self, account: &Account, has_pam: bool) -> Result<(), UserError> {
         let Ok(login) = account.login() else { return Ok(()) };
-        // An empty password counts as a password: its forced change must stay.
+        // Leave the account alone if it has a password or is locked. An empty password counts as a password, because its forced change
+        // must stay.
         if login.has_password() || login.password.is_empty() || login.has_locked_expiry() {
             return Ok(());
         }
@@ -422,7 +425,7 @@ impl User<'_, '_> {
         Ok(())
     }
 
-    /// The tools only warn about a missing shell, and the user could not log in any more.
+    /// Fails if the wanted shell does not exist. useradd(8) and usermod(8) would only warn, and the user could not log in any more.
     pub(super) fn check_shell(&self, wanted: &Attributes) -> Result<(), UserError> {
         let exists =
             |shell: &BString| shell.as_path().is_file() || self.run.effects.files.changed(shell.as_path()).is_some();

@@ -55,7 +55,8 @@ impl Keys {
             let path = name.as_path();
             let content = match run.effects.files.planned_content(path) {
                 Some(content) => content.to_vec(),
-                // A dry run that does not know the keys does not know which others would go.
+                // In a dry run, an earlier rule would have brought the file, but its keys are unknown. Any existing key may be among them,
+                // so no purge is shown.
                 None if run.effects.files.changed(path).is_some() && !path.exists() => {
                     purge = false;
                     continue;

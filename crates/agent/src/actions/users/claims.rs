@@ -19,6 +19,7 @@ use dsau_transfer::state::Store;
 /// In the state directory.
 const FILE: &str = "account-claims";
 
+/// What one rule of one agent has asked of an account. `place` is the position of the rule, and `purges` its `purgekeys=`.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct Claim {
     /// The ID of the run. A claim of an earlier run counts only if [`note_call`] renews it.
@@ -62,7 +63,7 @@ pub(super) struct Claims {
 }
 
 impl Claims {
-    /// `None` if no other agent can read them.
+    /// Reads the claims. `None` if there is no other agent to share them with, or no writable state directory, as in a dry run.
     pub fn read(run: &Run<'_>) -> Option<Claims> {
         if !run.has_other_agents() {
             return None;
@@ -105,8 +106,8 @@ pub(super) fn claimed_by_others(run: &Run<'_>) -> BTreeSet<String> {
     claims.by_account.into_keys().collect()
 }
 
-/// Whether a method must be called although it is not due: it shares an account with another agent, and its keys have changed or a
-/// rule of this run contradicts it.
+/// Whether a method must be called although it is not due. That is so if the method shares an account with another agent, and either one
+/// of its key files has changed or a rule of this run contradicts its claim.
 pub fn needs_call(run: &Run<'_>, call: &AgentId) -> bool {
     let claims = Claims::read(run).unwrap_or_default();
     let id = run.id();
@@ -175,7 +176,7 @@ impl User<'_, '_> {
             return true;
         };
 
-        // The rule reports itself why its keys are unknown.
+        // If the keys cannot be read, the claim has none. `User::keys` reports that error.
         let keys = Keys::of(self.run, self.job).unwrap_or_default();
         let rule = &self.job.rule;
         let context = &self.run.query.context();

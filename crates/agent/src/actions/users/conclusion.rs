@@ -53,7 +53,7 @@ pub fn is_outdated(run: &mut Run<'_>) -> bool {
             .as_ref()
             .map(|database| database.version_of(&applied.job.object));
         let has_changed = applied.inputs.refresh(account, settings.as_deref(), activity);
-        // A dry run would announce the same differences twice.
+        // A dry run has not repaired the differences that it has found, so a repetition would only announce them again.
         applied.is_outdated = has_changed && !(run.effects.dry && applied.differs);
     }
     accounts.applied.values().any(|applied| applied.is_outdated)
@@ -100,7 +100,8 @@ fn conclude(run: &mut Run<'_>, promises: &mut dyn Promises) {
     for mut applied in all.into_values() {
         promises.resume(run, &applied.job);
         run.effects.report.rule = run.rule_switches(&applied.job);
-        // In a dry run, later rules would have brought what is missing, or may have removed an obstacle.
+        // In a dry run, a missing file is no error if a later rule would have brought it. And the logins of an account are not checked if
+        // any of its rules would have changed it, because that change may remove an obstacle.
         applied.errors.retain(|error| {
             error
                 .missing_path()

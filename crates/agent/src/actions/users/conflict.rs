@@ -51,12 +51,14 @@ impl User<'_, '_> {
         let mut keys = self.attempt(Keys::of(self.run, self.job))?;
         for other in others {
             let why = match Keys::of(self.run, other) {
-                // A rule that is done cannot report the conflict any more.
+                // The other rule has purged already, and lacks a key of this rule. That rule is done and cannot report the conflict any
+                // more, so this rule does.
                 Ok(theirs) if theirs.purge && self.has_changed(&other.rule) && keys.exceeds(&theirs) => {
                     keys.spare(theirs).or(Some("its purgekeys= removes keys of this rule"))
                 }
                 Ok(theirs) => keys.spare(theirs),
-                // The other rule reports why its keys are unknown.
+                // The keys of the other rule are unknown, for a reason which that rule reports. Any key may be one of them, so nothing is
+                // purged.
                 Err(_) if keys.purge => {
                     keys.purge = false;
                     Some("purgekeys= may remove its keys")

@@ -28,7 +28,8 @@ impl User<'_, '_> {
             None => self.shared.directory.confirm_missing(("passwd", name))?,
         }
 
-        // An agreed rule has a valid state, and no other rule contradicts it. Any other rule may only take access away.
+        // A rule is *agreed* if its `state=` is valid and no other rule contradicts it. A rule that is not agreed may only take access
+        // away.
         let state = self.attempt(State::of(&self.run.query, self.job));
         self.attempt(rule::check_switches(&self.run.query, self.job));
         let others = self.other_rules();
@@ -102,7 +103,7 @@ impl User<'_, '_> {
         };
 
         let database = if self.differs { self.database()? } else { database };
-        // A new home directory, user ID or group may have other key files.
+        // With a new account, or a new home directory, user ID or group, sshd may read other key files. So the keys are applied again.
         if keys.is_managed() && self.makes_changes() && (is_new || self.differs) {
             self.converge_keys(&database, &account, &keys, true);
         }
@@ -139,7 +140,8 @@ impl User<'_, '_> {
         Ok(())
     }
 
-    /// usermod(8) accepts a home directory that does not exist, and the keys could not follow.
+    /// Fails if the keys are kept in the home, and the new home does not exist. usermod(8) would accept that home, and the account would
+    /// be left without its keys.
     fn check_new_home(&mut self, database: &Database, account: &Account, wanted: &Attributes) -> Result<(), UserError> {
         let paths = self.run.query.paths;
         let files = self.key_files(database, account).own;

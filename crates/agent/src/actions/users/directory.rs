@@ -105,8 +105,8 @@ impl Directory {
             .collect()
     }
 
-    /// The names and home directories of the accounts that a local one hides, by its name or its user ID.
-    /// Fails if the directory is known to be down, or has had such an account.
+    /// The names and home directories of the accounts of a directory that a local account hides, because they have its name or its user
+    /// ID. If none is found, fails in two cases: the directory is known to be down, or it has had such an account before.
     pub fn hidden_by(&self, account: &Account) -> Result<Vec<(BString, BString)>, UserError> {
         let mut hidden = Vec::new();
         for source in self.sources("passwd").into_iter().filter(|source| *source != "compat") {
@@ -117,7 +117,8 @@ impl Directory {
             let name = account.name.clone();
             let (_, lines) = sshd::output(&command).map_err(|why| UserError::Lookup { name, why })?;
             for line in lines {
-                // SSSD can serve the local accounts too, and gives only those this password field.
+                // SSSD can serve the local accounts too, and only those have `x` as their password field. Such a line with the name of the
+                // account is the local account itself, so it is skipped.
                 if let [name, password, _, _, _, home, _] = line.split_str(":").collect::<Vec<_>>()[..]
                     && !(source == "sss" && password == b"x" && name == account.name)
                 {
@@ -175,7 +176,8 @@ impl Directory {
             .collect();
         if sources.contains(&"systemd") {
             let entries = fs::read_dir(USERDB).into_iter().flatten().flatten();
-            // systemd leaves its own sockets behind when their services are stopped.
+            // systemd leaves its own sockets behind when their services are stopped. A dead socket of systemd thus proves no outage, and
+            // is left out.
             sockets.extend(
                 entries
                     .filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"io.systemd."))

@@ -42,8 +42,8 @@ pub(super) fn create(paths: &Paths, account: &Account) -> io::Result<()> {
 }
 
 impl User<'_, '_> {
-    /// Gives a new account the home directory that existed before it, as a mount point or the parent of a golden file does. useradd
-    /// leaves that to root. A directory that may have another purpose is only reported.
+    /// Makes a new account the owner of a home directory that has existed before it, such as a mount point or the parent of a golden file.
+    /// useradd(8) leaves such a directory to root. If the directory may have another purpose, it is only reported.
     pub(super) fn adopt_home(&mut self, database: &Database, account: &Account) -> io::Result<()> {
         let home = account.home.as_path();
         let query = &self.run.query;

@@ -41,8 +41,9 @@ impl User<'_, '_> {
         }
 
         let homes = others.into_iter().map(|other| (other.home_below(paths), other.name));
-        // The local account may hide one of the directory service with the same name or user ID. That one must not have its home in this
-        // one, nor the same name, because userdel(8) also deletes the mailbox.
+        // The local account may hide an account of the directory service that has the same name or user ID. The removal is refused if the
+        // home of the hidden account is inside this home. It is also refused if both have the same name, because userdel(8) deletes the
+        // mailbox of that name too.
         let mut hidden = self.shared.directory.hidden_by(account)?;
         hidden.retain(|(name, home)| *name == account.name || is_within(&database::below(paths, home), &resolved));
         if let Some((other, _)) = hidden.first() {

@@ -77,7 +77,8 @@ impl User<'_, '_> {
                     total_removed += removed;
                     done.extend(fs::canonicalize(path));
                 }
-                // A further file matters only if it has to be purged.
+                // An error in the first file always counts, because that file gets the new keys. An error in a further file counts only if
+                // the rule has to purge it.
                 Err(error) if index == 0 || keys.purge => self.fail(error),
                 Err(_) => {}
             }

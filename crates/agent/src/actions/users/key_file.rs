@@ -101,7 +101,8 @@ impl<'a> KeyFile<'a> {
     fn create_directory(&self, parent: &Dir, name: &BStr) -> io::Result<Dir> {
         fsx::make_dir(parent, name, 0o700)?;
         let dir = parent.dir(name)?;
-        // The user could have put another directory in its place.
+        // The user could have put another directory in the place of the new one. So the owner or mode is set only if the directory is
+        // still empty.
         if dir.names()?.is_empty() {
             if self.is_in_home {
                 dir.as_object()?.chown(Some(self.account.uid), Some(self.account.gid))?;
@@ -163,7 +164,8 @@ impl<'a> KeyFile<'a> {
         lacks_permission || (strict_modes && mode & 0o022 != 0)
     }
 
-    /// The mode that the user's own directory of the file needs, if it has another.
+    /// If the file is in a directory of the user below the home, such as `~/.ssh`, and sshd cannot use the mode of that directory, returns
+    /// the corrected mode.
     pub fn directory_mode(&self, strict_modes: bool) -> Option<u32> {
         let meta = self.directory(false).and_then(|dir| dir.self_meta()).ok()?;
         let is_own = self.is_in_home && !self.directories.is_empty() && meta.uid() == self.account.uid;
@@ -191,7 +193,8 @@ impl<'a> KeyFile<'a> {
         };
 
         let file = old.dir.object(self.name.as_bstr())?;
-        // The user may have renamed another file of root.
+        // The user may have renamed another file of root to this name, and such a file must not get a new label. So the file must belong
+        // to the user, or contain only keys.
         let is_key_file = old.meta.uid() == self.account.uid || old.has_only_keys();
         if !is_key_file || !file.meta()?.is_same_file(&old.meta) {
             return Ok(Vec::new());

@@ -1,8 +1,8 @@
 //! The files that decide who can log in. The revert of a service leaves them alone: it could bring back a revoked key.
 //!
-//! For example, the service sshd watches `/etc/ssh`, and one run both breaks `sshd_config` and removes a key from `/etc/ssh/keys/anna`. The
-//! service then reverts the changes in its *journal*, but the key must stay removed. So must the links and renamed directories on the way
-//! to the file stay, where reverting them would make its path lead to other content.
+//! For example, the service sshd watches `/etc/ssh`, and one run both breaks `sshd_config` and removes a key from `/etc/ssh/keys/anna`.
+//! The service then reverts the changes in its *journal*, but the key must stay removed. The links and renamed directories on the way to
+//! the key file must stay as they are too, if reverting them would make the path lead to other content.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
@@ -21,7 +21,8 @@ use dsau_transfer::state::Store;
 
 /// In the state directory: the key files that a service watches. A later run may revert what this one has written.
 const KEY_FILES: &str = "watched-key-files";
-/// Likewise sshd's lists of revoked keys. The configuration that is reverted may have lost their names.
+/// In the state directory: sshd's lists of revoked keys that a service watches. Their paths are stored because a broken `sshd_config`,
+/// which is about to be reverted, may have ceased to name them.
 const REVOCATIONS: &str = "watched-revocations";
 
 /// To be called for each key file of a rule, before it is changed.
@@ -91,7 +92,8 @@ pub fn managed_files(run: &Run<'_>, journal: &Journal) -> Scope {
     files.extend(sources_of_all_rules(query));
     files.retain(|path| path.is_absolute() && !path.is_dir());
 
-    // If `disable:` renames a file to one of these, its old name is protected too. Restored, it would be renamed again, with its old keys.
+    // If `disable:` renames a file to one of the protected files, the old name is protected too. Otherwise a revert would restore the file
+    // under its old name, and the rule would rename it again, which brings its old keys back.
     for rule in query.rules(Section::Disable) {
         let destination = rule.destination().map(|text| query.expand(text));
         for origin in query.iterate(rule.promiser.as_bstr()) {
@@ -125,7 +127,8 @@ fn sources_of_all_rules(query: &Query<'_>) -> Vec<PathBuf> {
     files
 }
 
-/// Records the key and password sources of all rules before a method is called: its services must not revert those of later rules.
+/// To be called before a method runs. Records the files from which all rules of this policy take keys and passwords, so that the services
+/// of the method do not revert a file that a later rule needs.
 pub fn announce_sources(run: &mut Run<'_>) {
     for path in sources_of_all_rules(&run.query) {
         record(run, KEY_FILES, &path);
@@ -198,8 +201,8 @@ fn protected(path: &Path, old_links: &BTreeMap<PathBuf, Option<PathBuf>>) -> Vec
             .collect();
     }
 
-    // The old links lead to other keys, so the changed links on both routes stay, and so does the file. Each link stays with all files
-    // behind it. These belong together: one of them may name the list of revoked keys.
+    // The old links lead to other keys, so the changed links on both routes stay, and so does the file. A link to a directory is protected
+    // together with all files behind it, because those files belong together: one of them may name the list of revoked keys.
     now.links
         .iter()
         .chain(&before.links)

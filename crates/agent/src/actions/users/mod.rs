@@ -111,7 +111,7 @@ struct User<'a, 'r> {
     warns: bool,
     /// The account has differed from the rule.
     differs: bool,
-    /// It differs in more than the content of key files, which is all that a journal can revert.
+    /// The account differs in more than the content of its key files. A journal can revert only that content.
     is_irreversible: bool,
     errors: Vec<UserError>,
     expected: Expected,
@@ -226,9 +226,10 @@ pub fn account_error(rule: &Rule, context: &Context) -> Option<String> {
     Some(format!("user {}: {}", names.first()?, UserError::Key { place, why }))
 }
 
-/// Records the settings that the running sshd has read, before a rule changes its files. That is done even without account rules, if
-/// the policy manages the service sshd: a revert leaves files that are newer than the daemon, and an account rule of a later revision
-/// could then not tell what the daemon has read.
+/// Records the settings that the running sshd has read, before a rule changes its files.
+///
+/// That is done even without account rules, if the policy manages the service sshd. A revert of that service leaves files that are newer
+/// than the daemon. Without the record, an account rule of a later revision could then not tell which settings the daemon has.
 pub fn note_sshd(run: &mut Run<'_>) {
     let is_sshd = |rule: &Rc<Rule>| rule.promiser.to_str().ok().and_then(key_of_name) == Some("sshd");
     if !run.query.rules(Section::Users).is_empty() {
@@ -302,7 +303,8 @@ fn apply(run: &mut Run<'_>, job: &Job, shared: &mut Shared) -> Option<Applied> {
 
     let accounts = &mut run.effects.accounts;
     if let Some(promise) = run.effects.begun.get_mut(&job.id) {
-        // An earlier stage may have created the account.
+        // The promise is reversible only if its earlier work is too. That work is either an earlier application of the rule, or an early
+        // stage. A repair in an early stage has created the account, which cannot be reverted.
         let was_reversible = accounts
             .applied
             .get(&job.id)
@@ -344,7 +346,8 @@ fn apply(run: &mut Run<'_>, job: &Job, shared: &mut Shared) -> Option<Applied> {
     Some(applied)
 }
 
-/// Records the success of a rule, or arranges for it to be applied again after any later change of the run.
+/// Records the success of a rule. If a later rule may remove what has blocked this rule, arranges instead for it to be applied again after
+/// any later change of the run.
 fn record_or_postpone(
     run: &mut Run<'_>,
     applied: &mut Applied,
@@ -352,7 +355,8 @@ fn record_or_postpone(
     sshd: Option<&mut Sshd>,
     warns: bool,
 ) {
-    // Rules that depend on the classes of this rule may close other ways in, so the classes wait until its keys log in.
+    // A rule that depends on the classes of this rule may close other ways into the host, such as logins by password. So the classes are
+    // defined only when the diagnosis shows that the keys of this rule can log in.
     let has_classes = ["define", "elsedefine"]
         .iter()
         .any(|name| applied.job.rule.attrs.get(name).is_some());

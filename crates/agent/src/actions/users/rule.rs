@@ -54,7 +54,7 @@ fn parsed<T>(
         .transpose()
 }
 
-/// A variable can give these attributes any value, which must not pass for "false".
+/// Fails if a Boolean attribute has another value, as a variable can give it. Such a value must not be taken for "false".
 pub(super) fn check_switches(query: &Query<'_>, job: &Job) -> Result<(), UserError> {
     for attribute in ["purgekeys", "purgegroups", "deletehome", "system"] {
         // A valid Boolean gives the same result with either default.
@@ -64,7 +64,7 @@ pub(super) fn check_switches(query: &Query<'_>, job: &Job) -> Result<(), UserErr
     Ok(())
 }
 
-/// An unknown value must not pass for `fix`.
+/// Fails unless `action=` is `fix` or `warn`. A mistyped `warn` must not be taken for `fix`.
 pub(super) fn check_action(query: &Query<'_>, job: &Job) -> Result<(), UserError> {
     let is_known = |value: &BString| value.eq_ignore_ascii_case(b"fix") || value.eq_ignore_ascii_case(b"warn");
     parsed(query, job, "action", |value| is_known(value).then_some(())).map(drop)
@@ -106,9 +106,9 @@ fn password(run: &Run<'_>, job: &Job) -> Result<Option<BString>, UserError> {
                 .map(|(_, hash)| hash);
             let content = match run.effects.files.planned_content(path) {
                 Some(content) => content,
-                // A dry run does not know the hash.
+                // In a dry run, an earlier rule would have brought the file, but its content is unknown.
                 None if run.effects.files.changed(path).is_some() && !path.exists() => return Ok(None),
-                // The file may be removed after its use.
+                // The file was removed after this run had used it, so the hash from that use still counts.
                 None if used.is_some() && !path.exists() => return Ok(used.cloned()),
                 None => at::open_plain(path)
                     .and_then(key_sources::read)

@@ -29,7 +29,7 @@ pub const OF_ELEMENTS: &str = ".elements";
 /// Versions of a file that are remembered: the newest may have failed to arrive, or have been reverted.
 const MAX_DIGESTS: usize = 4;
 
-/// The entry of one path.
+/// The entry of one path in the ledger. "It" in the comments on the fields is the object at that path.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Copied {
     /// The copy that has last provided it: see [`provider_of`].
@@ -51,6 +51,7 @@ pub struct Copied {
 }
 
 impl Copied {
+    /// Whether no content has been recorded for the path.
     pub fn is_blank(&self) -> bool {
         self.digests.is_empty()
     }
@@ -200,7 +201,8 @@ impl Ledger {
         Ok(RefMut::map(loaded, Option::get_or_insert_default))
     }
 
-    /// Merges what version 0.4 has recorded for class directories. Only their rule knows the destination.
+    /// Merges the file that version 0.4 has kept for a copy of class directories. Its paths are relative to the destination, which only
+    /// the rule knows, so the copy has to call this itself.
     pub fn import(&self, provider: &str, destination: &Path) -> io::Result<()> {
         if !self.dir().join(provider).exists() {
             return Ok(());
@@ -265,8 +267,8 @@ impl Ledger {
         };
 
         let store = Store::open(self.dir())?;
-        // If nobody else has written the file since it was read, replace it as a whole. Otherwise no version results, and the changed
-        // keys are merged into the stored entries.
+        // If nobody else has written the file since it was read, `put_over` replaces it as a whole and returns the new version. Otherwise
+        // the version is `None`, and only the changed keys are merged into the stored entries.
         if let Some(version) = loaded.version {
             loaded.version = store.put_over(ENTRIES, version, &loaded.entries)?;
         }
@@ -304,7 +306,8 @@ impl Ledger {
         self.save_entries()?;
         if let Some((old, new)) = self.progress.borrow().as_ref().filter(|(old, new)| old != new) {
             let store = Store::open(self.dir())?;
-            // The lasting fields must survive a power cut, so a change of them is synced. The others only save work.
+            // The lasting fields, such as the leftovers, must survive a power cut, so a change of them is first written alone, and synced.
+            // The other fields only save work, so the write that adds them is not synced.
             let lasting = new.without_revision();
             if lasting != old.without_revision() {
                 store.update(Progress::FILE, |stored| *stored = lasting)?;

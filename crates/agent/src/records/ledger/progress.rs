@@ -32,7 +32,8 @@ pub struct Progress {
     pub is_swept: bool,
     /// The services, packages and accounts that rules have named, including those that are leftovers by now.
     pub promised: BTreeSet<Promised>,
-    /// The classes that have been groups or names of this host. Such a class does not come back by itself.
+    /// The classes that have at some time been a group or a name of this host. Unlike a class such as `Monday`, such a class does not come
+    /// back by itself once it has ceased to hold.
     pub named: BTreeSet<String>,
     pub leftovers: Vec<Leftover>,
 }
@@ -50,9 +51,11 @@ impl Progress {
         self
     }
 
-    /// A copy without the fields that only save work. A run that lacks them compares the ledger with its revision again.
+    /// A clone without `revision`, `settled` and `is_swept`. These fields only save work: a run that lacks them compares the ledger with
+    /// its revision again.
     pub(super) fn without_revision(&self) -> Progress {
         let mut lasting = self.clone();
+        // No revision has an empty ID, so this resets the three fields.
         lasting.of("");
         lasting
     }

@@ -27,6 +27,7 @@ pub enum Event {
     Summary(SummaryEvent),
 }
 
+/// The result of one promise. "It" in the comments on the fields is that promise.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct PromiseEvent {
     /// `update` or `main`.
@@ -226,8 +227,9 @@ pub struct PromiseLog {
     lines: Vec<BString>,
     changes: Vec<ContentChange>,
     left_out: u64,
-    /// The first error, or else the last verbose message, tells why a promise failed.
+    /// The error messages. The first one is given as the reason why a promise has failed or was skipped.
     errors: Vec<String>,
+    /// The last verbose message, which is the reason if there is no error.
     last: Option<BString>,
 }
 

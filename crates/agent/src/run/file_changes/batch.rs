@@ -97,8 +97,9 @@ impl InstallBatch {
         }
     }
 
-    /// Has another thread write the content of the file that is added next; gives its temporary name. Not for policy files,
-    /// whose failure must be known at once.
+    /// Queues the content of a file for the writer thread, and returns the temporary name of the file. The caller must pass this file to
+    /// [`InstallBatch::add`] next, because a failure is reported by the position in the batch. Policy files must not be written in this
+    /// way: their failure must be known at once.
     pub fn write(&mut self, place: &Place, content: Vec<u8>, wanted: FileAttributes) -> io::Result<BString> {
         let temp = fsx::temp_name();
         self.writer.order(WriteJob {
@@ -114,7 +115,7 @@ impl InstallBatch {
 
     /// Adds a file that is complete under its temporary name.
     pub fn add(&mut self, temp: BString, size: u64, place: Place, backup: Option<Backup>, report: InstallReport) {
-        // Files come directory by directory.
+        // Files come directory by directory, so a comparison with the last directory is enough to avoid duplicates.
         if !self.dirs.last().is_some_and(|last| Arc::ptr_eq(last, &place.dir)) {
             self.dirs.push(Arc::clone(&place.dir));
         }
@@ -233,8 +234,8 @@ impl InstallBatch {
         }
     }
 
-    /// Syncs the directories of backups: old content must be safe from a power cut before it is replaced. Content that a journal has
-    /// is safe already.
+    /// Syncs the directories that have received backups, because old content must be safe from a power cut before it is replaced. Content
+    /// that is also in a journal is safe already, so its backup is synced only with `Sync = ( full )`.
     fn sync_repositories(&self) -> io::Result<()> {
         let is_safe =
             |file: &BatchFile| self.sync != Sync::Full && file.logged.as_ref().is_some_and(PendingChange::is_journaled);

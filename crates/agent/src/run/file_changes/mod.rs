@@ -98,8 +98,9 @@ impl Effects<'_> {
         }
     }
 
-    /// Whether an operation only changes the mode or owner of a file that a command or an application has put into the directory of a
-    /// download. Any scheduled run may do that. It is no new release, so the services that watch the directory must not react.
+    /// Whether an operation is *housekeeping*: a rule other than a copy changes the mode or owner of a file that is in the directory of a
+    /// download, but that no copy has brought, such as a log file of the application. Any scheduled run may make such a change. It is no
+    /// new release, so the services that watch the directory must not react to it.
     fn is_housekeeping(&self, operation: Operation<'_>) -> bool {
         let Operation::Permissions { path, .. } = operation else {
             return false;
@@ -203,8 +204,8 @@ impl Effects<'_> {
         Ok(())
     }
 
-    /// Reports a change that was made although the logs lack its old state. The run fails, but not the promise: what
-    /// depends on the change must still follow.
+    /// Reports a change if the logs lack its old state. Such a change makes the run fail. Its promise does not fail, because the rules
+    /// that depend on the change, such as a reload, must still run.
     pub(crate) fn list_if_unrecorded(&mut self, path: &Path, entries: &[PendingChange]) {
         let undo = self.undo();
         let mut is_recorded = true;
