@@ -18,13 +18,13 @@ const FILE: &str = "/var/adm/cmcluster/alerted";
 /// In milliseconds. An older failover is not reported, and need not be remembered.
 const MAX_AGE: u64 = 7 * 24 * 3600 * 1000;
 
-/// The names of the fields are part of the file format and of the protocol between nodes.
+/// One node's copy of the record. The names of the fields are part of the file format and of the protocol between nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Alerted {
     /// When the last alert about the master was sent, in milliseconds since 1970; always later than the one before.
     changed: u64,
-    /// That alert said that there is no master.
+    /// Whether the last alert about the master said that there is no master.
     is_master_down: bool,
     /// The [`Event::order`] and the [`Event::origin`] of each failover that has been reported.
     failovers: BTreeSet<(u64, String)>,
@@ -118,7 +118,7 @@ impl Alerted {
         }
 
         self.failovers.extend(news.failovers.iter().copied().map(identity));
-        // Twice the age, because the clocks of other nodes may be behind.
+        // Forget a failover only after twice `MAX_AGE`. A node whose clock is behind would otherwise report it again.
         self.failovers
             .retain(|(order, _)| now.saturating_sub(*order) < 2 * MAX_AGE);
     }

@@ -68,7 +68,7 @@ pub fn troubles(state: &EngineState, packages: &[&str]) -> Vec<Trouble> {
         )
     }));
 
-    // A halted node that goes on voting is pending, too, and in standby.
+    // A pending node is joining, unless it is in standby: then it is halted, and only goes on voting.
     let joining = state
         .nodes
         .iter()
@@ -185,9 +185,10 @@ fn action_in_progress(state: &EngineState) -> Option<String> {
 
 /// Packages that somebody has taken out of the control of the cluster with the tools of Pacemaker.
 pub fn unmanaged(state: &EngineState, flags: &PackageFlags, packages: &[&str]) -> Vec<Trouble> {
-    // Maintenance mode makes packages unmanaged too, and has a warning of its own.
+    // A package is also unmanaged for other reasons, which are left out here. The first is maintenance mode of the cluster or a node,
+    // which has a warning of its own.
     let is_maintenance = state.maintenance || state.nodes.iter().any(|node| node.maintenance);
-    // The same holds for a package in a mode of its own, and for a blocked one, whose halt has failed.
+    // The others are a mode of the package itself (maintenance or detached), and a failed halt, which blocks the package.
     let unmanaged = |package: &&&str| {
         !is_maintenance
             && !flags.modes.contains_key(**package)

@@ -193,12 +193,14 @@ impl<'a> Start<'a> {
         recorder: &Recorder<'_>,
         state: &RecentState,
     ) -> Result<(), ActionFailure> {
-        // A new DC (Pacemaker's designated controller) repeats a start that is in progress.
+        // A new DC (Pacemaker's designated controller) repeats a start that is in progress, so an earlier worker may still be running.
         self.await_previous_worker();
         let package = configuration.package(&self.parameters.package);
+        // Nothing is ever sent: dropping `done` tells the watching thread that the start has ended.
         let (done, finished) = channel::<()>();
         std::thread::scope(|scope| {
-            // Without the file, a later halt could not cancel this process.
+            // The start may go to the background only if the progress file was written. Without the file, a later halt could not cancel
+            // this process.
             let written = self.write(false, None);
             let before = Observation::with(recorder, state);
             if let (Ok(()), Some(package)) = (written, package) {
@@ -262,7 +264,8 @@ impl<'a> Start<'a> {
                 state: &state,
             };
 
-            // Older versions would start a dependent too early.
+            // A node with an older version, which lacks the attribute `FEATURES`, does not wait for a start in the background, and would
+            // start a dependent too early. So a package with dependents goes to the background only if no such node is online.
             let all_can_wait = || {
                 state
                     .nodes
@@ -286,7 +289,7 @@ impl<'a> Start<'a> {
 
         let Parameters { package, node, .. } = self.parameters;
         let starting = attributes::starting(package);
-        // The owner attribute keeps a package whose switching is disabled on this node.
+        // The owner attribute is set too. Without it, a package whose switching is disabled might not stay on this node.
         let is_marked = self.write(true, None).is_ok()
             && self.set(&starting, Some("1")).is_ok()
             && self.set(&attributes::owner(package), Some("1")).is_ok();

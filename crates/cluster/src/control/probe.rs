@@ -102,7 +102,8 @@ pub fn probe(nodes: &ClusterNodes) -> Vec<Result<NodeInfo, MemberError>> {
         let asked_at = clock::seconds();
         match member.ask(&Request::Probe)? {
             Reply::Node(mut info) => {
-                // The node read its clock at some time between request and reply, which can be seconds apart on a busy machine.
+                // The node read its clock at some time between request and reply, which can be seconds apart on a busy machine. So only
+                // the distance from that interval counts as skew.
                 let behind = asked_at - info.clock;
                 let ahead = info.clock - clock::seconds();
                 info.skew = behind.max(ahead).max(0) as u64;

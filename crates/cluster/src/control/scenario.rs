@@ -97,6 +97,8 @@ pub fn parse(assumed: &str, current: &str) -> Result<Scenario, ScenarioError> {
             .ok_or_else(|| error("expected ATTRIBUTE=VALUE".into()))?;
         let key = key.trim();
         let value = value.trim();
+        // An unchanged line assumes nothing. A key that the current state lacks is an error, except for `owner`, which is refused below
+        // with a better message.
         match current.get(key) {
             Some(now) if *now == value => continue,
             None if !key.ends_with("|owner") => return Err(error(format!("unknown object or attribute '{key}'"))),
@@ -153,7 +155,8 @@ pub fn parse(assumed: &str, current: &str) -> Result<Scenario, ScenarioError> {
         }
     }
 
-    // `status=down` says nothing of the cause; the `state` beside it does.
+    // `status=down` does not give the cause, and was taken above as a failure of a node, or a halt of a package. If a `state` line gives
+    // the other cause, that line wins.
     let all = scenario.changes.clone();
     scenario.changes.retain(|change| match change {
         Assumption::NodeFails(node) => !all.contains(&Assumption::NodeHalts(node.clone())),

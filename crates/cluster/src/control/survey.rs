@@ -31,6 +31,7 @@ impl Running {
     }
 }
 
+/// What a command has found out about the nodes and the running cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Survey {
     /// What the connected nodes say of themselves, in their order.
@@ -57,8 +58,8 @@ impl Survey {
         self.nodes.iter().find(|info| info.hostname == name)
     }
 
-    /// The nodes that report each package as running. While there is no quorate cluster, all of these are detached, also on a
-    /// node that has started and waits for the others.
+    /// For each package, the connected nodes that report it as running. While there is no quorate cluster, all these packages are
+    /// detached, even on a node whose Pacemaker has started and waits for the others.
     pub fn present_packages(&self) -> Detached {
         let mut found = Detached::new();
         for info in &self.nodes {

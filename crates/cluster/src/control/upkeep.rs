@@ -24,7 +24,7 @@ pub fn keep_votes(paths: &Paths) -> Result<(), ControlError> {
     }
     let is_halting = engine.stops_everything()?;
     let maintained = maintain(paths, &engine, &state, is_halting);
-    // Whatever else fails, the last report must not go on saying that all is well.
+    // The report is renewed even if the other work has failed. Otherwise the old report would go on saying that all is well.
     let reported = if is_halting {
         Ok(())
     } else {
@@ -57,7 +57,7 @@ fn report_readiness(paths: &Paths, state: &EngineState) -> Result<(), ControlErr
 fn maintain(paths: &Paths, engine: &Engine<'_>, state: &EngineState, is_halting: bool) -> Result<(), ControlError> {
     let mut halted = HaltedNodes::now(state, is_halting);
     if state.resources.iter().any(|resource| !resource.managed) {
-        // A node with detached packages must be fenced before the cluster starts without it.
+        // A node with detached packages must be fenced before the cluster starts without it. So it is not remembered as halted.
         for node in engine.flags()?.detached_nodes() {
             halted.remove(node);
         }
@@ -71,7 +71,8 @@ fn maintain(paths: &Paths, engine: &Engine<'_>, state: &EngineState, is_halting:
 
     let connected = follow_quorum_server(paths);
     let here = this_node();
-    // The attribute ends with the membership, so its absence means that this node has just joined.
+    // This node sets the attribute `FEATURES` below, and Pacemaker erases it when the node leaves. So its absence means that this node
+    // has just joined.
     if state.attribute(&here, attributes::FEATURES).is_none() {
         let unknown = formation::account(engine, state, &Absent::Awaited, paths);
         // The applied files list a node that Pacemaker does not know, so one of the two is out of date.
@@ -89,7 +90,8 @@ fn maintain(paths: &Paths, engine: &Engine<'_>, state: &EngineState, is_halting:
     let reattached = detach::finish_join(engine, state, &here);
     let current = current::keep_current(paths, state);
     if let Some(configuration) = Configuration::load(paths) {
-        let guarded = guard_units(paths, Some(&configuration), &here, false);
+        let force = false;
+        let guarded = guard_units(paths, Some(&configuration), &here, force);
         let failure = guarded.err().map(|error| error.to_string());
         if state.attribute(&here, attributes::UNGUARDED) != failure.as_deref() {
             engine.node_attribute(attributes::UNGUARDED, &here, failure.as_deref())?;

@@ -123,9 +123,12 @@ impl<'a> Engine<'a> {
         Ok(self.has_admin_epoch()? || !options()?.contains(attributes::GENERATION))
     }
 
-    /// Makes the CIB of a cluster that has accounted for all nodes prevail over that of any node that joins. Pacemaker takes the one
-    /// with the highest `admin_epoch`, which is 0 in [`crate::plan::cib`]; by `epoch` alone, a node with newer files would erase what
-    /// commands have set, detachment included. Of two CIBs that were both marked, the later one prevails.
+    /// Marks the cluster as formed, which means that it has accounted for all nodes. From then on, its CIB prevails over that of a node
+    /// that joins.
+    ///
+    /// Pacemaker keeps the CIB with the highest `admin_epoch`, and among equals the one with the highest `epoch`. A node starts with an
+    /// `admin_epoch` of 0 ([`crate::plan::cib`]), and this function raises it. Otherwise a joining node with newer files would win by its
+    /// `epoch`, and erase what commands have set, such as detached packages. Of two CIBs that were both marked, the later one prevails.
     pub fn mark_formed(&self) -> Result<(), EngineError> {
         // The epoch is the number of seconds since 2020-01-01, because Pacemaker reads it as a signed 32-bit number.
         const ORIGIN: u64 = 1_577_836_800;

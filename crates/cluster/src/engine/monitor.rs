@@ -27,9 +27,9 @@ pub struct EngineState {
     pub resources: Vec<Resource>,
     /// The running packages that Pacemaker restarts for any changed parameter, instead of reloading their agent.
     pub unreloadable: BTreeSet<String>,
-    /// Node attributes, by node and name.
+    /// The values of node attributes. The key is the node and the name of the attribute.
     pub attributes: BTreeMap<(String, String), String>,
-    /// Failures of a resource on a node since the last clean-up.
+    /// How often a resource has failed on a node since the last clean-up. The key is the node and the id of the resource.
     pub fail_counts: BTreeMap<(String, String), u32>,
     /// The operations that have failed.
     pub failures: Vec<Failure>,
@@ -308,6 +308,7 @@ impl Attributes {
 pub fn parse(xml: &str) -> Result<EngineState, XmlError> {
     let mut reader = Reader::from_str(xml);
     let mut state = EngineState::default();
+    // The names of the elements that enclose the current one, outermost first.
     let mut open: Vec<String> = Vec::new();
     // The node whose attributes or history are being read.
     let mut node = String::new();
@@ -384,6 +385,7 @@ pub fn parse(xml: &str) -> Result<EngineState, XmlError> {
             ("failures", "failure") => {
                 let key = attributes.text("op_key");
                 let task = attributes.text("task");
+                // The key is `RESOURCE_TASK_INTERVAL`, such as `web_monitor_10000`.
                 let resource = key.rsplit_once(&format!("_{task}_")).map_or(key.as_str(), |(id, _)| id);
                 state.failures.push(Failure {
                     resource: resource.to_string(),

@@ -88,7 +88,7 @@ impl Simulation {
         let create = || {
             fs::create_dir_all(&directory)?;
             let _ = fs::remove_file(&simulation.file);
-            // The CIB has the passwords of fence devices.
+            // The CIB has the passwords of fence devices, so only the owner may read the copy.
             let mut options = File::options();
             let mut file = options
                 .write(true)
@@ -167,7 +167,8 @@ impl Simulation {
                 break;
             }
 
-            // The real agent sets this attribute, and the constraints for switching depend on it.
+            // The real agent sets the owner attribute after a start, and deletes it after a halt. Do the same, because the constraints
+            // for switching depend on it.
             self.edit(|cib| {
                 for step in &steps {
                     let value = (step.kind == StepKind::Starting).then_some("1");

@@ -2,6 +2,9 @@
 //!
 //! corosync.conf gives each node its votes. While the cluster runs, the votes of halted and fenced nodes are removed from the count, so
 //! that the others keep quorum as long as they are a majority of the nodes that may be running.
+//!
+//! A halted node keeps voting until it is switched off. So the last running node gets "extra votes": if n2 and n3 are halted with one
+//! vote each, n1 gets three, and keeps its majority when both are switched off.
 
 use super::{Engine, EngineError, EngineState, EngineTool};
 
@@ -116,22 +119,23 @@ impl Votes {
 
     /// The next change that makes the count right, if any. `leaving`: a node that is being halted.
     fn next_change(&self, state: &EngineState, leaving: Option<&str>) -> Option<VoteChange> {
-        // While Corosync waits for the quorum server after a split, the total is already that of this side, but the list of members
-        // and the quorum are the old ones. A node that is cut off would make itself a majority.
-        let of_members = self.members.iter().map(|(_, votes)| votes).sum::<u32>();
-        let is_mid_split = of_members > self.total;
+        // While Corosync waits for the quorum server after a split, the total is already that of this side, but the list of members and
+        // the quorum are the old ones. So nothing is changed then: a node that is cut off would make itself a majority.
+        let member_votes = self.members.iter().map(|(_, votes)| votes).sum::<u32>();
+        let is_mid_split = member_votes > self.total;
         // Nothing is changed without a quorum either, and with `two_node` each node has a quorum alone anyway.
         if !self.quorate || self.two_node || is_mid_split {
             return None;
         }
 
-        // Corosync expects the vote of the quorum server whether or not it is cast.
-        let possible = self.total.max(of_members + u32::from(self.has_server));
+        // `possible` is the total if the quorum server votes too. Corosync expects that vote whether or not it is cast.
+        let possible = self.total.max(member_votes + u32::from(self.has_server));
         let base = self.base_votes()?;
 
         let present = |id: u32| self.members.iter().any(|(member, _)| *member == id);
-        // Whether a member runs, as opposed to being halted. It need not be online for that: it is not at first after its boot, or after
-        // a short loss of connection. A halted member is pending too, but is in standby.
+        // Whether a member runs, as opposed to being halted. A running member is not always online: it may be joining after its boot, or
+        // have lost its connection for a moment. Pacemaker shows both a joining and a halted member as pending, but only the halted one
+        // is in standby.
         let runs = |id: u32| {
             state.nodes.iter().find(|node| node.id == id).is_some_and(|node| {
                 let is_joining = node.pending && !node.standby;
@@ -263,7 +267,8 @@ impl Engine<'_> {
     pub fn force_quorum(&self) -> Result<(), EngineError> {
         let votes = self.votes()?;
         if !votes.quorate {
-            // With fewer than three, Corosync refuses the quorum server until it is restarted. A node has two votes then.
+            // With a quorum server, expect at least three votes: with fewer, Corosync refuses the server until it is restarted. A single
+            // node still has a quorum, because it has two votes then.
             let expected = votes.total.max(if votes.has_server { 3 } else { 1 }).to_string();
             self.tool(
                 EngineTool::CorosyncCmapctl,
@@ -286,6 +291,8 @@ impl Engine<'_> {
     pub fn reload_corosync(&self) -> Result<(), EngineError> {
         let before = self.votes().ok().filter(|votes| votes.quorate);
         let configured = self.state().map_or(0, |state| state.nodes.len());
+        // With at most half of the nodes, the reload ends the quorum. So Pacemaker is told to leave the packages alone (`freeze`) until
+        // the quorum has been forced again.
         let lacks_majority = before.is_some_and(|votes| !votes.two_node && votes.members.len() * 2 <= configured);
         if lacks_majority {
             self.set_quorum_policy("freeze")?;

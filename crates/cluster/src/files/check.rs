@@ -159,7 +159,7 @@ fn quorum_server(config: &ClusterConfig, host: &Spanned<String>, lun: Option<&Sp
         notes.errors.push(problem(&host.pos, wrong));
     }
 
-    // The quorum server stores the name in a record whose fields these characters separate.
+    // The quorum server stores the cluster name in a record, whose fields are separated by these characters.
     if let Some(c) = config.name.chars().find(|c| "@=|;".contains(*c)) {
         let wrong = format!("with a quorum server, a cluster name cannot contain the character '{c}'");
         notes.errors.push(problem(&config.name.pos, wrong));
@@ -195,7 +195,8 @@ fn two_nodes_without_lock(config: &ClusterConfig, notes: &mut Notes) {
         notes.warnings.push(problem(at, warning).with_hint(Some(hint)));
     } else {
         let wrong = "A Quorum Server or a lock lun is required for clusters of only two nodes.";
-        // The warning about keywords without effect is not shown for a file with errors.
+        // The file may try to set a lock with a keyword that has no effect. The usual warning about that is not shown for a file with
+        // errors, so the hint mentions it.
         let ignored = config
             .inert
             .iter()

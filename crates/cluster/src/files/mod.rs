@@ -63,7 +63,8 @@ pub struct Checked<T> {
     pub config: T,
     /// What the administrator should know about it.
     pub warnings: Vec<Problem>,
-    /// Errors for which a new file is refused. One that was applied before they were checked stays readable.
+    /// Errors for which a new file is refused, but not an applied one. An earlier version without these checks may have applied the file,
+    /// which must stay readable.
     pub mistakes: Vec<Problem>,
 }
 
@@ -81,7 +82,8 @@ impl<T> Checked<T> {
     }
 }
 
-/// Keywords that begin a group, and those that may stand once in it.
+/// Each keyword that begins a group of lines, with the keywords that may appear once in such a group. For example, each NODE_NAME may be
+/// followed by one SITE.
 const GROUPS: &[(&str, &[&str])] = &[
     ("NODE_NAME", &["SITE"]),
     ("CAPACITY_NAME", &["CAPACITY_VALUE"]),
@@ -125,7 +127,7 @@ struct Notes {
     mistakes: Vec<Problem>,
     /// Where each keyword that may stand only once was found.
     once: BTreeMap<String, Pos>,
-    /// The error for the last weight or capacity, until its value comes.
+    /// The error to report if the latest weight or capacity gets no value. It is withdrawn when the value is read.
     no_value: Option<Problem>,
     /// The keywords without effect that deserve a warning, each with its first position.
     ignored: Vec<(&'static Keyword, Pos)>,

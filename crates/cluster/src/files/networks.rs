@@ -75,7 +75,8 @@ pub fn heartbeat_links(config: &ClusterConfig) -> Result<Vec<Vec<IpAddr>>, Probl
 fn pair_addresses(of_first: &[&Spanned<IpAddr>], of_node: &[&Spanned<IpAddr>]) -> Vec<Option<usize>> {
     let mut pairs = Vec::new();
     for (link, ip) in of_first.iter().enumerate() {
-        // A partner must share more bits with this address than the first node's other addresses do, which are in other networks.
+        // The first node's other addresses are in other networks. So an address of the other node can be in this network only if it has
+        // more leading bits in common with `ip` than any of those has.
         let min_bits = of_first
             .iter()
             .filter(|other| ip.value != other.value)
@@ -123,7 +124,7 @@ pub fn check_networks(
     let mut errors = Vec::new();
     let mut seen: Vec<IpNetwork> = Vec::new();
     for link in heartbeat_links(cluster).unwrap_or_default() {
-        // The first node whose network is known sets the network of this link.
+        // The first node whose network is known sets the network of this link. `common` has the name of that node, and its network.
         let mut common = None;
         for (node, ip) in cluster.nodes.iter().zip(link) {
             let at = node.heartbeats().find(|heartbeat| heartbeat.value == ip);

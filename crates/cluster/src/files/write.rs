@@ -19,7 +19,7 @@ const WIDTH: usize = 100;
 /// A file while it is written. The first time a keyword is used, a comment says what it is for.
 pub(super) struct Writer {
     pub text: String,
-    /// Keywords and their fixed values are in lower case.
+    /// The file is that of a modular package, whose keywords and fixed values are in lower case.
     modular: bool,
     table: &'static [Keyword],
     comments: bool,
@@ -366,7 +366,7 @@ pub(super) fn restart_word(restarts: Option<u32>) -> String {
     }
 }
 
-/// Free text as a value: between quotation marks, unless it is read back only without them.
+/// Free text as a value. It is put between quotation marks if the parser then reads the same text back, and is left bare otherwise.
 fn quoted(text: &str) -> String {
     let quoted = format!("\"{}\"", text.replace('"', "\\\""));
     let (read_back, _) = entries("", format!("x {quoted}").as_bytes());

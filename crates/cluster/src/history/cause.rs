@@ -35,8 +35,8 @@ impl Facts<'_> {
         })
     }
 
-    /// The command that has caused an action: it began after the event `after`, has a claim on the action, and `explains` accepts it.
-    /// `None` if there is no such command, or if there are different ones.
+    /// The command that has caused an action. It must have a claim on the action and have begun after the event `after`, and the
+    /// predicate `explains` must accept it. `None` if there is no such command, or if several commands give different causes.
     fn command(
         &self,
         action: Action,
@@ -128,6 +128,7 @@ impl Facts<'_> {
     /// The command that has caused a start. The explanations are tried from the most direct to the least direct.
     fn starting_command(&self, package: &PackageConfig, node: &str, last: Option<&Event>) -> Option<Cause> {
         let name = package.name.as_str();
+        // `last` is the latest event of the package. `by` finds the command since then that `explains` accepts.
         let by = |explains: &dyn Fn(Program, &Claim) -> bool| self.command(Action::Start, package, last, explains);
         let permitted = self.state.attribute(node, &attributes::permit(name)).is_some();
         // A command that starts nodes while there are no members forms the cluster.
@@ -145,7 +146,8 @@ impl Facts<'_> {
             self.command(Action::Start, package, None, moves)
         };
 
-        // A command that was waiting when the node of a running package failed has not caused the failover.
+        // `was_lost`: the package went down with its node, so this start is a failover. A command that happened to be running at that
+        // time has not caused the failover, unless it has formed the cluster.
         let was_lost = last.is_some_and(|last| last.is_up() || last.kind == EventKind::Lost);
         // The command has started this node.
         let joined = || {
@@ -252,7 +254,8 @@ impl Facts<'_> {
         let state = self.state;
         let name = package.name.as_str();
         let here = state.instances(name).find(|one| one.nodes.iter().any(|on| on == node));
-        // A start is recorded with a delay, so a command that came right after it may precede it in the history.
+        // A start is recorded with a delay, so a command that came right after the start may precede it in the history. So commands are
+        // searched since the previous halt, not since the start.
         let previous_halt = self.events.iter().rfind(|event| {
             event.kind == EventKind::Halted && event.package.as_deref() == Some(name) && event.node() == Some(node)
         });

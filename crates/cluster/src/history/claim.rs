@@ -58,11 +58,11 @@ pub(super) type Plan = BTreeSet<(Action, String)>;
 pub(super) struct Claim {
     /// Its entry in the history.
     pub command: Event,
-    /// The agent that serves it, which ends with it.
+    /// The node agent that serves the command. That process ends when the command does.
     pub process: ProcessId,
-    /// How many nodes were in a quorate cluster when it began.
+    /// How many nodes were in a quorate cluster when the command began; 0 if there was no such cluster.
     pub members: usize,
-    /// What was planned when it began.
+    /// The actions that Pacemaker had already planned when the command began. The command cannot be their cause.
     pub earlier: Plan,
     /// The actions that it has caused and that are still planned after its end. `None` while it is running.
     pub outstanding: Option<Plan>,

@@ -47,11 +47,11 @@ impl Recorder<'_> {
     fn end(&self, succeeded: bool) {
         // After a success, the command keeps its claim on what Pacemaker has planned because of it.
         let mut plan = Plan::new();
-        let mut is_halted = false;
+        let mut is_node_halted = false;
         if succeeded {
             match claim::planned(self.paths) {
                 Ok((_, planned)) => plan = planned,
-                Err(error) => is_halted = matches!(error, EngineError::NotRunning),
+                Err(error) => is_node_halted = matches!(error, EngineError::NotRunning),
             }
         }
 
@@ -67,8 +67,9 @@ impl Recorder<'_> {
                 };
                 if !succeeded {
                     self.record(claim.command.failure("failed"));
-                } else if is_halted && halts_last_node && self.is_member() {
-                    // The DC, Pacemaker's designated controller, records the halts of nodes, but none is left.
+                } else if is_node_halted && halts_last_node && self.is_member() {
+                    // The halts of nodes are normally recorded by the DC, Pacemaker's designated controller. After the halt of the last
+                    // node there is no DC, so record it here.
                     let cause = Cause::of(&claim.command);
                     self.record(Event::new(EventKind::NodeHalted, None, Some(self.node), None, cause));
                 }

@@ -10,7 +10,8 @@ use crate::engine::{EngineNode, running_on};
 use crate::model::PackageType;
 use crate::readiness::Readiness;
 
-/// Whether Pacemaker has lost a member. A node that it has not seen since the cluster formed is unclean too, but is not expected.
+/// Whether Pacemaker has lost a member: the node should be up, but is offline and was not being halted. `unclean` would not tell, because
+/// it is also set for a node that Pacemaker has not seen since the cluster formed.
 fn is_lost(node: &EngineNode) -> bool {
     !node.online && node.expected_up && !node.standby
 }
@@ -42,11 +43,12 @@ impl Facts<'_> {
         }
     }
 
-    /// The command that has made a node join, if `starts`, or else leave. That is the latest command on the node since its last event,
-    /// provided that it is of that kind. Failed commands are skipped: such a command succeeds only when the node has joined or left.
+    /// The command that has made a node join (if `starts`) or leave (otherwise). The candidate is the latest command on the node since
+    /// the node's last event; it counts only if it acts in that direction. Failed commands are skipped, because a command that has made
+    /// the node join or leave succeeds.
     fn node_command(&self, name: &str, starts: bool) -> Option<Cause> {
-        // A new DC may record a halt after the next start has begun. So the search for a start goes back beyond an event that a command
-        // has caused.
+        // A new DC may record a halt only after the command for the next start has begun. So if a command has caused the node's last
+        // event, the search for a start does not stop at that event.
         let late_halt = |last: &&Event| starts && last.program().is_some();
         let last = self.latest_of_node(name).filter(|last| !late_halt(last));
         let since = last.map_or(0, |last| last.order);
@@ -108,7 +110,7 @@ impl Facts<'_> {
             }
             for package in &self.configuration.packages {
                 let moved = package.kind == PackageType::Failover && !running_on(self.state, &package.name).is_empty();
-                // The node may have failed before it could pass on the halt.
+                // A package that was told to halt is not lost: its node may only have failed before it could publish the halt.
                 let is_halted = self.state.instances(&package.name).any(|one| one.is_halted());
                 // The history still has the package as up on this node, so it went down with the node.
                 if !moved

@@ -28,19 +28,20 @@ pub struct PlannedHalts {
     pub(crate) switching: BTreeSet<String>,
 }
 
-/// The times are milliseconds since 1970.
+/// The period in which a node or package is away because of a command. The times are milliseconds since 1970; `back` is `None` while it
+/// is still away.
 #[derive(Clone, Copy)]
 struct Absence {
     since: u64,
     back: Option<u64>,
 }
 
-/// By node, or by package.
+/// The latest absence of each node, or of each package, by name.
 #[derive(Default)]
 struct Absences<'a>(BTreeMap<&'a str, Absence>);
 
 impl<'a> Absences<'a> {
-    /// A repeated halt does not extend the grace.
+    /// Begins an absence, unless `name` is away already: a repeated halt does not extend the grace period.
     fn begin(&mut self, name: &'a str, time: u64) {
         if !self.is_away(name) {
             let absence = Absence {
@@ -97,6 +98,7 @@ impl PlannedHalts {
         let mut switching = Absences::default();
         let mut moves = Absences::default();
         let mut owners = BTreeMap::new();
+        // A command that fails records a second event, which `follows` the event of its beginning.
         let failures: Vec<&Event> = events
             .iter()
             .filter(|event| event.kind == EventKind::Command && event.follows.is_some())

@@ -149,7 +149,8 @@ impl<'a> Recorder<'a> {
         self.expire_claims();
         self.synchronize(fetch);
         if state.dc.as_deref() == Some(self.node) {
-            // The state must be newer than the events, or a package that has just started would count as lost.
+            // Query the state again, after reading the events. With a state that is older than the events, a package that has just
+            // started would count as lost.
             let events = self.events();
             let observation = Observation::now(self);
             for event in self.facts(&observation, &events).node_changes() {
@@ -181,6 +182,7 @@ impl<'a> Recorder<'a> {
         // Of many packages that start together, the first one fetches for all.
         let _lock = self.history.lock("fetch");
         let Published { events, mut unreadable } = self.published();
+        // Publish the latest event of this node again if the attribute does not have it, as after a halt of the node.
         if let Some(latest) = self.latest_own_event()
             && events.get(self.node) != Some(&latest)
         {
@@ -211,7 +213,8 @@ impl<'a> Recorder<'a> {
         Published::parse(Engine::new(&LocalRunner).private_attribute(LATEST).unwrap_or_default())
     }
 
-    /// Copies the published events that continue the known ones. Returns those after a gap.
+    /// Stores the published events that continue the history of this node. An event whose predecessor is missing comes after a "gap".
+    /// Such events are not stored, but returned.
     pub(super) fn import(&self, published: BTreeMap<String, Event>) -> Vec<Event> {
         let known = self.events();
         let has = |origin: &str, order: u64| {
@@ -229,7 +232,8 @@ impl<'a> Recorder<'a> {
         gaps
     }
 
-    /// Returns the entry, unless it could not be written.
+    /// Adds an event to the history of this node, and publishes it. Returns the event as it was stored, or `None` if it could not be
+    /// written.
     pub(super) fn record(&self, event: Event) -> Option<Event> {
         let cause: String = dsau_base::log::clean(&event.cause).chars().take(MAX_CAUSE).collect();
         let event = Event {

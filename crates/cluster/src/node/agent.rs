@@ -28,7 +28,7 @@ use dsau_base::sys::{Paths, clock, lock, replace};
 
 /// How long a command waits for another one that changes the configuration of this node.
 const LOCK: Duration = Duration::from_secs(30);
-/// Its content changes with each halt of the node.
+/// A file whose content changes with each halt of the node.
 const LAST_HALT: &str = "/run/dsau/last-halt";
 /// While it exists, the start script leaves the node down.
 const STAY_OUT: &str = "/var/adm/cmcluster/stay-out";
@@ -45,7 +45,8 @@ pub struct NodeAgent {
     change: StagedConfig,
     /// The node was in no cluster before this session, which has taken its daemons over from the distribution.
     taken_over: bool,
-    /// The last halt that this session knows of. A start must not undo a later one.
+    /// The content of [`LAST_HALT`] when this session began, or after its own last halt. If the file differs, another command has halted
+    /// the node since, and this session must not start it again.
     last_halt: Option<String>,
 }
 
@@ -114,7 +115,8 @@ impl NodeAgent {
                 }
                 Ok(())
             }
-            // A sample cluster of the distribution, or another one, is not this cluster.
+            // Without a configuration of dsau, any Pacemaker here belongs to the distribution's sample cluster or to a foreign one. So
+            // answer as if no daemon were running.
             Request::Tool { .. } if !self.configured() => {
                 let stderr = "this node is not configured in a cluster".to_string();
                 return Reply::Tool(ToolOutput {
@@ -290,6 +292,7 @@ impl NodeAgent {
         })?;
 
         let here = this_node();
+        // The packages that are already running on this node count as detached here.
         for package in package::present(&self.paths) {
             let nodes = detached.entry(package).or_default();
             if !nodes.contains(&here) {
@@ -410,7 +413,7 @@ impl Drop for NodeAgent {
     fn drop(&mut self) {
         let is_rolled_back = self.change.finish();
         if is_rolled_back && self.taken_over {
-            // The next command that makes this node a member takes the daemons over again.
+            // An error is ignored: the next command that makes this node a member takes the daemons over again.
             let _ = boot_units::restore(&self.paths);
         }
     }

@@ -119,8 +119,8 @@ impl StagedConfig {
         }
     }
 
-    /// Rolls back what the command has not kept before it ended. The other nodes do the same, or this one catches up with them later.
-    /// Returns whether there was anything to roll back.
+    /// Cleans up when the command has ended, and rolls back a provisional commit that it has not kept. The other nodes roll back too; if
+    /// they have kept the change, this node catches up with them later. Returns whether there was anything to roll back.
     pub(super) fn finish(&mut self) -> bool {
         let must_roll_back = self.provisional && !self.committed.is_empty();
         // After a failed rollback, the previous versions stay for `recover`.

@@ -21,7 +21,8 @@ use dsau_base::sys::{Paths, child, lock, replace};
 const START: Duration = Duration::from_secs(300);
 /// How long the process of a daemon may take to appear on an overloaded machine.
 const APPEAR: Duration = Duration::from_secs(60);
-/// A daemon whose process is missing for so long after it was seen has terminated. It may start again by itself or by systemd.
+/// A daemon counts as terminated once its process has been missing for this long. After a shorter absence, it may be started again, by
+/// itself or by systemd.
 const GONE: Duration = Duration::from_secs(10);
 
 /// A program that a cluster needs, and the Debian package that has it.
@@ -171,7 +172,8 @@ pub(super) fn start(paths: &Paths, nodes: &[Node], cib: &str) -> Result<(), Stri
 
 /// Starts Corosync and its connection to the quorum server. If Corosync aborts, it is started once more.
 fn bring_up_corosync(paths: &Paths, deadline: Instant) -> Result<(), String> {
-    // Corosync may abort before or after it has gone to the background.
+    // Corosync may abort before it has gone to the background, which fails the start, or afterwards, which fails the join. Both cases
+    // lead to the second try below. A failed start does not matter if Corosync is running nevertheless.
     let started = start_corosync().or_else(|why| if runs("corosync") { Ok(()) } else { Err(why) });
     if let Err(why) = started.and_then(|()| join_corosync(paths, deadline)) {
         if runs("corosync") {
@@ -179,7 +181,8 @@ fn bring_up_corosync(paths: &Paths, deadline: Instant) -> Result<(), String> {
         }
         // Version 3.1.7 can abort when another node registers with the quorum server at the same moment.
         log::warn!("{why}; restarting it");
-        // corosync-qdevice ends without Corosync. Until then, it would pass for the one of the new start.
+        // corosync-qdevice exits by itself once Corosync is gone. Wait for that, or the old process would be mistaken for that of the new
+        // start.
         wait_until(STOP, || !runs(quorum_device::DAEMON));
         start_corosync()?;
         join_corosync(paths, deadline)?;

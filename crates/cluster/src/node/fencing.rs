@@ -51,7 +51,8 @@ fn input(metadata: &str, parameters: &[(String, String)], node: &str) -> String 
     };
     let mut input = format!("action=status\nnodename={node}\n");
 
-    // An action among the parameters would be carried out in place of the query.
+    // Parameters `pcmk_*` are for Pacemaker, not for the agent. `action` and `option` are left out too: the agent would carry out that
+    // action in place of the query.
     let passed = |name: &str| !name.starts_with("pcmk_") && !matches!(name, "action" | "option");
     for (name, value) in parameters.iter().filter(|(name, _)| passed(name)) {
         input.push_str(&format!("{name}={value}\n"));
@@ -75,7 +76,8 @@ fn input(metadata: &str, parameters: &[(String, String)], node: &str) -> String 
     input
 }
 
-/// Whether each node must run the action `on` itself. Until it has, `off` succeeds without any effect.
+/// Whether the metadata of a fence agent says that each node must register itself, by running the action `on` ("unfencing"). Until a node
+/// has done so, the action `off` succeeds without any effect.
 fn registers_nodes(metadata: &str) -> bool {
     metadata
         .split('<')
@@ -219,7 +221,8 @@ fn query(program: &Path, parameters: &[(String, String)], node: &str, limit: Dur
         // Such an agent reports whether the node is registered with a disk, which says nothing about its power.
         0 | OFF if unfences => Ok(Power::Unknown),
         0 => Ok(Power::On),
-        // Shells and option parsers also exit with 2, but write to standard error.
+        // Shells and option parsers also exit with 2, but write to standard error. So the status means "off" only if there is no such
+        // message, or if the output says so too.
         OFF if output.stderr.trim().is_empty() || output.stdout.to_lowercase().contains("off") => Ok(Power::Off),
         _ => {
             let lines = [&output.stdout, &output.stderr]

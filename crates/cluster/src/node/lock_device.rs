@@ -125,7 +125,8 @@ fn check_lock_settings(settings: &Settings, device: &str) -> Result<(), SbdError
         let device = device.to_string();
         return Err(SbdError::Unread { device, file });
     }
-    // Requests go to the lock device only, and sbd is content with reading the others.
+    // Refuse any further device. Reset requests are written to the lock device only, but sbd keeps the node running as long as it can
+    // read the other devices.
     if let Some(other) = settings.devices.iter().find(|other| !same(other)).cloned() {
         return Err(SbdError::OtherDevice { other, file });
     }
@@ -182,7 +183,8 @@ fn check_daemon(paths: &Paths) -> Result<(), SbdError> {
         return Err(SbdError::NotRunning("without systemd, the cluster does not start it"));
     }
 
-    // The sample cluster of a distribution is stopped when the configuration is applied.
+    // sbd will start with the next start of Corosync. So it is an error only if Corosync is already running with dsau's file. The sample
+    // cluster of a distribution does not count, because it is stopped when the configuration is applied.
     let conf = fs::read_to_string(paths.at("/etc/corosync/corosync.conf"));
     if daemon_runs("corosync") && conf.is_ok_and(|conf| conf.starts_with(CONF_HEADER)) {
         return Err(SbdError::NotRunning(

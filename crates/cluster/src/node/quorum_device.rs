@@ -27,7 +27,7 @@ fn quorum_server(conf: &str) -> Option<String> {
 
 /// Starts, restarts or ends the connection to the quorum server, as corosync.conf says. Corosync must run.
 pub(crate) fn follow_quorum_server(paths: &Paths) -> Result<(), String> {
-    // A command and the periodic check may both find something to do.
+    // A command and the periodic work may call this at the same time, so take a lock.
     let lock = super::lock_file::open(paths, "qdevice.lock")?;
     lock::exclusive(&lock).map_err(|error| format!("cannot lock the quorum device: {error}"))?;
     let conf = fs::read_to_string(ConfigKind::Corosync.path(paths)).unwrap_or_default();
@@ -56,10 +56,11 @@ pub(crate) fn follow_quorum_server(paths: &Paths) -> Result<(), String> {
         return Ok(());
     }
     wait_for_members(&conf);
-    // Without the record, new timeouts wait for the next start.
+    // An error is ignored. Without the record, the daemon is merely not restarted for new timeouts.
     let _ = fs::write(paths.at(STARTED_WITH), timeouts(&conf));
     if systemd() {
-        // A server that refuses the node can have used up the start limit. The reset fails if there is nothing to reset.
+        // If the server has been refusing this node, the unit may have reached systemd's start limit, so reset that. The reset fails if
+        // there is nothing to reset.
         let _ = run("systemctl", &["reset-failed", "corosync-qdevice.service"]);
         return run("systemctl", &["start", "corosync-qdevice.service"]);
     }

@@ -44,7 +44,7 @@ struct Stored {
     check: Option<Check>,
     /// When that check began.
     checked_at: u64,
-    /// Since when the next one is due, if it has not ended.
+    /// Since when the next check has been due. `None` if none is due, or once it has ended.
     due_since: Option<u64>,
     /// The last answer of the quorum server, and when it was first seen.
     echo: Option<(String, u64)>,
@@ -73,7 +73,7 @@ fn lock_file(paths: &Paths, purpose: &str) -> io::Result<File> {
     if let Some(directory) = path.parent() {
         fs::create_dir_all(directory)?;
     }
-    // Any user who can open a file can lock it.
+    // Any user who can open a file can lock it, so only the owner may open this one.
     File::options().create(true).append(true).mode(0o600).open(path)
 }
 
@@ -133,7 +133,7 @@ pub(crate) fn keep(
     let report = update(paths, cluster, reports.get(node), |stored| {
         // A check is due if the last one had another scope, or is older than the interval.
         let is_current = stored.check.as_ref().is_some_and(|check| check.scope == scope);
-        // The check queries fence devices, which could be in the way of a fencing.
+        // But no check is started while a node is to be fenced: its queries of the fence devices could be in the way.
         let is_fencing = state.nodes.iter().any(|node| node.unclean);
         is_due = !is_fencing && (!is_current || now() >= stored.checked_at.saturating_add(interval(paths)));
         // The time at which the check first became due is kept, so that one that hangs is noticed.

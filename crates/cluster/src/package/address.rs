@@ -247,8 +247,9 @@ fn in_corosync_conf(paths: &Paths, ip: IpAddr) -> bool {
         .any(|(key, value)| key.starts_with("ring") && key.ends_with("_addr") && value.trim().parse() == Ok(ip))
 }
 
-/// Whether an address of this node is its own: one of the cluster file, or the first of its subnet. Any other one in the subnet was
-/// added by hand, and a package that has it in its configuration takes it over.
+/// Whether an address that is on this node belongs to the node itself. That is so if it is the first IPv4 address in its subnet, if the
+/// cluster file lists it, or if the node has no other address in the subnet. Any other address was added by hand, and a package may take
+/// it over. Without a cluster configuration, every address counts as stationary.
 fn is_stationary(paths: &Paths, ip: IpAddr, interface: &Interface) -> io::Result<bool> {
     let Some(configuration) = Configuration::load(paths) else {
         return Ok(true);
@@ -273,7 +274,7 @@ pub(super) fn relocatable(paths: &Paths) -> BTreeMap<IpAddr, String> {
 
 /// Whether `owner`, the package in the marker of an address, differs from `package` and is up here. False if either name is empty, which
 /// means unknown.
-fn is_of_other(paths: &Paths, owner: &str, package: &str) -> bool {
+fn is_of_other_package(paths: &Paths, owner: &str, package: &str) -> bool {
     let is_up = || matches!(StateDir::new(paths, owner).read(), Ok(Some(_)));
     !package.is_empty() && !owner.is_empty() && owner != package && is_up()
 }
@@ -312,6 +313,7 @@ pub fn restore(paths: &Paths, package: &str) -> Result<Vec<IpAddr>, (IpAddr, Add
             continue;
         }
         let attempt = || add(paths, ip, marked.subnet, package);
+        // While the network restarts, no interface is in the subnet. Only that error is worth another try.
         let is_final = |added: &Result<_, _>| !matches!(added, Err(AddressError::NoInterface(_)));
         let added = wait::poll(NETWORK_RESTART, Duration::from_millis(200), attempt, is_final);
         added.map_err(|error| (ip, error))?;
@@ -343,7 +345,7 @@ pub fn add(paths: &Paths, ip: IpAddr, subnet: &str, package: &str) -> Result<Int
     }
 
     let owner = relocatable(paths).remove(&ip).unwrap_or_default();
-    if is_present && is_of_other(paths, &owner, package) {
+    if is_present && is_of_other_package(paths, &owner, package) {
         return Err(AddressError::OtherPackage { ip, package: owner });
     }
     // For IPv4, ARP shows whether another host has the address. For IPv6, the kernel checks that after it has been added.
@@ -358,7 +360,8 @@ pub fn add(paths: &Paths, ip: IpAddr, subnet: &str, package: &str) -> Result<Int
         });
     }
 
-    // The marker precedes the address. An existing marker is replaced only if the caller knows the package.
+    // The marker is written before the address is added, so that an added address never looks stationary. If the address is here already,
+    // its marker is written only if the caller knows the package.
     if !is_present || !package.is_empty() {
         fs::create_dir_all(paths.at(MARKERS))?;
         let marked = format!("{}\n{package}\n{subnet}\n", interface.name);
@@ -383,7 +386,8 @@ pub fn add(paths: &Paths, ip: IpAddr, subnet: &str, package: &str) -> Result<Int
     Ok(interface)
 }
 
-/// Removes a relocatable address. For a `package`, the address of another one counts as not configured.
+/// Removes a relocatable address of `package`, which is empty if the caller does not know the package. An address that belongs to another
+/// package counts as not configured.
 pub fn remove(paths: &Paths, ip: IpAddr, subnet: &str, package: &str) -> Result<Interface, AddressError> {
     let not_configured = || AddressError::NotConfigured {
         ip,
@@ -391,7 +395,7 @@ pub fn remove(paths: &Paths, ip: IpAddr, subnet: &str, package: &str) -> Result<
     };
     match relocatable(paths).get(&ip) {
         None if is_here(ip)? => Err(AddressError::Heartbeat(ip)),
-        Some(owner) if is_of_other(paths, owner, package) => Err(not_configured()),
+        Some(owner) if is_of_other_package(paths, owner, package) => Err(not_configured()),
         _ => release(paths, ip)?.ok_or_else(not_configured),
     }
 }
@@ -431,6 +435,7 @@ fn ip_addr(verb: &'static str, ip: IpAddr, interface: &Interface) -> Result<(), 
 
 /// Waits for duplicate address detection (RFC 4862), by which the kernel makes sure that no other host has the address.
 fn wait_for_dad(ip: Ipv6Addr) -> Result<(), AddressError> {
+    // An address that is missing from the table counts as failed.
     let look = || fs::read_to_string("/proc/net/if_inet6").map(|table| dad_flags(&table, ip).unwrap_or(DAD_FAILED));
     // The detection goes on while the address is tentative and has not failed.
     let is_final =

@@ -35,6 +35,7 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 /// The paths and addresses in a script, and in the files of its directory that it names.
 pub(super) fn named_by(script: &Path) -> BTreeSet<String> {
     let text = read_from(script, 0);
+    // The last path component of each word. A file next to the script is read too if its name is among them.
     let used: BTreeSet<&str> = words(&text).filter_map(|word| word.rsplit('/').next()).collect();
     let mut texts: Vec<String> = script
         .parent()
@@ -57,6 +58,7 @@ pub(super) fn named_by(script: &Path) -> BTreeSet<String> {
 /// The normal form of an absolute path, or of an IP address without its prefix length. `None` for any other word.
 fn path_or_address(word: &str) -> Option<String> {
     let before_slash = word.split_once('/').map_or(word, |(first, _)| first);
+    // Nothing precedes the first slash of an absolute path. In `10.0.0.1/24`, the address does.
     if before_slash.is_empty() {
         return Some(word.trim_end_matches('/').to_string());
     }
@@ -122,6 +124,8 @@ impl Logged {
             .lines()
             .filter_map(|line| line.split_once(" - Node \"")?.1.split_once("\": "));
         for (_, message) in messages {
+            // A mount is logged as `Mounting DEVICE at POINT`, or as `DEVICE is mounted at POINT already`. The second form makes it
+            // adopted.
             let between = |before: &str, after: &str| message.split_once(before)?.1.strip_suffix(after);
             let mounting = message
                 .strip_prefix("Mounting ")

@@ -1,6 +1,10 @@
 //! The record of what the start of a package took: file systems, addresses and volume groups.
 //!
-//! The node is observed before and after the run script, so the record holds for any script, however it is edited later.
+//! These are the "holdings" of the package, which its halt must release. The node is observed before and after the run script, so the
+//! record is right for any script, even if the script is edited later.
+//!
+//! The kernel does not say who has mounted a file system. If `web` and `db` start at the same time, both see the new mount at /srv/db. So
+//! each package records a [`Claim`], which says how good its evidence is, and the mount belongs to the package with the strongest claim.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -54,22 +58,24 @@ pub fn holdings(paths: &Paths, package: &str) -> Holdings {
 
 /// The file systems of all packages that are up on this node.
 pub fn mount_points(paths: &Paths) -> BTreeSet<PathBuf> {
-    StartRecord::of_others(paths, "")
+    StartRecord::of_packages(paths, StateDir::packages(paths).into_iter())
         .into_iter()
         .flat_map(|(_, record)| record.mounts)
         .map(|(mount, _)| mount.point.into())
         .collect()
 }
 
-/// Why a file system that appeared during the start counts as the package's. If several packages claim one, the strongest wins.
+/// The evidence that a mount belongs to a package. The variants are ordered from the weakest to the strongest, so `claim >
+/// Claim::Presumed` means that the claim is more than a guess.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Claim {
-    /// Nothing names it, but it is a writable disk. No process is killed to unmount it.
+    /// A guess: a writable disk was mounted while the script ran, but the script neither contains nor logs the mount point. Without a
+    /// saved record, [`StartRecord::load`] also guesses from the text of the script. No process is killed to unmount such a mount.
     Presumed,
-    /// The script contains its mount point.
+    /// The mount appeared while the script ran, and the text of the script contains the mount point.
     Named,
-    /// The script has logged that it mounts it.
+    /// The script has logged that it mounts the file system, or that it has found the file system mounted.
     Logged,
 }
 
@@ -87,7 +93,7 @@ struct Baseline {
 /// What a package holds on this node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct StartRecord {
-    /// Set while a script runs, and after it was interrupted.
+    /// The node as it was before the current script. It is set while the script runs, and stays set if the agent is interrupted.
     baseline: Option<Baseline>,
     /// In the order of mounting.
     pub mounts: Vec<(Mount, Claim)>,
@@ -118,9 +124,10 @@ impl Disk {
     }
 }
 
+/// What a halt must know in order to release whole disks, not only mount points.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Disks {
-    /// Mounted before the package started, and so not its own. None if this was not recorded.
+    /// The disks that were mounted before the package started, and so do not belong to the package. `None` if they were not recorded.
     others: Option<BTreeSet<Disk>>,
     /// The disks that the halt has unmounted from at least one mount point.
     pub unmounted: BTreeSet<Disk>,
@@ -188,11 +195,16 @@ impl StartRecord {
     /// The records of the other packages on this node.
     pub fn of_others(paths: &Paths, package: &str) -> Vec<(String, StartRecord)> {
         let others = StateDir::packages(paths).into_iter().filter(|name| name != package);
+        StartRecord::of_packages(paths, others)
+    }
+
+    /// The records of these packages, each with the name of its package. A package without a record is left out.
+    fn of_packages(paths: &Paths, packages: impl Iterator<Item = String>) -> Vec<(String, StartRecord)> {
         let load = |name: String| {
             let holdings: StartRecord = StateDir::new(paths, &name).load(HOLDINGS)?;
             Some((name, holdings.settled(paths)))
         };
-        others.filter_map(load).collect()
+        packages.filter_map(load).collect()
     }
 
     pub fn save(&self, state: &StateDir) -> io::Result<()> {
@@ -203,6 +215,7 @@ impl StartRecord {
     /// Observes the node before a script runs.
     pub fn observe(&mut self, script: &Path, log: &Path) {
         let table = mounts::table();
+        // A disk that has been unmounted since the start is free, so this script may make it the package's.
         if let Some(others) = &mut self.disks.others {
             others.retain(|disk| table.iter().any(|mount| mount.device == disk.number));
         }
@@ -215,7 +228,8 @@ impl StartRecord {
         });
     }
 
-    /// Adds what has appeared since [`StartRecord::observe`].
+    /// Ends the observation that [`StartRecord::observe`] has begun: adds what the script has taken since, and drops the mounts and
+    /// addresses that are gone. Without such an observation, the record is returned unchanged.
     pub fn settled(mut self, paths: &Paths) -> StartRecord {
         let Some(before) = self.baseline.take() else {
             return self;
@@ -232,7 +246,9 @@ impl StartRecord {
         };
         self.mounts.retain(|(mount, _)| table.contains(mount));
         for mount in &table {
-            // What was there before, perhaps at the same mount point, is the package's only if the script has recognized it.
+            // A mount that existed before the script ran is the package's only if the script has "adopted" it, by logging that it is
+            // mounted already. A new mount gets the strongest claim that there is evidence for. If fstab(5) mounts it by itself, only the
+            // log counts as evidence.
             let is_new = !before.mounts.contains(mount);
             let is_adopted = logged.adopted.contains(&mount.point) && mounts::is_topmost(&table, mount);
             let claim = if is_adopted || (is_new && logged.mount_points.contains(&mount.point)) {

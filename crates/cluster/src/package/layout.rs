@@ -124,14 +124,17 @@ pub(super) fn cover<'a>(table: &'a [Mount], mount: &'a Mount) -> Option<&'a Moun
             .iter()
             .find(|other| other.id == child.parent && other.id != child.id)
     };
-    // `mount` is hidden if it, or a mount that it lies in, has a sibling on a directory further up. The limit ends a cycle.
+    // Walk from `mount` up through the mounts that it lies in. Each is hidden by a sibling, a mount with the same parent, that is on a
+    // directory further up: /srv hides /srv/data if both were mounted on the root file system. `take` ends a cycle of parents.
     std::iter::successors(Some(mount), parent)
         .take(table.len())
-        .find_map(|link| {
-            // A mount on / does not change the root directory of any process.
-            let is_above = |other: &Mount| other.point != "/" && other.point != link.point;
+        .find_map(|enclosing| {
+            // A mount on / hides nothing, because it does not change the root directory of any process.
+            let is_above = |other: &Mount| other.point != "/" && other.point != enclosing.point;
             table.iter().find(|other| {
-                other.parent == link.parent && is_above(other) && Path::new(&link.point).starts_with(&other.point)
+                other.parent == enclosing.parent
+                    && is_above(other)
+                    && Path::new(&enclosing.point).starts_with(&other.point)
             })
         })
 }

@@ -83,13 +83,13 @@ pub struct Migrated {
     pub warnings: Vec<String>,
 }
 
-/// The part of a control script that its owner edits.
+/// The part of a control script that its owner edits: everything up to the end of the customer's run and halt functions.
 #[derive(Default)]
 struct Head<'a> {
     /// Lines of assignments, each with the first name that it sets.
     assignments: Vec<(&'a str, &'a str)>,
     functions: BTreeMap<&'a str, Vec<&'a str>>,
-    /// The numbers of all other lines.
+    /// The numbers of the lines of code that are neither assignments nor parts of functions. They are not converted.
     other: Vec<usize>,
 }
 
@@ -98,6 +98,7 @@ fn is_name(word: &str) -> bool {
         && word.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
 }
 
+/// The variable that a line sets: `VG` for `export VG[0]=vg01`.
 fn assigned_name(line: &str) -> Option<&str> {
     let line = line
         .trim_start()
@@ -106,6 +107,7 @@ fn assigned_name(line: &str) -> Option<&str> {
     line.split_once('=')?.0.split('[').next().filter(|name| is_name(name))
 }
 
+/// The function that a line begins: `f` for `function f {` and for `f() {`.
 fn function_name(line: &str) -> Option<&str> {
     let name = match line.strip_prefix("function ") {
         Some(rest) => rest.split([' ', '(', '{']).next()?,
@@ -171,6 +173,7 @@ impl Head<'_> {
         );
         let mut names = Vec::new();
         for (name, line) in self.assignments.iter().filter(|(name, _)| *name != "PATH") {
+            // A line with a command substitution is not run. That is an error only for a setting of the template, whose value is needed.
             if !line.contains("$(") && !line.contains('`') {
                 program.extend([*line, "\n"]);
                 names.extend(line.split(';').filter_map(assigned_name));
@@ -233,7 +236,8 @@ impl Head<'_> {
     }
 }
 
-/// The elements that are not empty, by name and index.
+/// The variables of a control script, by name and index: `FS[1]=/srv` has the name `FS` and the index 1. A plain variable has the index
+/// 0. Empty values are left out.
 #[derive(Default)]
 struct Variables(BTreeMap<String, BTreeMap<usize, String>>);
 

@@ -27,6 +27,8 @@ pub(super) struct Mount {
     pub kind: String,
 }
 
+/// Two mounts are the same if they show the same directory of the same device at the same place. The IDs are not stored, so they do not
+/// count.
 impl PartialEq for Mount {
     fn eq(&self, other: &Mount) -> bool {
         (&self.device, &self.root, &self.point) == (&other.device, &other.root, &other.point)
@@ -80,6 +82,7 @@ pub(super) fn automatic_entries(fstab: &str) -> Vec<(String, String)> {
         let mut fields = line.split_whitespace();
         let source = fields.next()?;
         let point = fields.next()?.trim_end_matches('/');
+        // The type of the file system comes before the options, and is skipped.
         let options: Vec<&str> = fields.nth(1).unwrap_or_default().split(',').collect();
         let manual = options.contains(&"noauto") && !options.contains(&"x-systemd.automount");
         let unescape = |field: &str| mount_table::unescape(field.as_bytes()).to_string();

@@ -58,6 +58,7 @@ pub(super) struct Release<'a> {
     before: Vec<Mount>,
     /// The length of the log before the script ran.
     log_length: u64,
+    /// Whether this halt has unmounted anything besides what its script did.
     unmounted_any: Cell<bool>,
 }
 
@@ -152,7 +153,8 @@ impl<'a> Release<'a> {
         self.log.output().map(read).unwrap_or_default()
     }
 
-    /// The claim of this package, unless another one has one that is as strong.
+    /// The claim of this package on a mount. `None` if it has none, if another package has an equal or stronger claim, or if the mount is
+    /// the root file system, which is never released.
     fn own_claim(&self, mount: &Mount) -> Option<Claim> {
         if mount.point == "/" {
             return None;
@@ -173,15 +175,18 @@ impl<'a> Release<'a> {
             .chain(&self.before)
             .filter(|mount| !table.contains(mount));
 
-        // Another package may halt at the same time, so a mount that it claims counts only if our claim is stronger.
-        let theirs = |mount: &Mount| self.others.iter().any(|(_, other)| other.claim_on(mount).is_some());
+        // A mount may also have disappeared because another package is halting. So a mount that another package claims counts only if our
+        // claim is stronger.
+        let is_claimed_by_other = |mount: &Mount| self.others.iter().any(|(_, other)| other.claim_on(mount).is_some());
         let disks: Vec<Disk> = gone
-            .filter(|mount| self.own_claim(mount).is_some() || !theirs(mount))
+            .filter(|mount| self.own_claim(mount).is_some() || !is_claimed_by_other(mount))
             .filter_map(Disk::of)
             .collect();
         self.holdings.disks.unmounted.extend(disks);
     }
 
+    /// Removes the addresses whose marker names this package, and the recorded addresses of the start for which no marker names any
+    /// package.
     fn release_addresses(&self) -> Result<(), ReleaseError> {
         let marked = address::relocatable(self.paths);
         let own = marked
@@ -201,7 +206,8 @@ impl<'a> Release<'a> {
 
     /// Unmounts a file system with everything below it. `force`: kill the processes that use them.
     fn unmount(&self, table: &[Mount], mount: &Mount, force: bool) -> Result<(), ReleaseError> {
-        // Another package's mount is refused, unless its claim is merely presumed, or no stronger than ours.
+        // Refuse if another package has a stronger claim than this one. Our claim counts as at least `Presumed`, so that the mere guess
+        // of another package is no obstacle.
         let own = self.holdings.claim_on(mount).max(Some(Claim::Presumed));
         if let Some((package, _)) = self.others.iter().find(|(_, other)| other.claim_on(mount) > own) {
             return Err(ReleaseError::OtherPackage {
@@ -257,8 +263,10 @@ impl<'a> Release<'a> {
 
         // The disk also stays if the package had only a bind mount of it, and somebody else has mounted it whole since the start.
         let is_foreign_whole = |mount: &&Mount| mount.root == "/" && self.holdings.claim_on(mount).is_none();
-        let claimed = |(mount, _): &(Mount, Claim)| mount.device == disk.number && mount.root == "/";
-        let had_whole = self.holdings.mounts.iter().any(claimed)
+        let is_whole_mount = |(mount, _): &(Mount, Claim)| mount.device == disk.number && mount.root == "/";
+        // A mount whose root is `/` shows the whole disk. The package had such a mount if its record says so, or if one has disappeared
+        // since before the halt script ran.
+        let had_whole = self.holdings.mounts.iter().any(is_whole_mount)
             || self
                 .before
                 .iter()

@@ -81,6 +81,7 @@ pub(super) enum Restart {
     Refused(String),
 }
 
+/// The state that the threads of the services and of the requests share.
 struct Table {
     stage: Stage,
     /// [`Services::fail`] was called.
@@ -89,6 +90,7 @@ struct Table {
     halt_timeouts: BTreeMap<String, Duration>,
 }
 
+/// How far the package is. Failures are reported only while it is `Up`. A change of the running package counts as `Starting`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Starting,
@@ -96,11 +98,12 @@ enum Stage {
     Halting,
 }
 
+/// One service that has been started.
 struct Service {
     status: ServiceStatus,
     restarts: u32,
     max_restarts: Option<u32>,
-    /// The keeper, whose number is that of the process group. Until it has been reaped, the number is not used again.
+    /// The keeper of the service. Its process ID is also the ID of the process group, and is not reused until the keeper has been reaped.
     group: Option<ProcessId>,
     /// It is being ended on purpose.
     halting: bool,
@@ -202,6 +205,7 @@ impl Services {
         shell.spawn()
     }
 
+    /// Waits for the service and starts it again, until it is halted or has failed for good.
     fn watch(&self, name: &str, command: &ServiceCommand, mut child: Child) {
         loop {
             let started = Instant::now();
@@ -222,6 +226,7 @@ impl Services {
     /// Returns its exit status, and whether it was halted on purpose.
     fn wait(&self, name: &str, child: &mut Child) -> Option<(ExitStatus, bool)> {
         let pid = Pid::from_raw(i32::try_from(child.id()).ok()?);
+        // `WNOWAIT` leaves the keeper unreaped, so that its ID still identifies the process group below.
         let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
         while waitid(Id::Pid(pid), flags) == Err(nix::errno::Errno::EINTR) {}
 
@@ -232,12 +237,13 @@ impl Services {
             std::thread::sleep(POLL);
         }
 
-        // The keeper may have been killed.
+        // If the keeper was killed, it could not end the processes of its service. So kill whatever is left of the group.
         if let Some(group) = session::identify(child.id()) {
             session::kill_group(group);
         }
 
         let mut table = self.lock();
+        // The keeper has ended already, so this only reaps it.
         let status = child::kill(child).ok()?;
         let service = table.services.get_mut(name)?;
         service.group = None;
@@ -266,6 +272,7 @@ impl Services {
         let mut table = self.lock();
         let service = table.services.get_mut(name)?;
         let has_restart_left = service.max_restarts.is_none_or(|max| service.restarts < max);
+        // Why the service is not started again; `None` if it is.
         let refusal = match &verdict.restart {
             Restart::Uncounted => None,
             Restart::Suspended => Some("it is not restarted in maintenance mode"),
@@ -293,7 +300,8 @@ impl Services {
             service.restarts += 1;
             let count = service.restarts;
             self.log.line(&format!("Service {name} {how}; restart {count}"));
-            // A service that ends every second must not displace the rest of the history.
+            // Only restarts 1, 2, 3, 4, 8, 16 and so on are reported: a service that ends every second must not displace the rest of the
+            // history.
             if count <= 3 || count.is_power_of_two() {
                 self.package.restarted(format!("service {name} {how}; restart {count}"));
             }
@@ -427,6 +435,7 @@ impl Services {
         }
     }
 
+    /// Removes a service from the table, unless it is up.
     pub(super) fn forget(&self, name: &str) {
         let gone = |other: &String, service: &Service| other == name && service.status != ServiceStatus::Up;
         self.lock().services.retain(|other, service| !gone(other, service));

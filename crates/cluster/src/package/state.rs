@@ -45,7 +45,7 @@ pub enum Phase {
 /// What is written down before each step, so that the next call knows what an interrupted one has left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// How far it is.
+    /// How far the start or halt of the package has come.
     pub phase: Phase,
     /// The script that runs now.
     #[serde(default)]
@@ -91,7 +91,7 @@ impl StateDir {
             .collect()
     }
 
-    /// Makes the directory. Only root may ask the supervisor for anything: it runs commands.
+    /// Makes the directory, for root alone: it has the socket of the supervisor, which runs any command that it is sent.
     pub(super) fn create(&self) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)
     }

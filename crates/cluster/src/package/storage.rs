@@ -20,7 +20,8 @@ pub(super) fn mount_points(parts: &[Part], table: &[Mount]) -> Vec<PathBuf> {
         .collect()
 }
 
-/// A disk that the start has found or left read-only, although its options do not say so. mount(8) only warns of a write-protected one.
+/// Describes a disk that is mounted read-only after the start, although neither its options nor its type call for that. This needs a
+/// check, because for a write-protected disk mount(8) only warns, and succeeds.
 pub(super) fn read_only(file_systems: &[FileSystem]) -> Option<String> {
     let table = mounts::table();
     file_systems
@@ -68,6 +69,7 @@ pub(super) fn user(fs: &FileSystem) -> Option<String> {
 
 /// Why a file system of a package that is up cannot be used. Nothing is judged while the package is being changed.
 pub(super) fn failure(state: &StateDir) -> Option<String> {
+    // The lock is taken while the package starts, halts or changes. Report no failure then, nor if the lock cannot be tried.
     let _lock = state.try_lock().ok()??;
     let table = mounts::table();
     let recorded: Vec<Mount> = StartRecord::recorded(state)?
@@ -98,7 +100,8 @@ fn defect(point: &Path, recorded: &[Mount], table: &[Mount]) -> Option<String> {
     };
 
     let before = recorded.iter().rfind(is_at_point).unwrap_or(now);
-    // After a mount by hand in maintenance mode, either the device number or the source may differ.
+    // If the administrator has mounted the same disk again in maintenance mode, its device number or its source may differ. So it counts
+    // as another file system only if both differ.
     if now.device != before.device && now.source != before.source {
         return Some(format!("is hidden or replaced by {}", now.source));
     }
@@ -109,7 +112,8 @@ fn defect(point: &Path, recorded: &[Mount], table: &[Mount]) -> Option<String> {
         return Some("has become read-only".to_string());
     }
 
-    // XFS stays mounted after an error, and fails each access. A network file system would block during an outage of its server.
+    // XFS stays mounted after an error, and fails each access, so try one. Do that only for a disk: the access to a network file system
+    // would block during an outage of its server.
     if !now.is_disk() {
         return None;
     }
@@ -124,7 +128,8 @@ fn defect(point: &Path, recorded: &[Mount], table: &[Mount]) -> Option<String> {
 /// others to the local one. Writing to `log`, the package's own log, is allowed.
 pub(super) fn foreign_writer(parts: &[Part], log: &Path) -> Option<String> {
     let table = mounts::table();
-    // Several packages may share a bind mount or a network file system.
+    // Several packages may share a bind mount or a network file system. If such a file system is mounted already, its writers are
+    // legitimate, so its mount point is not checked.
     let point = |fs: &FileSystem| {
         let point = layout::resolve(&fs.directory, &table);
         (fs.is_disk() || !layout::is_mounted(&point, &table)).then_some(point)

@@ -62,7 +62,7 @@ pub fn guard(parameters: &Parameters, paths: &Paths) -> io::Result<()> {
     let mut command = program(SUPERVISOR);
     session::signal_on_parent_exit(&mut command, Signal::SIGTERM);
     let mut child = command.spawn()?;
-    // Whoever connects must hear that the supervisor is gone, so nobody else may hold the socket.
+    // Standard input is the listening socket. Close this copy, so that a connection is refused once the supervisor is gone.
     nix::unistd::dup2_stdin(File::open("/dev/null")?)?;
     if child.wait()?.success() {
         return Ok(());
@@ -79,6 +79,7 @@ pub type OnRestart = fn(&Parameters, &Paths, &str);
 
 /// The supervisor: serves until it is asked to end, or until the guard dies.
 pub fn supervise(parameters: &Parameters, paths: &Paths, on_restart: OnRestart) -> io::Result<()> {
+    // The listening socket is inherited as standard input.
     let listener = UnixListener::from(io::stdin().as_fd().try_clone_to_owned()?);
     nix::unistd::dup2_stdin(File::open("/dev/null")?)?;
     let log = PackageLog::open(&parameters.log, &parameters.node)?;
@@ -112,6 +113,7 @@ pub fn supervise(parameters: &Parameters, paths: &Paths, on_restart: OnRestart) 
     }
 }
 
+/// The package, as the [`Services`] of the supervisor call it back.
 struct Supervised {
     parameters: Parameters,
     paths: Paths,
@@ -123,7 +125,9 @@ impl Package for Supervised {
         let state = StateDir::new(&self.paths, &self.parameters.package);
         let observed = Observed::load(&state, service);
         let is_watcher = || WatchedService::find(&self.paths, Some(&self.parameters.package), service).is_ok();
-        // A watcher exits by itself when its service has failed. If it was killed instead, that says nothing about the service.
+        // A unit or health check is represented here by a watcher process, which records a failure of its service and then exits. If the
+        // watcher was killed without such a record, the service may be fine. So the watcher is started again, and that does not count as
+        // a restart.
         let has_failure_to_count = observed.failure.is_some() && !observed.in_maintenance;
         let restart = if was_killed && !has_failure_to_count && is_watcher() {
             Restart::Uncounted
@@ -134,7 +138,8 @@ impl Package for Supervised {
         } else if observed.in_maintenance {
             Restart::Refused("it was down when maintenance mode ended".to_string())
         } else {
-            // Without its file systems, the service would start with the files below the mount points.
+            // The restart is refused if a file system of the package is unusable: the service might work on the local files below the
+            // mount point.
             storage::failure(&state).map_or(Restart::Allowed, Restart::Refused)
         };
         let how = observed.failure;

@@ -1,8 +1,8 @@
 //! What clog_tail(8) needs to follow text logs on the file systems of packages.
 //!
-//! Its positions in such logs are in a file at the top of the file system, so that they move with the package. The sandbox of
-//! clog_tail cannot write there, so the package's supervisor does. That directory may belong to the application: no link in it is
-//! followed, and only a file of root is read.
+//! clog_tail remembers how far it has read each log. These "positions" are in a file at the top of the file system, so that they move
+//! with the package. The sandbox of clog_tail cannot write there, so the package's supervisor writes the file. The top directory may
+//! belong to the application, so no link in it is followed, and only a file that belongs to root is read.
 //!
 //! While clog_tail has files open, it holds a shared lock on the package's state directory. Before an unmount, [`release`] asks it to
 //! close them, and waits for that lock.
@@ -26,9 +26,9 @@ use dsau_base::sys::{Paths, lock};
 
 /// The file with the positions, in the mount point.
 pub const POSITIONS: &str = ".clog_tail.state";
-/// Its limit in bytes, which is enough for about 10,000 files.
+/// The largest size of the file with the positions, in bytes. That is enough for about 10,000 logs.
 const MAX_SIZE: u64 = 15 << 20;
-/// How long either side waits for the other.
+/// How long a halt waits for clog_tail, and clog_tail for the supervisor.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A file system that a package has mounted on this node.
@@ -99,6 +99,7 @@ pub fn release(paths: &Paths, package: &str) {
     if !matches!(state.read(), Ok(Some(_))) {
         return;
     }
+    // The file is the request. clog_tail has closed its files once the exclusive lock can be had. Only the first call waits for that.
     let is_first_request = File::create_new(state.file(UNMOUNTING)).is_ok();
     if is_first_request {
         let _ = File::open(state.file(".")).and_then(|dir| lock::exclusive_within(&dir, TIMEOUT));

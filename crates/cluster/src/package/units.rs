@@ -58,7 +58,8 @@ pub(super) fn is_permitted(state: &StateDir, name: &str) -> bool {
     permit_of(state, name).exists()
 }
 
-/// Whether cfagent(8) is trying a change on one of the units. It locks the permit meanwhile, and restores the unit if that fails.
+/// Whether cfagent(8) is trying a change on one of the units of the package. cfagent locks the permit of the unit meanwhile, and restores
+/// the unit if the change fails.
 pub(super) fn is_claimed(state: &StateDir) -> bool {
     permits(state).any(|permit| fs::File::open(permit.path()).and_then(lock::is_held).unwrap_or(false))
 }
@@ -96,8 +97,9 @@ fn add_drop_ins(
     parts: &[Part],
 ) -> Result<Vec<String>, SystemctlError> {
     let starter = format!("the cluster package {package}");
-    // If fstab(5) lists a disk of the package, systemd mounts it for any unit that needs the directory, even one that it then skips. So
-    // its mount units get a guard whose permit never exists. The package itself calls mount(8), and needs none.
+    // If fstab(5) lists a disk of the package, systemd mounts the disk for any unit that needs the directory, even for a unit that its
+    // guard then keeps from starting. So the mount units of the disk get a guard whose permit never exists. That does not hinder the
+    // package, which calls mount(8) itself.
     for fs in file_systems(parts).filter(|fs| fs.is_disk()) {
         let point = fs::canonicalize(&fs.directory).unwrap_or_else(|_| fs.directory.clone().into());
         for kind in ["mount", "automount"] {
@@ -117,10 +119,11 @@ fn add_drop_ins(
         let mut condition = guard::condition(&starter, &permit_of(state, name));
         condition.extend(file_systems(&parts[..index]).map(|fs| guard::needs_mount(&fs.directory)));
         for member in unit.family()? {
-            let is_named = member.id() == unit.id();
-            // A unit that the file names keeps its own permit, even if it belongs to another one, too.
-            if is_named || !drop_ins.contains_key(member.id()) {
-                let supervision = guard::supervision(&member, is_named || unit.is_wrapper());
+            let is_listed = member.id() == unit.id();
+            // A unit may be listed in the package file, and also be in the family of another listed unit. It then needs its own permit,
+            // not that of the other unit.
+            if is_listed || !drop_ins.contains_key(member.id()) {
+                let supervision = guard::supervision(&member, is_listed || unit.is_wrapper());
                 drop_ins.insert(member.id().to_string(), condition.clone() + &supervision);
             }
             units.push(member.id().to_string());
@@ -211,15 +214,16 @@ pub(super) fn stop(state: &StateDir, name: &str) -> Result<Vec<String>, UnitErro
     Ok(stopped)
 }
 
-/// Starts a unit, after the sockets and timers that would be active on a single machine. All units among `parts` are permitted,
-/// because it may require another one. What runs of a unit that had no permit was not started by the package, and is stopped.
+/// Starts a unit, after its enabled sockets and timers, which would be active on a single machine. All units among `parts` get their
+/// permits first, because this unit may require another one.
 pub(super) fn start(state: &StateDir, name: &str, parts: &[Part]) -> Result<(), UnitError> {
     let (permitted, new): (Vec<&str>, Vec<&str>) = names(parts).into_iter().partition(|name| is_permitted(state, name));
     let permitted = permitted
         .into_iter()
         .map(Unit::show)
         .collect::<Result<Vec<Unit>, _>>()?;
-    // Stop the strays, but spare a member that is itself a permitted unit.
+    // If a unit runs without a permit, the package has not started it. Stop such a unit and its family, except for members that have a
+    // permit of their own.
     for other in &new {
         for member in Unit::show(other)?.family()? {
             if permitted.iter().all(|unit| unit.id() != member.id()) {

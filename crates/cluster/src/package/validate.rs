@@ -85,6 +85,7 @@ pub(super) fn validate(paths: &Paths, config: &PackageConfig, node: &str) -> Res
     check_removed(&running, &config.parts(None))?;
     for part in config.parts(Some(node)) {
         match &part {
+            // A script on the storage of the package is missing on the nodes where the package is down. It is not checked there.
             Part::Script { path, .. } if path.exists() || !is_on_own_storage(config, path) => {
                 script::check(path).map_err(ValidationError::Program)?;
                 run_script(paths, config, node, path)?;
@@ -182,6 +183,7 @@ pub(super) fn check_watchable(paths: &Paths, config: &PackageConfig, name: &str)
     if !loose.is_empty() {
         return Err(ValidationError::LooseServices(name.to_string(), loose.join(", ")));
     }
+    // A wrapper, such as a target, has no process of its own. Only a health check would notice that its application has died.
     if !unit.is_wrapper() || config.has_health_check() {
         return Ok(());
     }
@@ -199,7 +201,8 @@ pub(super) fn check_watchable(paths: &Paths, config: &PackageConfig, name: &str)
     Err(ValidationError::NoProcess(name.to_string(), advice))
 }
 
-/// Calls a script with `validate` and the proposed parameters, which must not reach a package that is running.
+/// Calls a script with `validate` and the proposed parameters. These are written to a scratch directory, so that a running package does
+/// not see them.
 fn run_script(paths: &Paths, config: &PackageConfig, node: &str, path: &Path) -> Result<(), ValidationError> {
     let scratch = StateDir::scratch(paths);
     scratch.create()?;

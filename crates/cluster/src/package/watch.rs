@@ -175,7 +175,8 @@ impl WatchedService {
         Observed::default().save(&self.state, &self.name);
         if self.health.is_none() {
             units::stop(&self.state, &self.name)?;
-            // When a start is undone, its first unit may have started later ones.
+            // The first unit of a start may have started later units as its dependencies. When the start is undone, the script does not
+            // stop those, so stop all permitted units except the ones that come before this one.
             let is_self = |part: &Part| units::names(std::slice::from_ref(part)) == [&self.name];
             if matches!(self.state.read(), Ok(Some(record)) if record.phase == Phase::Starting) {
                 let earlier = self.parts.split(is_self).next().unwrap_or_default();
@@ -199,9 +200,10 @@ impl WatchedService {
 
         let mut restarts = BTreeMap::new();
         let mut warned = None;
-        let mut settled = Instant::now();
+        let mut last_settled = Instant::now();
         loop {
-            // The mode is read before the service is checked, because a service that was repaired just before the mode ended is up.
+            // Maintenance mode is read before the service is checked, as well as after. Otherwise, a service that is found down, and then
+            // repaired just before the mode ends, would count as failed.
             let was_suspended = observed.in_maintenance && is_in_maintenance(&self.package);
             let is_claimed = || units::is_claimed(&self.state);
             let was_claimed = is_claimed();
@@ -209,7 +211,8 @@ impl WatchedService {
                 Some(check) => self.await_health(check, || is_claimed() || is_in_maintenance(&self.package)),
                 None => self.look(&mut observed, &mut restarts).unwrap_or_default(),
             };
-            // cfagent(8) restores a unit that fails while it tries a change.
+            // While cfagent(8) tries a change, it has "claimed" the units, and restores a unit that fails. So a failure is ignored if
+            // they were claimed before or after the check.
             if observed.failure.is_some() && (was_claimed || is_claimed()) {
                 observed.failure = None;
             }
@@ -231,11 +234,11 @@ impl WatchedService {
 
             // The watch goes on. Keep the warning in cmviewcl up to date.
             if !observed.is_changing {
-                settled = Instant::now();
+                last_settled = Instant::now();
             }
             let warning = if self.is_blind(&observed) {
                 Some("has no process to watch")
-            } else if settled.elapsed() > SLOW_CHANGE {
+            } else if last_settled.elapsed() > SLOW_CHANGE {
                 Some("is not running: it is taking long to start or stop")
             } else {
                 None
@@ -312,6 +315,7 @@ impl WatchedService {
         loop {
             // One run may take the time that is left, but at least half of the timeout.
             let limit = check.timeout.saturating_sub(begun.elapsed()).max(check.timeout / 2);
+            // If the check passes, `?` returns `None`.
             let why = tool::run_within(limit, &["/bin/sh", "-c", &line]).err()?;
             let why: String = why.to_string().chars().take(MAX_REASON).collect();
             if is_suspended() {
@@ -329,7 +333,8 @@ impl WatchedService {
     }
 }
 
-/// At shutdown, systemd may stop what a service needs before the cluster halts the package.
+/// Whether the machine is shutting down. systemd may then stop what a service needs before the cluster halts the package, so a service
+/// that is down has not failed.
 pub(super) fn is_shutting_down() -> bool {
     systemctl(&["show", "--property=SystemState"]).is_ok_and(|text| text.trim() == "SystemState=stopping")
 }

@@ -25,7 +25,8 @@ pub fn cib(cluster: &ClusterConfig, packages: &[PackageConfig], applied: &Applie
     cib_with_detached(cluster, packages, applied, &Detached::new())
 }
 
-/// As [`cib`], while nodes run these packages already. Pacemaker would stop them while it waits for a quorum.
+/// As [`cib`], if nodes are already running the `detached` packages. These packages begin unmanaged, or Pacemaker would stop them while
+/// it waits for a quorum.
 pub fn cib_with_detached(
     cluster: &ClusterConfig,
     packages: &[PackageConfig],
@@ -163,7 +164,7 @@ fn nodes(cluster: &ClusterConfig, applied: &Applied) -> Vec<Element> {
             PACKAGES.to_string(),
             limit.map_or(PACKAGES_MAX, |limit| limit.value.0 / 1000),
         )];
-        // For Pacemaker, a node without the attribute has a capacity of 0.
+        // Every node gets every capacity, if only as `UNLIMITED`: for Pacemaker, a node without the attribute has a capacity of 0.
         capacities.extend(names.iter().map(|name| {
             let value = node
                 .capacities
@@ -200,7 +201,8 @@ fn vote_keeper() -> Element {
     Element::with_id("clone", id).with([primitive])
 }
 
-/// A halted node stays a member of Corosync, and Pacemaker would start no new resource before it has probed that node too.
+/// A constraint that keeps Pacemaker from probing resources on halted nodes. A halted node stays a member of Corosync, so Pacemaker would
+/// otherwise start no new resource before it has probed that node too.
 fn no_probes_on_halted_nodes() -> Element {
     let id = "sg-halted-nodes";
     let test = |attribute: &str, operation: &str| {

@@ -15,8 +15,8 @@ pub fn corosync_conf(cluster: &ClusterConfig, applied: &Applied) -> String {
     corosync_conf_adding(cluster, applied, &[])
 }
 
-/// The same while the nodes `new` are being added: they have no vote until they have joined. With one, they would count
-/// as absent members, and a cluster that lacks another one could lose its quorum.
+/// As [`corosync_conf`], while the nodes `new` are being added. These get no vote until they have joined. With a vote they would count as
+/// absent members, so a cluster that already lacks a node could lose its quorum.
 pub fn corosync_conf_adding(cluster: &ClusterConfig, applied: &Applied, new: &[&str]) -> String {
     let mut conf = Conf::default();
     let times = Times::of(cluster);
@@ -56,7 +56,8 @@ pub fn corosync_conf_adding(cluster: &ClusterConfig, applied: &Applied, new: &[&
                 if new.contains(&node.name.as_str()) {
                     conf.item("quorum_votes", 0);
                 } else if cluster.quorum_server.is_some() {
-                    // The server has one vote: it decides between two halves, and a majority of the nodes does not need it.
+                    // Each node gets two votes, and the server one. So the server decides between two equal halves, and a majority of the
+                    // nodes does not need it.
                     conf.item("quorum_votes", 2);
                 }
             });
@@ -82,7 +83,8 @@ fn quorum(conf: &mut Conf, cluster: &ClusterConfig, applied: &Applied, voters: u
     if voters == 2 && cluster.quorum_server.is_none() {
         conf.item("two_node", 1);
     } else if voters > 1 {
-        // The first nodes to boot after a power failure would fence those that still boot.
+        // Wait for all nodes before the first quorum. Otherwise the first nodes to boot after a power failure would fence those that are
+        // still booting.
         conf.item("wait_for_all", 1);
     }
 

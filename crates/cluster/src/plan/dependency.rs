@@ -3,17 +3,19 @@
 //! Suppose that `web` needs `db` on the same node, and fails there. If `web` can then make `db` move to another node, it "drags" `db`.
 //! Otherwise it "follows" `db`, which is its "leader". The PRIORITY of the two decides.
 //!
-//! By default Pacemaker lets `web` drag, because it adds the scores of `web` to those of `db`, unless no node would be left. So a `web`
-//! that must follow gets a negative score on all nodes but that of `db`. Once it has failed there, it has no node left, and its scores
-//! are ignored. Unlike the `influence` of a colocation, this works with Pacemaker 2.0.
+//! By default Pacemaker lets `web` drag: when it places `db`, it adds the node scores of `web` to those of `db`. It ignores the scores of
+//! `web` only if they would leave `db` no node at all. So a `web` that must follow gets a negative score, [`YIELD`], on all nodes but
+//! that of `db`. Once `web` has failed on that node too, all its scores are negative, and `db` stays where it is. Unlike the `influence`
+//! of a colocation, this works with Pacemaker 2.0.
 
 use super::attributes;
 use super::ban::ban;
 use super::xml::Element;
 use crate::model::{Dependency, DependencyLocation, FailbackPolicy, PackageConfig, PackageType};
 
-/// What a package loses on a node where it has to yield: more than the scores that a chain of packages has for a node. Its stickiness
-/// must exceed this, because Pacemaker can lack the attributes of all nodes for some seconds.
+/// The score that a package loses on a node where it has to yield to another package. It exceeds the sum of the scores that a chain of
+/// packages gives to a node. The stickiness of the package must in turn exceed it: Pacemaker can lack the attributes of all nodes for
+/// some seconds, and the package must not move then.
 pub(super) const YIELD: u32 = 20_000;
 /// The score of the primary node of a package that takes its dependents along when it fails back.
 pub(super) const LEAD: u32 = 900_000;

@@ -118,7 +118,8 @@ fn is_ours(element: &Element) -> bool {
     element.id().starts_with("sg-") || is_package(element)
 }
 
-/// Replaces what differs in place, drops what is not wanted any more and appends what is new.
+/// Adds to `deletions` and `changes` what turns the children of `current` into those of `wanted`. A child that differs is replaced in
+/// place, one that is not wanted is deleted, and a new one is appended. `path` is the XPath of `current`.
 fn compare(path: &str, current: &Element, wanted: &Element, deletions: &mut Vec<Element>, changes: &mut Vec<Element>) {
     // The index that the next element will have among the children, once the deleted ones are gone.
     let mut position = 0;
@@ -184,7 +185,8 @@ fn keep_runtime_settings(current: &Element, wanted: &mut Element) {
             .children
             .iter()
             .find(|other| is_package(other) && other.id() == package.id());
-        // Depending on its version, crm_resource adds them to our set or to one of its own.
+        // Depending on its version, crm_resource puts these attributes into the `meta_attributes` element that dsau has made, or into a
+        // new one. So all such elements are searched.
         let meta_sets = running
             .into_iter()
             .flat_map(|running| &running.children)

@@ -20,12 +20,13 @@ pub const LOCK_AGENT: &str = "fence_sbd";
 pub(super) struct Fencing {
     pub resource: Element,
     pub levels: Vec<Element>,
-    /// Keeps the device off the node that it fences. Otherwise it would have to start on another node first.
+    /// A constraint that keeps the device off the node that it fences. If the device ran there, it would have to start on another node
+    /// before it could fence.
     pub elsewhere: Option<Element>,
 }
 
-/// The delay before the first of two nodes is fenced, if there is no quorum server. Without it, the nodes would fence each other at the
-/// same moment.
+/// In a cluster of two nodes without a quorum server, the fencing of the first node is delayed by this much, so that the first node wins.
+/// Without the delay, the nodes would fence each other at the same moment.
 const ADVANTAGE: &str = "5s";
 /// How long fencing over a lock device may take. A node has `msgwait` of sbd(8) to read its message; the default of 60 s would
 /// be over before that.
@@ -103,7 +104,8 @@ fn node_device(node: &Node, level: usize, device: &FenceDevice, has_advantage: b
         parameters.push(("pcmk_delay_base", ADVANTAGE));
     }
     if is_kdump(device) {
-        // Its monitor tests the kernel of the node that listens, not that of the node which it fences.
+        // The monitor action of fence_kdump tests the kernel of the node that listens, not that of the node which it fences. So
+        // `metadata`, which tests nothing, is run in its place.
         let actions = [("pcmk_reboot_action", "off"), ("pcmk_monitor_action", "metadata")];
         parameters.extend(
             actions
@@ -135,7 +137,8 @@ fn node_device(node: &Node, level: usize, device: &FenceDevice, has_advantage: b
     Fencing {
         resource: fence_resource(&id, &device.agent, parameters, times),
         levels: vec![fence_level(&node.name, level, &id)],
-        // A node unfences itself, and cannot use a device that has a negative score there.
+        // A device that needs unfencing gets no such constraint: the node unfences itself, and cannot use a device that has a negative
+        // score there.
         elsewhere: (!needs_unfencing(&device.agent)).then(|| {
             Element::with_id("rsc_location", format!("{id}-elsewhere"))
                 .set("rsc", &id)
@@ -149,7 +152,7 @@ pub(super) fn devices(cluster: &ClusterConfig) -> Vec<Fencing> {
     let mut devices = Vec::new();
     let needs_tiebreak = cluster.nodes.len() == 2 && cluster.quorum_server.is_none();
     for (position, node) in cluster.nodes.iter().enumerate() {
-        // Pacemaker has a built-in device for watchdogs.
+        // A watchdog gets no resource, because Pacemaker has a built-in device for it. Levels are counted from 1.
         devices.extend(
             (1..)
                 .zip(&node.fencing)

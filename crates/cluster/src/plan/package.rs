@@ -161,8 +161,9 @@ fn meta(relations: Relations<'_>) -> Vec<(&'static str, String)> {
     if package.kind == PackageType::Failover {
         let stickiness = match package.failback_policy {
             FailbackPolicy::Manual => "INFINITY".to_string(),
-            // 50 is more than the scores of two alternate nodes differ, and less than the primary is ahead of them. So the package
-            // moves only to its primary node. Each package that it follows may lower its score by `YIELD`, which is made up for.
+            // The stickiness is the bonus for the node on which the package runs. 50 exceeds the difference between the scores of two
+            // alternate nodes, but not the lead of the primary node. So a running package moves only to its primary node. Each leader, a
+            // package that this one follows, may lower the score by `YIELD`, so that much is added for each.
             FailbackPolicy::Automatic => (YIELD * relations.leaders() + 50).to_string(),
         };
         meta.push(("resource-stickiness", stickiness));
@@ -256,6 +257,7 @@ pub(super) fn constraints(
     let mut constraints: Vec<Element> = scores(cluster, relations).into_iter().map(location_on).collect();
 
     // The package does not start on a node where it is disabled, but keeps running if it is there already.
+    // Each condition is a suffix for its id, a node attribute, and the value of the attribute; `None` means that it is not set.
     let off = [
         ("off", format!("sg-off-{name}"), Some("1")),
         ("own", format!("sg-own-{name}"), None),
@@ -314,6 +316,7 @@ fn resource_bans(name: &str, resource: &GenericResource) -> [Element; 2] {
     };
 
     let mut down = ban(name, &id, "-INFINITY", []);
+    // The only child of the constraint is its rule. The ban applies where the attribute is set and says that the resource is down.
     let rule = &mut down.children[0];
     rule.children = vec![expression("set").set("operation", "defined"), is_down];
     let unset = [

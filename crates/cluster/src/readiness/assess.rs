@@ -144,7 +144,8 @@ impl Readiness<'_> {
                 .filter_map(|node| Some((*node, view.lost_resource(package, node)?))),
         );
 
-        // Capacity is a problem only if every standby lacks it. A package with a priority displaces other packages.
+        // A lack of capacity is a problem only if every standby lacks it; `all_exhausted` is `None` otherwise. It is none for a package
+        // with a priority, which displaces other packages.
         if package.kind == PackageType::Failover && package.priority.is_none() && !owners.is_empty() {
             let all_exhausted: Option<Vec<_>> = standbys
                 .iter()
@@ -222,7 +223,7 @@ impl Readiness<'_> {
                 );
             }
 
-            // The node with the most lost partners is blamed first, which accounts for all its pairs.
+            // Blame the node that is in the most pairs, with one warning for all of them. Then repeat that with the remaining pairs.
             while !pairs.is_empty()
                 && let Some(node) = online.iter().max_by_key(|node| partners(&pairs, node).len())
             {

@@ -136,7 +136,7 @@ pub fn running(configured: &Configured<'_>, state: &EngineState, disabled: &BTre
     };
     let nodes = configured.nodes.iter().map(|name| {
         let mut node = node(name, state.node(name));
-        // Pacemaker counts a node that it has cut off as one that has left.
+        // To Pacemaker, a node that it has fenced looks like one that has left cleanly. Show it as failed.
         if node.state == "halted" && state.was_fenced(name) {
             node.state = "failed";
         }
@@ -238,7 +238,7 @@ fn package(name: &str, state: &EngineState) -> (&'static str, &'static str, Vec<
         !node.online && (is_cut_off || was_never_seen)
     };
 
-    // Pacemaker remembers an unmanaged package as started on a node that has left.
+    // Pacemaker remembers an unmanaged package as started on a node that has left, but cannot know whether it still runs there.
     let has_left = |node: &String| state.node(node).is_some_and(|node| !node.online && !node.unclean);
     let is_unobserved = !nodes.is_empty() && nodes.iter().all(has_left);
     let may_run_elsewhere = nodes.is_empty() && state.nodes.iter().any(is_unaccounted);

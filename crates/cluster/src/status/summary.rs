@@ -43,8 +43,9 @@ impl Degradation {
         Degradation::new(DegradationKind::State, trouble)
     }
 
-    /// Whether planned halts account for it: it is about one of their nodes, or else about one of their packages, or else about the
-    /// whole cluster while a node leaves or joins.
+    /// Whether planned halts explain this reason. A reason about nodes is explained by the halt of one of these nodes. A reason about
+    /// packages only is explained by the halt of one of these packages. A reason about the whole cluster is explained while any node
+    /// leaves or joins.
     pub(super) fn is_planned(&self, halts: &PlannedHalts) -> bool {
         if !self.nodes.is_empty() {
             self.nodes.iter().any(|node| halts.nodes.contains(node))
@@ -207,6 +208,8 @@ fn of_package(package: &PackageStatus, details: &Details, troubles: &[Trouble]) 
     let name = &package.name;
     let detail = details.packages.get(&package.name);
     let reason = |what: String, hint: String| Degradation::of_state(Trouble::new(what, hint).of_package(name));
+    // In a running cluster, `package.auto_run` is the present switching. `starts_with_cluster` is the setting `auto_run` of the package
+    // file.
     let is_halted = package.state == "halted" && !package.auto_run;
     if is_halted && detail.is_some_and(|detail| !detail.starts_with_cluster) {
         // A warning about the package as a whole, such as that of `lost`, takes the place of this reason.

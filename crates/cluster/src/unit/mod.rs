@@ -143,8 +143,9 @@ impl Unit {
     pub fn failure(&self, had_process: bool) -> Option<String> {
         let code = self.get("ExecMainCode");
         let status = self.get("ExecMainStatus");
-        // With `RemainAfterExit=`, a unit stays active after its processes have exited. Normally a program that exits with 0 has then
-        // done its work. But the start script of a forking unit always does, so such a unit has died if it had a process before.
+        // With `RemainAfterExit=`, a unit stays active after its processes have exited. That is a failure if the exit status is not 0. A
+        // status of 0 normally means that the program has done its work. But the start script of a forking unit always exits with 0, so
+        // such a unit has died if it had a process before.
         let is_daemon = had_process && self.get("Type") == "forking";
         let has_died = self.has_exited() && !self.is_wrapper() && (is_daemon || !matches!(status, "" | "0"));
         let is_down = self.is_stopped() || has_died || self.get("SubState").starts_with("auto-restart");
@@ -199,7 +200,8 @@ impl Unit {
     /// The sockets, timers and paths that start it.
     pub fn triggers(&self) -> Result<Vec<Unit>, SystemctlError> {
         let mut triggers = self.listed("TriggeredBy")?;
-        // systemd knows only of those that it has loaded.
+        // `TriggeredBy` lists only the triggers that systemd has loaded. So also try those with the name of the service, such as
+        // `x.socket` for `x.service`.
         if let Some(stem) = self.id().strip_suffix(".service") {
             for name in ["socket", "timer", "path"].map(|kind| format!("{stem}.{kind}")) {
                 if !self.has("TriggeredBy", &name) {

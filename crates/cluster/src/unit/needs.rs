@@ -18,6 +18,7 @@ const MANAGED: [(&str, &str); 4] = [
 /// What follows `Assert` or `Condition` in the checks that need a path to exist.
 const PATH_CHECKS: [&str; 4] = ["PathExists", "PathIsDirectory", "FileNotEmpty", "FileIsExecutable"];
 
+/// What a unit needs on a machine in order to start.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Needs {
     pub programs: Vec<String>,

@@ -47,9 +47,9 @@ pub fn apply(
         added.extend(never_joined(nodes, change, state));
     }
 
-    let corosync = |new: &[&str]| ConfigFile {
+    let corosync = |voteless: &[&str]| ConfigFile {
         kind: ConfigKind::Corosync,
-        content: plan::corosync_conf_adding(&configuration.cluster, applied, new).into_bytes(),
+        content: plan::corosync_conf_adding(&configuration.cluster, applied, voteless).into_bytes(),
     };
     let mut files = member_files(applied, &change.auth_key)?;
     // New nodes of a running cluster get their votes only after they have joined; see `give_votes`.
@@ -61,7 +61,7 @@ pub fn apply(
     say("Distributing the configuration to all nodes.");
     distribute(nodes, files)?;
 
-    // The first error of a step that follows after the change has taken effect.
+    // Some steps follow after the change has taken effect, so their failure does not undo it. This is the first error of such a step.
     let mut unfinished = None;
     if let Some((member, state)) = running {
         let engine = Engine::new(member);

@@ -188,8 +188,8 @@ fn final_kdump(node: &Node) -> Option<(Pos, MemberError)> {
     Some((last.agent.pos.clone(), MemberError::refused(&node.name, why.into())))
 }
 
-/// Queries new and changed fence devices, each from another node than the one it fences. Others are not queried: a device may be
-/// down together with its machine.
+/// Queries the fence devices that are new or changed since `before`, each from another node than the one it fences. Unchanged devices are
+/// not queried, because a device may be down together with its machine.
 pub fn check_fencing(
     nodes: &ClusterNodes,
     cluster: &ClusterConfig,
@@ -201,7 +201,8 @@ pub fn check_fencing(
     };
     let mut queries = Vec::new();
     for (index, node) in cluster.nodes.iter().enumerate() {
-        // The next connected node sends the query. A node queries its own devices only if no other one is connected.
+        // Each node's search for a sender begins at a different place in the list of connected nodes, which spreads the queries. A node
+        // queries its own devices only if no other node is connected.
         let others = nodes.members.iter().cycle().skip(index + 1).take(nodes.members.len());
         let Some(member) = others
             .clone()

@@ -295,6 +295,7 @@ impl Deployment {
         }
 
         let file = paths.at("/etc/cmcluster").join(name).join(format!("{name}.conf"));
+        // The warnings are held back, because they would repeat what the error `Lacking` says.
         let warnings = std::cell::RefCell::new(Vec::new());
         let proposal = Proposal::of_package(name, &text, paths, &|warning| {
             warnings.borrow_mut().push(warning.to_string())
@@ -306,7 +307,7 @@ impl Deployment {
             warn(warning);
         }
 
-        // Another node may have a newer configuration.
+        // Check the name again in the newest configuration, which another node may have had.
         if let Some((before, _)) = &proposal.change.before
             && before.packages.contains_key(name)
         {
@@ -425,7 +426,8 @@ fn start(
             .iter()
             .all(|need| running_on(&state, &need.package).iter().any(|owner| owner == **node))
     };
-    // If no node is suitable, the start is tried all the same, so that its error says why.
+    // Prefer a node that is up and runs the needed packages, then any node that is up. If no node is suitable, the start is tried all the
+    // same, so that its error says why.
     let node = nodes
         .iter()
         .filter(is_up)
@@ -471,7 +473,8 @@ fn remove(
         Err(error) => return Err(error.into()),
     }
 
-    // A failure must not keep a later package of this name from its node.
+    // A failure may have disabled this package on its node, which must not affect a later package of the same name. So enable it on all
+    // online nodes. Its switching is disabled first, so that it does not start again.
     running.switch(package, &[], false)?;
     let nodes: Vec<String> = package.nodes_in(running.config).into_iter().map(String::from).collect();
     let state = running.engine.state().map_err(ControlError::from)?;

@@ -83,6 +83,7 @@ pub fn changed_cluster(known: &ClusterConfig, infos: &[NodeInfo]) -> ClusterConf
         let mut node = node(info, &heartbeat_networks);
         node.fencing = fencing_like(&known.nodes, &info.hostname);
         if let Some(first) = known.nodes.first() {
+            // The new node inherits a setting only if all known nodes agree on it.
             let same = |test: fn(&Node, &Node) -> bool| known.nodes.iter().all(|other| test(first, other));
             if same(|one, other| one.lock_lun == other.lock_lun) {
                 node.lock_lun.clone_from(&first.lock_lun);
@@ -139,8 +140,8 @@ pub fn suggestions(cluster: &ClusterConfig, infos: &[NodeInfo]) -> String {
     text
 }
 
-/// The fence devices of a new node, if those of the existing nodes differ only in the node's name. A wrong guess would fence
-/// another machine.
+/// Derives the fence devices of the node `new` from those of the existing nodes, provided that there are at least two, and that their
+/// devices differ only in the node's name. Otherwise the result is empty: a wrong guess would fence another machine.
 fn fencing_like(nodes: &[Node], new: &str) -> Vec<FenceDevice> {
     let [first, others @ ..] = nodes else {
         return Vec::new();

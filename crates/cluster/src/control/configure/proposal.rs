@@ -142,7 +142,7 @@ impl Texts {
         self.cluster.is_none() && self.packages.is_empty() && self.deleted.is_empty()
     }
 
-    /// What both this request and another command have changed since `before`.
+    /// Describes a file that this request changes, and that another command has also changed between `before` and `now`.
     fn conflict(&self, before: Option<&Applied>, now: Option<&Applied>) -> Option<String> {
         let cluster = |applied: Option<&Applied>| applied.map(|applied| applied.cluster.clone());
         if self.cluster.is_some() && cluster(before) != cluster(now) {
@@ -155,8 +155,8 @@ impl Texts {
     }
 }
 
-/// A change that can be applied, and connections with the nodes that it concerns. They are not locked: somebody may take their
-/// time to answer a question.
+/// A change that can be applied, and connections with the nodes that it concerns. The nodes are not locked yet, because the user may take
+/// long to answer a question about the change.
 pub struct Proposal {
     /// The nodes that can be reached.
     pub nodes: ClusterNodes,
@@ -196,20 +196,21 @@ impl Proposal {
 
     fn of(texts: Texts, paths: &Paths, warn: Progress<'_>) -> Result<Proposal, ProposalError> {
         let here = Applied::read(&ConfigKind::Applied.path(paths))?;
-        // The configuration of this node serves only to find the other nodes. One of them may have a newer one.
-        let (_, first) = texts.merge(here.as_ref())?;
+        // The configuration of this node serves only to find the other nodes. The change itself is made to the newest configuration that
+        // any node has.
+        let (_, preliminary) = texts.merge(here.as_ref())?;
         let known = here.as_ref().and_then(|applied| Configuration::read(applied).ok());
-        let mut named = first.cluster.nodes.clone();
-        add_nodes(&mut named, known.as_ref());
+        let mut to_ask = preliminary.cluster.nodes.clone();
+        add_nodes(&mut to_ask, known.as_ref());
 
         // The newest configuration may list further nodes, which must then be asked too.
         let (mut nodes, mut infos, failed, before, auth_key) = loop {
-            let (nodes, infos, failed) = reach(&first.cluster, &named, paths);
-            let (before, auth_key) = match newest(&infos, &first.cluster.name) {
+            let (nodes, infos, failed) = reach(&preliminary.cluster, &to_ask, paths);
+            let (before, auth_key) = match newest(&infos, &preliminary.cluster.name) {
                 Some((applied, key)) => (Some(read_applied(applied)?), key),
                 None => (None, None),
             };
-            if !add_nodes(&mut named, before.as_ref().map(|(_, before)| before)) {
+            if !add_nodes(&mut to_ask, before.as_ref().map(|(_, before)| before)) {
                 break (nodes, infos, failed, before, auth_key);
             }
         };
@@ -340,6 +341,7 @@ impl Proposal {
     /// Waits until the running packages have taken their changes. A package whose change fails gets its previous file back, because it
     /// could not start elsewhere with the new one either. Returns the members that are down.
     fn finish(self, say: Progress<'_>) -> Result<Vec<String>, ProposalError> {
+        // After an undo, or for a new cluster, there are no previous files to go back to.
         let failed = modular::await_online(&self.nodes, &self.change, say);
         if self.texts.is_undo {
             return Ok(self.absent);
@@ -409,7 +411,8 @@ fn check_installations(
 ) -> Result<(), ProposalError> {
     let after = &change.after.1;
     let mut wrong = Vec::new();
-    // A quorum server that is down for a while keeps nobody from changing a package.
+    // The fence devices and the quorum server are checked only for a cluster file, or for a mere check. So a quorum server that is down
+    // for a while keeps nobody from changing a package.
     if texts.cluster.is_some() || texts.is_empty() {
         wrong.extend(check_needs(nodes, &after.cluster));
         if wrong.is_empty() {
@@ -458,15 +461,15 @@ fn check_packages(
     Ok(lacking)
 }
 
-/// Adds the nodes of a configuration that `named` lacks. Returns whether there were any.
-fn add_nodes(named: &mut Vec<crate::model::Node>, configuration: Option<&Configuration>) -> bool {
-    let count = named.len();
+/// Adds the nodes of a configuration that `to_ask` lacks. Returns whether there were any.
+fn add_nodes(to_ask: &mut Vec<crate::model::Node>, configuration: Option<&Configuration>) -> bool {
+    let count = to_ask.len();
     for node in configuration.iter().flat_map(|known| &known.cluster.nodes) {
-        if !named.iter().any(|other| other.name == node.name) {
-            named.push(node.clone());
+        if !to_ask.iter().any(|other| other.name == node.name) {
+            to_ask.push(node.clone());
         }
     }
-    named.len() > count
+    to_ask.len() > count
 }
 
 fn read_applied(applied: Applied) -> Result<(Applied, Configuration), ProposalError> {
@@ -511,10 +514,10 @@ fn absent_members(
 /// Connects to all nodes. Returns those that answer, their reports in the same order, and the errors of the others.
 fn reach(
     cluster: &ClusterConfig,
-    named: &[crate::model::Node],
+    to_ask: &[crate::model::Node],
     paths: &Paths,
 ) -> (ClusterNodes, Vec<NodeInfo>, Vec<MemberError>) {
-    let targets = named.iter().map(|node| (node.name.as_str(), node.ips()));
+    let targets = to_ask.iter().map(|node| (node.name.as_str(), node.ips()));
     let (members, mut failed) = connect(targets, &this_node(), &root_ssh(), paths);
     let mut nodes = ClusterNodes {
         name: cluster.name.to_string(),

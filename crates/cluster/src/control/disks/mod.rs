@@ -72,6 +72,7 @@ impl<'a> Claimant<'a> {
     }
 }
 
+/// Storage that consists of these names. With no names, it stands for "no storage".
 fn named(names: Vec<Name>) -> Source {
     Source::Names(StorageNames {
         names,
@@ -97,7 +98,7 @@ impl Answer<'_> {
     }
 }
 
-/// Returns `None` if the node has an earlier version that does not know the request.
+/// Sends a request to a node. Returns `None` if the node has an earlier version that does not know the request.
 fn ask(member: &Member, request: &Request) -> Result<Option<Reply>, MemberError> {
     match member.ask(request) {
         Err(error) if error.is_unknown_request() => Ok(None),
@@ -178,7 +179,8 @@ fn survey(nodes: &ClusterNodes, answers: &[Answer<'_>], warn: Progress<'_>) -> R
     Ok(survey)
 }
 
-/// The devices that only one node may write to, if the package runs on several nodes.
+/// The devices of a multi-node package that only one node may write to; empty for a failover package. `is_applied` selects the
+/// configuration in force instead of the proposed one.
 fn exclusive_devices(answers: &[Answer<'_>], package: &str, is_applied: bool) -> BTreeSet<Name> {
     let owner = Owner::Package {
         name: package.to_string(),
@@ -207,6 +209,7 @@ pub(super) fn check_change(
     warn: Progress<'_>,
 ) -> Result<ChangeCheck, MemberError> {
     let after = &change.after.1;
+    // Resolve the disks of the proposed configuration and of the one in force, to tell new conflicts from existing ones.
     let mut claimants = Claimant::all(after, false);
     claimants.extend(change.before.iter().flat_map(|(_, before)| Claimant::all(before, true)));
     let answers = resolve(nodes, &claimants)?;
@@ -221,6 +224,7 @@ pub(super) fn check_change(
     survey.added = change.added().into_iter().map(String::from).collect();
 
     let mut conflicts = survey.conflicts();
+    // A multi-node package also conflicts with itself if it mounts a shared device for writing on several nodes.
     for package in &after.packages {
         let applied = exclusive_devices(&answers, &package.name, true);
         let conflict = |name: Name| survey.parallel_mount(&package.name, &name, applied.contains(&name));
@@ -293,6 +297,7 @@ pub fn check_new_storage(
     names: Vec<Name>,
     paths: &Paths,
 ) -> Result<Vec<DiskConflict>, MemberError> {
+    // The configuration counts both as proposed and as in force, so that only the conflicts of the new package are new.
     let mut claimants = Claimant::all(configuration, false);
     claimants.extend(Claimant::all(configuration, true));
     claimants.push(Claimant {

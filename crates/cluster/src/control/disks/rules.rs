@@ -135,7 +135,8 @@ impl Survey {
             .any(|name| claim.owner.package() == Some(name) && is_halted(name))
     }
 
-    /// The conflict with a package that is starting, up or halting. On one node, a shared volume group does no harm.
+    /// The conflict with `rival`, a claim of another package that is starting, up or halting. Two claims on the same node are not
+    /// compared if either is a volume group: packages on one node may share a group.
     pub fn rivalry(&self, rival: &Claim) -> Option<DiskConflict> {
         let is_group = |claim: &Claim| matches!(claim.name, Name::Group(_));
         self.claims
@@ -164,7 +165,8 @@ impl Survey {
                     )
                 },
                 hint: "give each package a disk, partition or volume group of its own".to_string(),
-                // Between two halted legacy packages, the conflict never refuses a change.
+                // The conflict is not new if it existed before. Nor does it count as new between two halted legacy packages, whose
+                // scripts can still be corrected before they start.
                 is_new: !(existed(Volume::overlaps) || (self.is_halted_legacy(one) && self.is_halted_legacy(other))),
             });
         }
@@ -197,7 +199,8 @@ impl Survey {
                 (Some(holder), _) => holder == package,
                 (None, Purpose::Automatic(_)) => false,
                 (None, Purpose::Open(_)) => is_up,
-                // What its services or scripts have mounted since its start.
+                // Any other use without a package is taken to come from the services or scripts of the claiming package, provided that
+                // the package is up there and has this disk in the configuration in force.
                 (None, _) => is_up && self.predecessors(claim).any(|old| old.volume.overlaps(&used.volume)),
             };
             !is_own && claim.volume.overlaps(&used.volume)
@@ -216,6 +219,7 @@ impl Survey {
             .flat_map(|one| claims.clone().map(move |other| (one, other)))
             .filter(|(one, other)| one.node < other.node && one.volume.overlaps(&other.volume));
         let is_on_old_node = |claim: &Claim| self.predecessors(claim).any(|old| old.node == claim.node);
+        // The conflict exists already if the configuration in force has this device (`is_applied`), on both of these nodes.
         let is_new = |(one, other): &(&Claim, &Claim)| !(is_applied && is_on_old_node(one) && is_on_old_node(other));
         // A new conflict is preferred, because it makes the change fail.
         let (one, other) = shared.max_by_key(is_new)?;

@@ -55,9 +55,11 @@ pub fn check_start(
     })
 }
 
-/// Checks any start on this node: whether another node has a disk mounted, or has a package with that disk. The caller has recorded
-/// its start, so of two packages that start at once, at least one sees the other. A node that does not answer in time must not hold
-/// up a failover, nor hide what the others say.
+/// Checks a start on this node, automatic or not: whether another node has mounted a disk of the package, or has a package with that
+/// disk.
+///
+/// The caller has already recorded its own start, so if two packages start at once, at least one sees the other. Each node is asked in a
+/// thread of its own, so that a silent node neither holds up a failover for long nor hides the answers of the others.
 pub(crate) fn taken_elsewhere(paths: &Paths, package: &str, node: &str) -> StartCheck {
     let mut check = StartCheck::default();
     let Some(start) = Start::of(paths, package, node) else {
@@ -110,6 +112,7 @@ impl Start {
     /// The nodes that may be powered on. If Pacemaker does not answer, these are all nodes.
     fn nodes_to_ask(&self) -> Vec<String> {
         let engine = Engine::new(&LocalRunner);
+        // `known` is `None` if Pacemaker does not answer.
         let known = engine.state().ok().zip(engine.flags().ok());
         let is_up = |name: &String| {
             known.as_ref().is_none_or(|(state, flags)| {

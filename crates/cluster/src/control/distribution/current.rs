@@ -112,12 +112,13 @@ fn load_corosync_conf(paths: &Paths, engine: &Engine<'_>, here: &str) -> Result<
         }
     }
 
-    // Without the copy, the check is repeated.
+    // An error is ignored: without the copy, the next call only repeats the check.
     let _ = fs::write(checked, conf.unwrap_or_default());
     Ok(reloaded?)
 }
 
-/// Connects to those of these nodes that answer, and locks them. By then, a change that was under way has been kept or rolled back.
+/// Connects to the named nodes, and locks those that answer. Once the locks are held, a change that was under way has been either kept or
+/// rolled back.
 fn locked(paths: &Paths, names: &[&str]) -> Result<ClusterNodes, ControlError> {
     let configuration = Configuration::load(paths);
     let addresses = |name: &str| Some(configuration.as_ref()?.cluster.node(name)?.ips());
@@ -162,6 +163,7 @@ fn fetch_newer(paths: &Paths, state: &EngineState, cib_generation: Option<u64>) 
     let others =
         published(state).filter(|(node, generation)| *node != here && (*generation > own || cib_generation > own));
     let sources: Vec<&str> = others.map(|(node, _)| node).collect();
+    // A node without applied files fetches none. Nor is there anything to fetch if neither a node nor the CIB is newer.
     if own.is_none() || (sources.is_empty() && cib_generation <= own) {
         return Ok(());
     }
@@ -169,7 +171,8 @@ fn fetch_newer(paths: &Paths, state: &EngineState, cib_generation: Option<u64>) 
     let nodes = locked(paths, &[&[here.as_str()], &sources[..]].concat())?;
     let infos: Vec<_> = probe::probe(&nodes).into_iter().collect::<Result<_, _>>()?;
     distribution::catch_up(&nodes, &infos, &[&here])?;
-    // Either no source has answered, or none had files as new as the CIB.
+    // `nodes` includes this node. With fewer than two, no source has answered. If the CIB is still newer, no source had the current
+    // files.
     if nodes.members.len() < 2 || cib_generation > own_generation(paths) {
         return Err(ControlError::Outdated);
     }

@@ -31,8 +31,7 @@ pub fn member_files(applied: &Applied, auth_key: &[u8]) -> Result<Vec<ConfigFile
     ])
 }
 
-/// Locks the configuration of all connected nodes, one after the other: two commands that do so at once cannot each hold
-/// what the other waits for.
+/// Locks the configuration of all connected nodes, in the order of their names. With that fixed order, two commands cannot deadlock.
 pub fn lock(nodes: &ClusterNodes) -> Result<(), MemberError> {
     let mut members: Vec<&Member> = nodes.members.iter().collect();
     members.sort_by(|one, other| one.name.cmp(&other.name));
@@ -92,8 +91,10 @@ pub fn vouch_for(members: &Survey, blank: &str) -> Result<(), ControlError> {
     Ok(())
 }
 
-/// The newest configuration that any of the nodes has, and a node that has it. If both halves of a split cluster were changed, two
-/// can have the same generation: that of a running node counts, or else the one on more nodes.
+/// The newest configuration that any of the nodes has, and a node that has it.
+///
+/// If both halves of a split cluster were changed, two configurations can have the same generation. Then the configuration of a running
+/// node wins, or else the one that more nodes have. As a last resort the bytes decide, so that every caller gets the same result.
 pub fn newest<'a>(infos: impl IntoIterator<Item = &'a NodeInfo>) -> Option<(Applied, &'a NodeInfo)> {
     let found: Vec<(Applied, &NodeInfo)> = infos
         .into_iter()
@@ -127,7 +128,8 @@ pub fn catch_up(nodes: &ClusterNodes, infos: &[NodeInfo], needed: &[&str]) -> Re
     let configuration = Configuration::read(&newest).map_err(ControlError::Configuration)?;
     for (member, info) in nodes.members.iter().zip(infos) {
         if configuration.cluster.node(&member.name).is_none() {
-            // If another node was deleted, this one can start all the same.
+            // The newest configuration does not list this member: it was deleted from the cluster. That is an error only for the local
+            // node.
             if !member.is_local() {
                 continue;
             }

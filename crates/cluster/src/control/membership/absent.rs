@@ -75,14 +75,15 @@ pub(super) fn decide(
     // other, each would do so after its boot for as long as they are split. An administrator's start may always fence.
     let may_fence = !is_awaited || (waited && votes.total * 2 > votes.expected);
 
-    // A node that is found to be down is spared the fencing. An automatic start does not ask about one that was running before and
-    // can be fenced: after a power failure, the fencing powers it on again.
-    let is_spared = |node: &&Node| {
+    // The silent nodes are asked whether they are down, because a node that is down need not be fenced. There is one exception: an
+    // automatic start fences a node without asking if the node was running before and may be fenced. After a power failure, that fencing
+    // powers the node on again.
+    let is_worth_asking = |node: &&Node| {
         let was_halted = halted.as_ref().is_some_and(|halted| halted.contains(&*node.name));
         let is_fenced_unasked = is_awaited && may_fence && can_be_fenced(node) && !was_halted;
         !is_fenced_unasked
     };
-    let mut down = is_down(&silent.iter().copied().filter(is_spared).collect::<Vec<_>>());
+    let mut down = is_down(&silent.iter().copied().filter(is_worth_asking).collect::<Vec<_>>());
 
     let is_confirmed = |node: &Node| absent.is_confirmed(&node.name);
     // The administrator's word makes a node count as down only if it has no fence device. For a node with a watchdog, Pacemaker still
@@ -94,6 +95,7 @@ pub(super) fn decide(
             .map(|node| node.name.to_string()),
     );
 
+    // The cluster may form if each silent node is down, is confirmed by the administrator, or is going to be fenced.
     let is_settled =
         |node: &&Node| down.contains(&*node.name) || is_confirmed(node) || (may_fence && can_be_fenced(node));
     silent.iter().all(is_settled).then_some(down)

@@ -19,8 +19,10 @@ use dsau_base::sys::Paths;
 /// How long the cluster may take to finish what it is doing.
 const SETTLE: Duration = Duration::from_secs(60);
 
-/// Fails unless this node has quorum and no other node is lost. A lost node may not know that the packages are detached. It relies on
-/// the watchdog of this node, which a halt would disarm; in a cluster of two, it has a quorum too.
+/// If there are packages to detach, fails unless this node has quorum and no other node is lost.
+///
+/// A lost node may not have learned that the packages are detached, and in a cluster of two it has a quorum of its own. It would take the
+/// packages over, trusting that the watchdog has reset this node. But the halt disarms that watchdog.
 ///
 /// This must follow the CIB update that detaches the packages, which returns only once the membership is settled.
 fn require_quorum(
@@ -93,7 +95,7 @@ pub fn detach_cluster(
         say("Detaching all packages.");
         // The next start resets this, because it begins with the applied configuration.
         engine.set_cluster_maintenance(true)?;
-        // The packages of a cluster that has not formed yet are still detached.
+        // The quorum is required only in a formed cluster. Before it has formed, the packages are still detached from the previous halt.
         if *is_formed && let Err(error) = require_quorum(&engine, state, &member.name, &packages) {
             engine.set_cluster_maintenance(false)?;
             return Err(error);
@@ -104,7 +106,8 @@ pub fn detach_cluster(
     say("Halting the cluster on all nodes.");
     nodes.tell_all(&Request::StopPacemaker)?;
     let stop = |member: &Member| {
-        // sbd ends with Corosync, but fencing through the lock device would still be reported as done.
+        // A node with a lock device keeps its Corosync while it runs packages. sbd would end with Corosync, and a fencing through the
+        // lock device would then be reported as done although nothing resets the node.
         let has_lock = cluster.node(&member.name).is_some_and(|node| node.lock_lun.is_some());
         if has_lock && !matches!(member.ask(&Request::Probe)?, Reply::Node(info) if info.packages.is_empty()) {
             return Ok(());

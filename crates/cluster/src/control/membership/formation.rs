@@ -143,7 +143,7 @@ pub(crate) fn ensure_accounted(paths: &Paths, package: &str, recent: &RecentStat
         }
     };
 
-    // A package that runs on several nodes has no resource of its name.
+    // The remaining checks are for failover packages. Only such a package has a resource of its own name.
     if state.resource(package).is_none() {
         return Ok(());
     }

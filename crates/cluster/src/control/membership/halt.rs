@@ -40,6 +40,7 @@ pub fn halt_packages(
     say: Progress<'_>,
 ) -> Result<EngineState, ControlError> {
     let packages = running.state.packages_on(node);
+    // Pacemaker does not manage a package that has a mode, such as maintenance. It must be given control of these packages for the halt.
     let unmanaged: Vec<_> = running
         .flags
         .modes
@@ -87,7 +88,8 @@ pub(super) fn leave(member: &Member, state: &EngineState) -> Result<Option<LostR
     let node = member.name.as_str();
     engine.set_left(node, true)?;
     member.ask(&Request::StopPacemaker)?;
-    // Extra votes must not leave with the node. They cannot be changed while another node joins or leaves.
+    // If this node has extra votes, take them back: the other nodes would lose the quorum when it is switched off. Votes cannot be
+    // changed while another node joins or leaves, so this is repeated. `adjust` returns true once nothing is left to do.
     let id = state.node(node).map_or(0, |node| node.id);
     let adjust = || {
         engine.adjust_votes(state, Some(node))?;

@@ -69,7 +69,8 @@ fn go_on_without_absent(
         return Ok(());
     };
 
-    // The present nodes must agree on the configuration. If they did not, the next call decides anew with the newest one.
+    // The present nodes must agree on the configuration. If `align` had to update any of them, the decision above may rest on old files,
+    // so return and let the next call decide again.
     if !patience.is_aligned.get() {
         let voting = engine.reachable_nodes();
         let present: Vec<_> = state
@@ -95,7 +96,6 @@ fn go_on_without_absent(
         return Err(ControlError::Foreign(node.name.to_string()));
     }
 
-    // If a node is just starting, its Pacemaker would take the confirmation for a fencing, and stop.
     let alive = engine.reachable_nodes();
     // Confirm the nodes that are down, so that they are not fenced. One whose Corosync answers by now is just starting, and is left out:
     // its Pacemaker would take the confirmation for a fencing, and stop.
@@ -139,9 +139,10 @@ fn drop_old_quorum(member: &Member) -> Result<(), ControlError> {
 struct Patience {
     begun: Instant,
     limit: Duration,
-    /// When a missing node was last asked about in vain.
+    /// When the missing nodes were last checked, if any of them could not be shown to be down then.
     asked: Cell<Option<Instant>>,
-    /// The present nodes were given one configuration. It is not repeated: one of them may be unable to store it.
+    /// Whether the present nodes have been given the same configuration. That is tried only once, because a node may be unable to store
+    /// it.
     is_aligned: Cell<bool>,
 }
 

@@ -28,6 +28,7 @@ const MARGIN: Duration = Duration::from_secs(60);
 /// How long a package waits for its node to join the cluster.
 const JOIN: Duration = Duration::from_secs(60);
 
+/// How long to wait for a script that has this time limit.
 fn patience(limit: Option<Duration>) -> Duration {
     limit.unwrap_or(UNLIMITED).saturating_add(MARGIN)
 }
@@ -115,14 +116,14 @@ impl Packages<'_> {
         let state = &running.state;
         let name = package.name.as_str();
         let is_failover = package.kind == PackageType::Failover;
-        // If a single instance was halted, the package is disabled on that node.
+        // The halt of a single instance disables the package on that node, so enable it again.
         if !is_failover {
             engine.set_node_switching(name, node, true)?;
         }
 
-        // Only this node has a permit, so that no other one is chosen.
+        // Disable the switching during the start. The package can then start only on the node that gets the permit.
         engine.set_switching(name, false)?;
-        // A command that was interrupted has left its permit.
+        // An interrupted command may have left a permit on another node. Withdraw it, or the package could start there.
         if is_failover {
             for other in state.nodes.iter().filter(|other| other.online && other.name != node) {
                 if state.attribute(&other.name, &attributes::permit(name)).is_some() {
@@ -292,12 +293,14 @@ impl Packages<'_> {
                 .into_iter()
                 .find(|owner| !only_instances || nodes.contains(owner))
         };
-        let left = |state: &EngineState| match owner(state) {
+        let still_running = |state: &EngineState| match owner(state) {
             Some(_) => vec![name.to_string()],
             None => Vec::new(),
         };
         let limit = patience(package.halt_timeout);
-        let state = engine.while_managed(unmanaged.as_slice(), || await_halt(engine, left, limit, &|_| {}))?;
+        let state = engine.while_managed(unmanaged.as_slice(), || {
+            await_halt(engine, still_running, limit, &|_| {})
+        })?;
         match owner(&state) {
             Some(node) => Err(not_halted(&state, name.to_string(), node)),
             None => Ok(()),
@@ -313,8 +316,8 @@ impl Packages<'_> {
         self.permit(&running, package, PackageAction::Switch { nodes, enabled })?;
         let state = running.state;
         // Enabling the node on which a halt has failed, or the whole package, makes Pacemaker try that halt again.
-        let named = |node: &String| nodes.is_empty() || nodes.contains(node);
-        let retries_halt = enabled && halt_failed_on(&state, name).is_some_and(|node| named(&node));
+        let is_selected = |node: &String| nodes.is_empty() || nodes.contains(node);
+        let retries_halt = enabled && halt_failed_on(&state, name).is_some_and(|node| is_selected(&node));
         for node in nodes {
             engine.set_node_switching(name, node, enabled)?;
         }

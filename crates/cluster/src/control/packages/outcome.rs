@@ -114,23 +114,24 @@ impl Packages<'_> {
                 last_change = Instant::now();
             }
 
-            let steady = last_change.elapsed();
-            // The outcomes are final once the cluster is idle or they have stopped changing, unless a package objects below.
-            let mut is_final = is_idle || steady >= PROBATION;
+            let unchanged_for = last_change.elapsed();
+            // The outcomes are final once the cluster is idle or they have stopped changing. The loop below makes an exception for a
+            // package that is still starting, or has only just started its services.
+            let mut is_final = is_idle || unchanged_for >= PROBATION;
             for (package, outcome) in packages.iter().zip(&mut outcomes) {
                 match outcome.clone() {
                     Outcome::Starting(_) | Outcome::Pending => is_final = false,
                     Outcome::Running(nodes) if !package.services.is_empty() => {
                         let earlier = running_on(&before.state, &package.name);
                         let new_nodes: Vec<_> = nodes.iter().filter(|node| !earlier.contains(node)).collect();
-                        if !new_nodes.is_empty() && steady < PROBATION {
+                        if !new_nodes.is_empty() && unchanged_for < PROBATION {
                             is_final = false;
                         } else if let Some(why) = new_nodes
                             .iter()
                             .find_map(|node| self.unstable_service(&package.name, node))
                         {
                             // The package is about to fail. Give it time to do so, because it may then run on another node.
-                            is_final &= steady >= FAILING;
+                            is_final &= unchanged_for >= FAILING;
                             *outcome = Outcome::Failed(format!("{why} on {}", nodes.join(", ")));
                         }
                     }

@@ -35,7 +35,8 @@ pub(super) fn propose(survey: &Survey, change: &Reconfiguration) -> Result<(), C
         }
     }
 
-    // Pacemaker does not know what a node runs until it has probed it.
+    // Refuse to delete a package that any node reports as running. The nodes' own reports are used, because Pacemaker does not know what
+    // a node runs until it has probed that node.
     let is_deleted = |name: &String| after.package(name).is_none() && before.package(name).is_some();
     if let Some(name) = survey.present_packages().into_keys().find(is_deleted) {
         return Err(must_halt_package(&name));
@@ -72,8 +73,8 @@ pub(super) fn apply(
         return Err(ControlError::MayBeRunning(node.clone()));
     }
 
-    // Enough nodes must have the configuration or be declared down. Otherwise the new generation could replace a list of nodes that the
-    // connected ones have missed.
+    // The connected nodes may have missed an earlier change of the list of nodes, which the new generation would then replace. To rule
+    // that out, enough nodes must be "witnesses": they have a configuration of this cluster, or are declared down.
     let is_witness = |name: &&&str| match survey.node(name) {
         Some(info) => info.applied.is_some() && info.auth_key.as_ref() == Some(&change.auth_key),
         None => down.iter().any(|one| one == **name),
@@ -158,13 +159,13 @@ fn changed_heartbeat(before: &ClusterConfig, after: &ClusterConfig) -> Option<Ip
 
 /// Whether Pacemaker would restart a running package for this change, because its agent gets other parameters.
 fn restarts(old: &PackageConfig, new: &PackageConfig, state: &EngineState) -> bool {
-    let reloads = !state.unreloadable.contains(old.name.as_str());
+    let can_reload = !state.unreloadable.contains(old.name.as_str());
     // The agent of a modular package reloads its timeouts and subnets.
-    if old.is_modular() && new.is_modular() && reloads {
+    if old.is_modular() && new.is_modular() && can_reload {
         return old.kind != new.kind || old.log != new.log;
     }
     // Changed services need a restart only if the agent cannot reload.
-    if !reloads && old.services != new.services {
+    if !can_reload && old.services != new.services {
         return true;
     }
 

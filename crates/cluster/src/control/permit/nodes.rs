@@ -86,6 +86,7 @@ pub(super) fn halt_cluster(survey: &Survey, name: &str, force: bool) -> Result<(
 
 /// Checks that these packages are up and that no node has a version that would take a detached package for a halted one.
 fn require_detachable(Running { state, flags, .. }: &Running, packages: &[String]) -> Result<(), ControlError> {
+    // Older versions do not set the attribute `FEATURES`.
     let outdated_node = state
         .nodes
         .iter()

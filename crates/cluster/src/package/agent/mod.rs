@@ -353,8 +353,8 @@ impl Agent {
         let log = self.log()?;
         let limit = self.parameters.halt_timeout;
         let holdings = self.start_record();
-        // A script that cannot unmount a hidden file system would kill the users of whatever is at its path,
-        // which may be the root file system.
+        // Do not run a legacy halt script while another mount hides a file system of the package. The script could not unmount the file
+        // system, and would kill the users of whatever is at its path, which may be the root file system.
         if let Some(why) = storage::hidden(&holdings)
             && !self.parameters.modular
         {
@@ -362,7 +362,7 @@ impl Agent {
             return refuse(Status::Generic, why);
         }
 
-        // Without room for the record, the package must halt all the same.
+        // An error is ignored: the package must halt even if there is no room for the record.
         let _ = holdings.save(&self.state);
         // clog_tail(8) must close its files before any unmount. A generated script asks for that itself, after the services have written
         // their last lines. So it is done here only for a legacy script, or if there is a mount that the script has not logged.
@@ -376,7 +376,8 @@ impl Agent {
         let begun = Instant::now();
         let mut end = self.run(script, verb, &log, &mut record)?;
 
-        // A script that has failed gets a second run if something was in its way, and less than half of its time is used up.
+        // If the script has failed, unmount what may have been in its way. It gets a second run if there was such a mount, and less than
+        // half of its time is used up.
         let has_time = || limit.is_none_or(|limit| begun.elapsed() < limit / 2);
         if matches!(end, ScriptEnd::Exited(1..)) {
             let has_cleared_any = release.clear_obstacles();
@@ -439,7 +440,8 @@ impl Agent {
         }
 
         if probe {
-            // If the cluster was restarted while the package was running, the attribute is lost.
+            // Publish again that this node owns the package: a restart of the cluster erases that node attribute, even if the package
+            // keeps running.
             report::owns(&self.parameters, true);
         }
         Ok(())
@@ -471,7 +473,8 @@ impl Agent {
                 report::change_failure(&self.parameters, Some(&why));
                 return Ok(());
             }
-            // After a failed reload, Pacemaker would restart the package. The failure is in the log and in the record.
+            // A failed change is not returned as an error, because Pacemaker would then restart the package. The failure is in the log
+            // and in the record.
             let _ = self.change(None);
             return Ok(());
         }

@@ -172,7 +172,7 @@ impl OnlineChange<'_> {
         self.running.parts.retain(|other| other != part);
         match part {
             Part::Service { name, .. } => drop(self.agent.supervisor_does(&Request::Forget { name: name.clone() })),
-            // It stays mounted if another package shares it.
+            // A file system stays mounted if another package shares it, so it must be removed from the holdings explicitly.
             Part::FileSystem(_) => {
                 let points = storage::mount_points(std::slice::from_ref(part), &mounts::table());
                 let mut holdings = self.agent.start_record();
@@ -237,7 +237,8 @@ impl OnlineChange<'_> {
         };
 
         std::thread::sleep(PROBATION);
-        // A watcher may not have looked yet.
+        // The supervisor knows only whether the watcher of a unit runs, and the watcher may not have noticed a failure yet. So check the
+        // unit directly first.
         let watched = WatchedService::find(&self.agent.paths, Some(&self.agent.parameters.package), name);
         if watched.is_ok_and(|service| service.is_down()) {
             return false;

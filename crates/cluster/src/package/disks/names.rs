@@ -15,7 +15,7 @@ use crate::package::evidence::read_from;
 
 /// How many files a script may include, directly or not.
 const MAX_INCLUDES: usize = 16;
-/// The first word of a command that follows `&&` or `||`.
+/// A marker that [`commands`] puts before the words of a command that follows `&&` or `||`, and so may not run.
 const CHAINED: &str = "&&";
 
 /// Storage as a package names it.
@@ -113,7 +113,8 @@ impl StorageNames {
 struct Reader<'a> {
     package: &'a str,
     script: &'a Path,
-    /// By name and index. None: the value depends on a command or a condition.
+    /// The value of each variable, by name and index; a plain variable has the index 0. `None` if the value depends on a command or a
+    /// condition.
     variables: BTreeMap<(String, String), Option<String>>,
     includes: usize,
     /// Included files whose names depend on a command or on the node.
@@ -157,7 +158,8 @@ impl<'a> Reader<'a> {
 
     /// Records the assignments in a file, and in the files that it includes.
     fn read(&mut self, file: &Path) {
-        // An assignment inside a compound command or a function may never run.
+        // `depth` counts the open compound commands and functions. An assignment inside one may never run, so its value counts as
+        // unknown.
         let mut depth = 0_usize;
         for command in commands(&read_from(file, 0)) {
             let mut words = command.iter().map(String::as_str).peekable();
@@ -166,7 +168,7 @@ impl<'a> Reader<'a> {
             while let Some(word) = words.next() {
                 match word {
                     "if" | "while" | "until" | "{" => depth += 1,
-                    // The rest of this command is a subject or a list of words.
+                    // The rest of `case $x in` or `for x in a b` assigns nothing, so it is skipped.
                     "case" | "for" => {
                         depth += 1;
                         break;
@@ -223,6 +225,7 @@ impl<'a> Reader<'a> {
             return false;
         }
 
+        // The value is a list, as in `VG=(a b)` and `VG+=(c)`, or a single word.
         let values = match value.strip_prefix('(').and_then(|list| list.strip_suffix(')')) {
             Some(list) => {
                 let length = self.variables.keys().filter(|(known, _)| known == name).count();
@@ -230,7 +233,8 @@ impl<'a> Reader<'a> {
                 self.array_elements(list, first_index)
             }
             None => {
-                // A computed index may differ each time, so each such assignment gets an index of its own.
+                // An index such as `$i` may differ each time. So that `LV[$i]` does not overwrite an earlier `LV[$i]`, a unique number is
+                // appended: `$i#7`.
                 let is_number = index.parse::<usize>().is_ok();
                 let index = if is_number {
                     index.to_string()

@@ -43,7 +43,7 @@ pub(super) struct Probe<'a> {
     node: String,
     members: OnceCell<Option<Vec<Member>>>,
     replicas: OnceCell<Vec<Replica>>,
-    /// By device number. An entry exists while it is being filled in, which ends a cycle.
+    /// The devices that have been examined, by device number. While a device is being examined, its entry is an empty placeholder.
     devices: RefCell<BTreeMap<String, Volume>>,
 }
 
@@ -69,7 +69,8 @@ fn split_mapped(name: &str) -> Option<(String, String)> {
 /// See [`super::Identity::content`].
 fn content(device: &Path) -> Option<String> {
     let Ok(output) = tool::run(&["blkid", "-p", "-o", "export", "--", device.to_str()?]) else {
-        // blkid has one status for a blank device and for one that it cannot read.
+        // blkid fails in the same way for a blank device and for one that it cannot read. So read the start of the device: zeros mean
+        // that it is blank, for which the content is an empty string.
         let mut start = vec![0; BLANK_BYTES];
         fs::File::open(device).ok()?.read_exact(&mut start).ok()?;
         return start.iter().all(|byte| *byte == 0).then(String::new);
@@ -93,7 +94,7 @@ fn hardware_id(dir: &Path, mapper_uuid: &str, partition: Option<String>, lower: 
     if mapper_uuid.starts_with("mpath-") {
         return lower_id;
     }
-    // Only these kinds are unique. Serial numbers and vendors' identifiers repeat among virtual machines.
+    // Accept only the kinds of WWID that are unique. Serial numbers and vendors' identifiers repeat among virtual machines.
     ["wwid", "device/wwid"]
         .into_iter()
         .filter_map(|name| attribute(dir, name))
@@ -153,6 +154,7 @@ impl<'a> Probe<'a> {
         }
 
         let path = Path::new(name);
+        // These are no disks: `server:/export`, `//server/share`, and the directory of a bind mount.
         if !path.is_absolute() || name.starts_with("//") || path.is_dir() {
             return None;
         }

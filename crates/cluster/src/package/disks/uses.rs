@@ -115,7 +115,7 @@ pub fn uses(paths: &Paths) -> Vec<Use> {
         .map(|(device, point)| (device, Purpose::Automatic(point)));
 
     for (device, purpose) in swaps.chain(open).chain(fstab) {
-        // A path outside /dev may be on a server that does not answer.
+        // Examine only devices and tags such as `UUID=...`. Any other path may be on a server that does not answer, and would block.
         let is_disk = device.starts_with("/dev/") || !device.starts_with('/');
         if is_disk && let Some(mut volume) = probe.named(&device) {
             // A label names the same disk on every node, which a path need not.

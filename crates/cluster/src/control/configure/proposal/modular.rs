@@ -21,8 +21,8 @@ fn ask(member: &Member, action: NodeRequest) -> Result<(), MemberError> {
     member.ask(&Request::Package { action }).map(drop)
 }
 
-/// Refuses a configuration that a node could not read: it would be unable to start the cluster. A member that is down has passed
-/// this check if the applied configuration needs the current version already.
+/// Refuses a configuration that a node's version could not read, because that node would be unable to start the cluster. A member that is
+/// down cannot be asked. It is trusted to have a feature only if the applied configuration already uses that feature.
 pub(super) fn check_versions(
     nodes: &ClusterNodes,
     change: &Reconfiguration,
@@ -149,7 +149,8 @@ pub(super) fn check_readiness(
         match member.ask(&Request::Readiness { packages, fence_time }) {
             Ok(Reply::Readiness(check)) => Ok((node, *check)),
             Err(error) if !error.is_unknown_request() => Err(error),
-            // Earlier versions know of one problem at most.
+            // An earlier version does not know the request. Ask it about each package separately, which gives at most one problem for
+            // each.
             _ => {
                 let mut check = Check::default();
                 for package in to_check.filter(|package| package.is_modular()) {
@@ -189,7 +190,8 @@ fn units(package: &PackageConfig) -> Vec<String> {
         .collect()
 }
 
-/// A node that is down learns of a new unit only when it joins the cluster.
+/// Warns of new units that a node which is down may start at boot. That node learns only when it joins the cluster that the unit belongs
+/// to a package.
 pub(super) fn warn_of_unguarded(change: &Reconfiguration, absent: &[String], warn: Progress<'_>) {
     let applied: Vec<String> = change
         .before
@@ -219,7 +221,8 @@ fn check_watchable(
     change: &Reconfiguration,
     warnings: &mut Vec<String>,
 ) -> Result<(), MemberError> {
-    // The units in force, unless this change takes away the health check that has watched them.
+    // The units that get only a warning: those that the applied package has already. There are none if this change removes the health
+    // check that has been watching them.
     let applied: Vec<String> = change
         .before
         .iter()
