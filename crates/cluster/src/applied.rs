@@ -28,7 +28,8 @@ pub struct Applied {
     pub cluster: String,
     /// The texts of the package files by package name.
     pub packages: BTreeMap<String, String>,
-    /// For TLS with the quorum server. Versions up to 0.4.0 drop it with their next change, and connect without TLS.
+    /// For TLS with the quorum server. Versions up to 0.4.0 do not know this field: they drop the certificate when they next change the
+    /// configuration, and then connect without TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<Certificate>,
 }
@@ -120,6 +121,7 @@ impl Applied {
             return Err(damaged(format!("it is larger than {} MiB", MAX_BYTES >> 20)));
         }
 
+        // The version is read alone first, so that a file of a later format is not reported as damaged.
         let head: Head = serde_json::from_slice(bytes).map_err(|error| damaged(error.to_string()))?;
         if head.format > FORMAT {
             return Err(AppliedError::Later {

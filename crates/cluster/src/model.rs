@@ -296,7 +296,8 @@ pub struct Subnet {
 }
 
 impl Subnet {
-    /// The network; without a written prefix the largest one that can have this address.
+    /// The network. Without a written prefix, all zero bits at the end of the address are taken for host bits: `192.10.24.0` gives
+    /// `192.10.24.0/21`, the largest network that can have this address.
     pub fn network(&self) -> IpNetwork {
         let (bits, zeros) = match self.address {
             IpAddr::V4(ip) => (32, u32::from(ip).trailing_zeros()),
@@ -363,7 +364,7 @@ impl AccessRule {
     /// Whether a word can be a login name in sudoers(5).
     pub fn can_name(name: &str) -> bool {
         let fits = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
-        // Capitals alone are an alias, such as ALL.
+        // sudo takes a word that begins with a capital and has only capitals, digits and `_` for an alias, such as ALL.
         let is_alias = !name.contains(|c: char| c.is_ascii_lowercase() || ".-".contains(c))
             && name.starts_with(|c: char| c.is_ascii_uppercase());
         name.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_') && name.chars().all(fits) && !is_alias

@@ -24,6 +24,7 @@ pub fn run(
     } = checks;
     let start = Start::new(parameters, paths);
     if action == "monitor" {
+        // A start that runs in the background answers for the package. If there is no such answer, the agent does the check.
         return start.status().unwrap_or_else(agent);
     }
     if action != "start" && action != "stop" {
@@ -53,7 +54,8 @@ pub fn run(
         return result;
     }
 
-    // The action is `start`. The agent runs this program again, and that worker gets here a second time.
+    // The action is `start`, and it takes two processes. The one that Pacemaker has called runs this program again as a background
+    // worker. The worker also arrives here, and does the real start.
     if !background::is_worker() {
         return start.spawn_worker();
     }

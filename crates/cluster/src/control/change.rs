@@ -20,8 +20,8 @@ pub fn may_miss_a_change(count: usize, size: usize) -> bool {
     count * 2 < size
 }
 
-/// Whether a list of `size` nodes is known to be current, if `count` of its nodes have no newer one. That is so if they are too many to
-/// have missed a change together, or if the cluster has quorum.
+/// Whether a list of `size` nodes is known to be current. `count` of these nodes are known to have no newer list.
+/// Fewer than half of the nodes can miss a change, so the list is current if `count` is at least half, or if the cluster has quorum.
 pub(super) fn is_vouched_for(survey: &Survey, count: usize, size: usize) -> bool {
     !may_miss_a_change(count, size) || survey.is_quorate()
 }
@@ -59,7 +59,7 @@ impl Reconfiguration {
             .collect()
     }
 
-    /// The silent members that would miss a change of the list of nodes, without those in `gone`. With their old files they could
+    /// The silent members that would miss a change of the list of nodes, except those named in `gone`. With their old files they could
     /// start a second cluster, or fence a removed node.
     pub fn outdated(&self, survey: &Survey, gone: &[String]) -> Vec<&str> {
         let is_changed = !self.added().is_empty() || !self.removed().is_empty();

@@ -57,7 +57,7 @@ pub enum ControlError {
         "cannot add or remove nodes while {0} cannot be reached: the old configuration there could start a second cluster"
     )]
     MayFormCluster(String),
-    /// What is set for a node ends with its membership.
+    /// A package cannot be disabled on a node that is down, because that setting lasts only while the node is a member.
     #[error("node {0} is not running in the cluster; a package can be disabled on it only after it has joined")]
     NotJoined(String),
     /// A package, a node or the cluster must be halted for this change.
@@ -71,7 +71,7 @@ pub enum ControlError {
     /// The change is in force, and a step after that has failed.
     #[error("the new configuration is in effect, but a subsequent step failed: {0}")]
     Unfinished(Box<ControlError>),
-    /// Another part of the cluster may be changed, too.
+    /// Without quorum, another part of the cluster could be making a different change at the same time.
     #[error("this part of the cluster has no quorum, so its configuration cannot be changed")]
     NoQuorum,
     /// The package must be halted first.
@@ -128,7 +128,7 @@ pub enum ControlError {
         /// Where.
         node: String,
     },
-    /// Pacemaker has not tried it, as while it waits for fencing.
+    /// Pacemaker has not attempted the halt yet, for example because it waits for a node to be fenced.
     #[error("Package {package} is still running on node {node}: the cluster has not halted it yet")]
     HaltPending { package: String, node: String },
     /// A node lacks an interface or an address of the cluster file.
@@ -145,7 +145,7 @@ pub enum ControlError {
     /// The node has left Corosync, or does not answer, and has never been in this cluster.
     #[error("node {0} has not joined since the cluster started, and may be running packages")]
     Unaccounted(String),
-    /// Pacemaker probes the node only after the start.
+    /// A node has joined while a package was starting. Pacemaker looks at what that node runs only after the start.
     #[error("node {0} joined during the start, and may be running the package")]
     JoinedDuringStart(String),
     /// The package was deleted while the node was taken for off.
@@ -204,7 +204,8 @@ pub enum ControlError {
     NoVote { server: String, node: String },
     #[error("the quorum server {server} already serves another cluster with the name {cluster}")]
     NameTaken { server: String, cluster: String },
-    /// Packages change independently, so both could have it for a moment, or neither in the end.
+    /// A change moves something, such as an address, between two running packages. Each package is changed on its own, so both could have
+    /// the address for a moment, or neither in the end.
     #[error("cannot move {what} from package {from} to package {to} in one change while both are running")]
     Handover { what: String, from: String, to: String },
     /// What this node knows of the others cannot be kept for the next start.

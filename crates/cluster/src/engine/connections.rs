@@ -28,7 +28,8 @@ pub struct ServerConnection {
     /// The time of the server's last answer as the daemon prints it, and the time between two answers.
     #[serde(skip)]
     pub echo: Option<(String, Duration)>,
-    /// An answer is overdue, which the daemon notices much later. Only the periodic report of a node has this.
+    /// An answer of the server is overdue; corosync-qdevice itself notices that only much later. This field is set only in the periodic
+    /// report of a node, and is false in a direct query.
     pub is_silent: bool,
 }
 
@@ -54,13 +55,14 @@ impl ServerConnection {
             .find_map(|line| line.strip_prefix("HB interval:"))
             .and_then(|text| text.trim().strip_suffix("ms")?.parse().ok());
         Some(ServerConnection {
-            // The first echo comes one interval after the connection was made.
+            // An echo is the periodic answer of the server. Until the first one arrives, the time of the connection stands in for it.
             echo: value("Echo reply received:")
                 .or_else(|| value("Connected since:"))
                 .map(String::from)
                 .zip(interval.map(Duration::from_millis)),
             is_silent: false,
             host: value("QNetd host:")?.rsplit_once(':')?.0.to_string(),
+            // The poll timer of the daemon passes the vote on to Corosync. It is stopped while the server decides.
             is_voting: is_connected && timer == Some("Yes (cast vote)"),
             is_deciding: is_connected && timer == Some("No"),
             requires_tls: value("TLS:") == Some("Required"),

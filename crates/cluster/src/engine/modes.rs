@@ -65,7 +65,8 @@ impl Engine<'_> {
 
     /// Takes a package out of the control of the cluster, or returns it.
     pub fn set_mode(&self, package: &str, mode: Option<&Mode>) -> Result<(), EngineError> {
-        // In this order, an interrupted command never leaves an unmanaged package without an explanation.
+        // The mode explains why a package is unmanaged. So it is set first and removed last: even an interrupted command never leaves an
+        // unmanaged package without a mode.
         match mode {
             Some(mode) => {
                 self.set_meta(package, MODE, Some(&mode.to_string()))?;
@@ -78,7 +79,8 @@ impl Engine<'_> {
         }
     }
 
-    /// Pacemaker's `maintenance` also suspends the monitor, unlike `is-managed`.
+    /// Lets Pacemaker manage a package, or not. This sets `maintenance` rather than `is-managed`, because only `maintenance` also
+    /// suspends the monitor.
     fn set_managed(&self, package: &str, managed: bool) -> Result<(), EngineError> {
         self.set_meta(package, "maintenance", (!managed).then_some("true"))
     }
@@ -94,6 +96,7 @@ impl Engine<'_> {
             .try_for_each(|package| self.set_managed(package, true))
             .map_err(E::from)
             .and_then(|()| work());
+        // The packages become unmanaged again even after a failure. The earlier error is the one that is returned.
         let restored = packages.iter().try_for_each(|package| self.set_managed(package, false));
         let value = result?;
         restored?;

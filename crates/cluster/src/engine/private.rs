@@ -19,7 +19,8 @@ impl Engine<'_> {
     pub fn private_attribute(&self, name: &str) -> Result<BTreeMap<String, String>, EngineError> {
         let tool = EngineTool::AttrdUpdater;
         let query = ["--name", name, "--query", "--all"];
-        // From Pacemaker 2.1.8 on, the text form escapes quotes but not backslashes. The versions without XML escape nothing.
+        // XML is preferred, because from Pacemaker 2.1.8 on the text form is ambiguous: it escapes quotes but not backslashes. Versions
+        // that reject the option for XML escape nothing, so their text form is safe to read.
         match self.tool(tool, &[&query[..], &["--output-as=xml"]].concat(), "") {
             Err(EngineError::Failed { status: USAGE, .. }) => Ok(from_text(&self.tool(tool, &query, "")?)),
             xml => {

@@ -12,7 +12,8 @@ use crate::model::{
 /// One second in microseconds, the unit of the times in the file.
 const SECOND: u64 = 1_000_000;
 
-/// Keywords that may stand several times, beside those that begin a group.
+/// Keywords that are exempt from the check for duplicates. Keywords that begin a group of lines, such as NODE_NAME, may be repeated
+/// without being listed here.
 const REPEATED: &[&str] = &[
     "SITE_NAME",
     "NETWORK_INTERFACE",
@@ -78,7 +79,8 @@ struct Reader {
 }
 
 impl Reader {
-    /// The node that a line belongs to. A missing one is reported once, not again for each line that follows.
+    /// The node that a line belongs to, which is that of the last NODE_NAME. If there has been none, this fails and adds a nameless node,
+    /// so that the following lines do not report the same error again.
     fn node(&mut self, entry: &Entry) -> Result<&mut Node, Problem> {
         if self.config.nodes.is_empty() {
             self.config.nodes.push(Node::new(entry.spanned(String::new())));

@@ -46,6 +46,7 @@ pub fn package_environment(config: &PackageConfig) -> String {
     // The package is written and read back, which gives each parameter in the form that it has in the file.
     let (written, _) = entries("", write_package(config, false).as_bytes());
     for entry in written {
+        // A keyword with a slash is a parameter of a toolkit, which `set_toolkit` handles.
         let is_among = |prefixes: &[&str]| {
             !entry.keyword.contains('/') && prefixes.iter().any(|prefix| entry.keyword.starts_with(prefix))
         };

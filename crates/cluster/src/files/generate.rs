@@ -29,11 +29,13 @@ pub fn modular_script(package: &str, parts: &[Part], storage: &StorageSettings, 
     set("FS_UMOUNT_COUNT", &umount_retries.to_string());
 
     for (index, part) in parts.iter().enumerate() {
+        // Sets the elements of the arrays that a common step reads for this part, such as `VG[2]`.
         let mut row = |row: &[(&str, &str)]| {
             for (name, value) in row {
                 set(&format!("{name}[{index}]"), value);
             }
         };
+        // Defines the two shell functions of a step for this part alone, and returns the name of the step, such as `service_4`.
         let mut own_step = |kind: &str, start: String, stop: String| {
             let _ = writeln!(
                 functions,
@@ -91,11 +93,13 @@ pub fn modular_script(package: &str, parts: &[Part], storage: &StorageSettings, 
                 }
             }
         };
+        // A common step handles all parts of its kind, so it is listed only once.
         if !steps.contains(&step) {
             steps.push(step);
         }
     }
 
+    // A change prints no headline, so that function of the script is replaced by one that does nothing.
     if !whole {
         functions.push_str("headline() { :; }\n");
     }

@@ -75,7 +75,7 @@ pub(super) fn entries(file: &str, bytes: &[u8]) -> (Vec<Entry>, Vec<Problem>) {
     let mut errors = Vec::new();
     for (index, raw) in text.lines().enumerate() {
         let text = raw.to_str_lossy();
-        let (end, unclosed) = content_end(&text);
+        let (end, unclosed_quote) = content_end(&text);
         let content = text[..end].trim_end();
         let start = content.len() - content.trim_start().len();
         if start == content.len() {
@@ -87,7 +87,7 @@ pub(super) fn entries(file: &str, bytes: &[u8]) -> (Vec<Entry>, Vec<Problem>) {
         let rest = &content[start + word.len()..];
         let value = rest.trim_start();
         let value_at = content.len() - value.len();
-        if let Some(quote) = unclosed {
+        if let Some(quote) = unclosed_quote {
             errors.push(problem(&pos(index, quote), "unterminated quotation mark"));
         } else if let Some(at) = content.find('\u{fffd}') {
             errors.push(problem(&pos(index, at), "invalid UTF-8"));
@@ -118,6 +118,7 @@ pub(super) fn decode(bytes: &[u8]) -> Cow<'_, [u8]> {
 fn misleading(content: &str) -> Option<(usize, LookAlike)> {
     let mut quoted = false;
     content.char_indices().find_map(|(at, c)| {
+        // Each quotation mark switches between inside and outside.
         quoted ^= c == '"';
         let found = text::look_alike(&content.as_bytes()[at..])?;
         (!quoted && matches!(found.kind, Kind::Invisible | Kind::Quote)).then_some((at, found))

@@ -13,7 +13,8 @@ use crate::model::{
     Pos, Service, ServiceCommand, Spanned,
 };
 
-/// Parameters that may be given many times, beside those that begin a group.
+/// Parameters that are exempt from the check for duplicates. Parameters that begin a group of lines, such as FS_NAME, may be repeated
+/// without being listed here.
 const REPEATED: &[&str] = &[
     "OPERATION_SEQUENCE",
     "EXTERNAL_PRE_SCRIPT",
@@ -162,6 +163,7 @@ pub(super) fn take(
                 .value
                 .criteria = criteria;
         }
+        // What remains are the parameters that are known but refused, such as CVM_DG. Their description gives the reason.
         _ => return Err(problem(&entry.pos, format!("{}: {}", keyword.name, keyword.about))),
     }
     Ok(())
@@ -299,6 +301,7 @@ pub(super) fn check(config: &PackageConfig, modules: &Modules, notes: &mut Notes
         );
     }
 
+    // No mount point, address or generic resource may appear twice. `seen` has the line of each, by its description.
     let mut seen = BTreeMap::new();
     let unique = modules
         .file_systems
@@ -348,6 +351,7 @@ pub(super) fn check_together(cluster: &ClusterConfig, packages: &[&PackageConfig
     let mut resources: BTreeMap<&str, (&GenericResource, &str)> = BTreeMap::new();
     for package in packages {
         for (what, at) in exclusive(package) {
+            // The first package that names a thing becomes its owner. Any other package that names it is in conflict.
             let other = owners.entry(what.clone()).or_insert(package);
             if other.name != package.name {
                 let one = &other.name;
@@ -361,7 +365,8 @@ pub(super) fn check_together(cluster: &ClusterConfig, packages: &[&PackageConfig
 
         for resource in package.resources() {
             let (first, other) = *resources.entry(&resource.name).or_insert((resource, &package.name));
-            // All packages must agree on when the resource is evaluated, and on whether it is a number.
+            // Each use of a resource is compared with its first one, which is in the package `other`. They must agree on when the
+            // resource is evaluated, and on whether it is a number, which it is if it has criteria.
             if (first.before_start, first.criteria.is_some()) != (resource.before_start, resource.criteria.is_some()) {
                 let wrong = format!(
                     "the generic resource '{}' is of a different type in the package '{other}'",

@@ -230,6 +230,8 @@ pub fn expand(text: &str, package: &str) -> String {
     let mut expanded = pieces.next().unwrap_or_default().to_string();
     for piece in pieces {
         let in_name = |c: char| c.is_ascii_alphanumeric() || c == '_';
+        // Each piece has followed a `$`, so it begins with the name of a variable: `{NAME}rest` or `NAME/rest`. An unknown variable is
+        // put back as it was written.
         let (name, rest) = match piece.strip_prefix('{').and_then(|rest| rest.split_once('}')) {
             Some(braced) => braced,
             None => piece.split_at(piece.find(|c| !in_name(c)).unwrap_or(piece.len())),

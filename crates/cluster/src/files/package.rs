@@ -40,6 +40,7 @@ pub fn read_package(file: &str, bytes: &[u8]) -> Result<Checked<PackageConfig>, 
             .map(Entry::string)
     };
     let name = value_of("PACKAGE_NAME").next().unwrap_or_default();
+    // A toolkit is a module from elsewhere, such as `tkit/nfs/nfs`, which brings its own script and parameters.
     let has_toolkit = value_of("MODULE_NAME").any(|module| !module.starts_with("sg/") && !module.starts_with("dsau/"));
     let module_names: Vec<Spanned<String>> = entries
         .iter()
@@ -47,6 +48,7 @@ pub fn read_package(file: &str, bytes: &[u8]) -> Result<Checked<PackageConfig>, 
         .map(|entry| entry.spanned(entry.string()))
         .collect();
 
+    // A legacy file must have no parameters of modular packages. They are taken out, and reported in one error.
     if reader.modules.is_none() {
         let modular: Vec<Entry> = entries.extract_if(.., |entry| is_modular_only(entry)).collect();
         reader.notes.errors.extend(refuse_modular(&modular));
@@ -98,7 +100,7 @@ fn idle_modules(config: &PackageConfig, module_names: &[Spanned<String>]) -> Opt
     let is_run = |module: &str| {
         // The script of `tkit/nfs/nfs` is in a directory `tkit/nfs`, or has the name of the module.
         let (directory, name) = module.rsplit_once('/').unwrap_or((module, module));
-        let is_own = |script: &&Spanned<PathBuf>| {
+        let belongs_to_module = |script: &&Spanned<PathBuf>| {
             script.to_string_lossy().contains(&format!("/{directory}/"))
                 || script.file_stem().is_some_and(|stem| stem == name)
         };
@@ -106,7 +108,7 @@ fn idle_modules(config: &PackageConfig, module_names: &[Spanned<String>]) -> Opt
             .iter()
             .chain(modules::MODULES)
             .any(|known| known.name == module);
-        is_built_in || scripts.iter().any(is_own)
+        is_built_in || scripts.iter().any(belongs_to_module)
     };
     let idle: Vec<_> = module_names
         .iter()

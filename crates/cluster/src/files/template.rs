@@ -142,6 +142,7 @@ pub fn toolkit_parameters(module: &str, text: &str) -> Result<Vec<(String, Strin
 
 /// The package type that the modules `names` select, if any, and the optional modules that they stand for.
 fn resolve_modules(names: &[String]) -> Result<(Option<PackageType>, Vec<&'static str>), TemplateError> {
+    // The module that has selected the package type, and that type. A later module must not select another type.
     let mut typed: Option<(&String, PackageType)> = None;
     let mut wanted = Vec::new();
     for name in names {
@@ -180,6 +181,7 @@ fn resolve_modules(names: &[String]) -> Result<(Option<PackageType>, Vec<&'stati
 pub fn modular_template(mut config: PackageConfig, names: &[String], detail: Detail) -> Result<String, TemplateError> {
     let (kind, wanted) = resolve_modules(names)?;
     config.kind = kind.unwrap_or(config.kind);
+    // The file names `sg/basic`, the requested modules, and those that they stand for: each once, with version 1.
     let listed = &mut config.modules.get_or_insert_default().names;
     let named = names.iter().map(String::as_str).chain(wanted.iter().copied());
     for name in ["sg/basic"].into_iter().chain(named) {

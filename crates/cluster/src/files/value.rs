@@ -32,6 +32,7 @@ impl Entry {
     pub fn text(&self) -> Result<&str, Problem> {
         let value = self.value.as_str();
         let inner = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+        // In `"a" and "b"` the outer quotation marks are not a pair, so they stay.
         match inner.filter(|inner| !inner.contains('"')).unwrap_or(value) {
             "" => Err(self.wrong(format!("{} has no value", self.keyword))),
             value => Ok(value),
@@ -176,13 +177,20 @@ impl Entry {
             ))
         };
         let address: IpAddr = address.parse().map_err(|_| wrong())?;
-        let most = if address.is_ipv4() { 32 } else { 128 };
+        let address_bits = if address.is_ipv4() { 32 } else { 128 };
         let prefix = prefix
-            .map(|prefix| prefix.parse::<u8>().ok().filter(|p| *p <= most).ok_or_else(wrong))
+            .map(|prefix| {
+                prefix
+                    .parse::<u8>()
+                    .ok()
+                    .filter(|p| *p <= address_bits)
+                    .ok_or_else(wrong)
+            })
             .transpose()?;
         let subnet = Subnet { address, prefix };
-        // Without a prefix, an address that ends in fewer than two zero bits is that of a host.
-        let is_host = prefix.is_none() && subnet.network().prefix() > most - 2;
+        // Without a written prefix, `network` derives one from the zero bits at the end of the address. A subnet needs at least two such
+        // bits, so `192.10.25.1` and `192.10.25.2` must be hosts.
+        let is_host = prefix.is_none() && subnet.network().prefix() > address_bits - 2;
         if is_host || address.is_unspecified() {
             return Err(wrong().with_hint(Some("the host bits of a subnet address must be zero".to_string())));
         }

@@ -38,8 +38,9 @@ pub enum EventKind {
     Ready,
 }
 
-/// Earlier versions refuse a history with these kinds. So such an event is stored as a command that no program has run: its cause
-/// begins with the name of the kind, and its targets are the node and the package.
+/// The kinds that earlier versions do not know, and for which they would refuse the whole history. So an event of such a kind is
+/// stored in the disguise of a command, with a cause such as `restarted: WHY`, and with the node and the package as its targets.
+/// [`Event::stored`] puts the disguise on, and [`Event::restored`] takes it off.
 const NOTICES: [EventKind; 3] = [EventKind::Restarted, EventKind::NotReady, EventKind::Ready];
 
 impl EventKind {
@@ -77,6 +78,7 @@ pub(super) enum Program {
 }
 
 impl Program {
+    /// Recognizes a command line such as `cmrunpkg web`, or an action of the system, whose text begins like `reboot of`.
     fn decode(line: &str) -> Option<Program> {
         let mut words = line.split(' ');
         Some(match (words.next()?, words.next()) {
@@ -101,7 +103,8 @@ impl Program {
 /// The causes of halts that keep a package down, if no command is known for them.
 pub(super) const CLUSTER_HALTED: &str = "cluster halted";
 pub(super) const STOPPED: &str = "stopped in Pacemaker";
-/// In a cause, this precedes the cause for which a needed package halts.
+/// A package may halt because a package that it needs halts. Its cause then has this separator, followed by the cause of that other halt.
+/// So the original cause is the text after the last separator.
 pub(super) const DEPENDENCY_HALTS: &str = " halts: ";
 /// How the cause of a return to the primary node begins.
 pub(super) const FAILBACK: &str = "failback to ";
@@ -173,7 +176,8 @@ impl Cause {
 /// One entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// The time, or more if an earlier event has a later time: it orders causes before effects even if clocks differ.
+    /// The position in the history. It equals `time`, but is raised where necessary to exceed the `order` of all events that the
+    /// recording node knows. So causes come before their effects even if the clocks of the nodes differ.
     pub order: u64,
     /// The node that has recorded it. Together with `order`, it identifies the event.
     pub origin: String,
@@ -198,7 +202,8 @@ pub struct Event {
     /// The packages or nodes that a command is about.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub targets: Vec<String>,
-    /// The `order` of the halt that this start completes to a move, or of the command that has failed.
+    /// The `order` of an earlier event that this one continues. A start that completes a move refers to the halt on the old node, and the
+    /// failure of a command refers to that command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub follows: Option<u64>,
     /// The `order` of the previous event of the same origin, by which other nodes notice a gap.

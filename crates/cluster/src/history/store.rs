@@ -110,6 +110,7 @@ impl History {
             fs::create_dir_all(directory)?;
         }
         if known.len() + new.len() > KEPT + SLACK {
+            // The file has grown too long, so it is replaced by one with only the newest events.
             known.extend(new);
             known.sort_by_key(|event| event.order);
             return replace(&self.file, &lines(&known[known.len() - KEPT..])?, 0o600);
@@ -127,7 +128,7 @@ impl History {
             std::os::unix::fs::FileExt::read_exact_at(&file, &mut last, offset)?;
         }
 
-        // After a power cut or on a full disk, the last line may be incomplete.
+        // After a power cut or on a full disk, the last line may be incomplete. The new events must then begin on a line of their own.
         let separator: &[u8] = if last == [b'\n'] { b"" } else { b"\n" };
         file.write_all(&[separator, &lines(&new)?].concat())
     }

@@ -37,6 +37,7 @@ fn notification(kind: EventKind) -> Option<u8> {
 
 /// The arguments of snmptrap after the destination: uptime, notification and variables.
 pub(super) fn arguments(cluster: &str, event: &Event) -> Option<Vec<String>> {
+    // For an empty uptime, snmptrap fills in that of the system.
     let mut args = vec![String::new(), format!("{MIB}.0.{}", notification(event.kind)?)];
     let cause = Some(event.cause.to_string());
     let fields = [&event.package, &event.from, &event.to, &cause, &event.user];
@@ -44,6 +45,7 @@ pub(super) fn arguments(cluster: &str, event: &Event) -> Option<Vec<String>> {
     for (index, value) in std::iter::once(cluster).chain(values).enumerate() {
         // A DisplayString is ASCII.
         let value = value.replace(|c: char| !c.is_ascii(), "?");
+        // Each variable takes three arguments: its OID, its type (`s` for a string), and its value.
         args.extend([format!("{MIB}.1.{}.0", index + 1), "s".to_string(), value]);
     }
     Some(args)

@@ -346,7 +346,8 @@ impl Modules {
             .filter(|script| !module_of(script).starts_with("sg/"))
     }
 
-    /// The modules that take part in the start, in its order. One that operation_sequence omits follows its usual predecessor.
+    /// The modules that take part in the start, in the order in which they start. operation_sequence decides the order. A built-in module
+    /// that it omits is inserted after the modules that precede it in `USUAL`.
     pub fn order(&self) -> Vec<String> {
         const USUAL: [&str; 6] = [EXTERNAL_PRE, VOLUME_GROUP, FILESYSTEM, PACKAGE_IP, EXTERNAL, SERVICE];
         let mut order: Vec<String> = Vec::new();
@@ -360,7 +361,8 @@ impl Modules {
         // Insert the usual modules that it omits. `next` is the position after those that have been placed so far.
         let mut next = 0;
         for module in USUAL {
-            // Toolkits come between the addresses and the external scripts.
+            // Toolkits, whose names do not begin with `sg/`, start before external scripts and services. So for these two modules, `next`
+            // first moves past the toolkits at that position.
             if [EXTERNAL, SERVICE].contains(&module) {
                 next += order[next..]
                     .iter()
@@ -456,6 +458,7 @@ impl PackageConfig {
         file_systems.sort_by(|one, other| one.directory.cmp(&other.directory));
         while !file_systems.is_empty() {
             let is_ready = |fs: &FileSystem| !file_systems.iter().any(|other| fs.needs(other));
+            // If the remaining file systems need each other in a circle, none is ready, and the first is taken.
             let next = file_systems.iter().position(is_ready).unwrap_or(0);
             parts.push(Part::FileSystem(file_systems.remove(next)));
         }
@@ -466,6 +469,7 @@ impl PackageConfig {
             addresses,
         } in &modules.ip_subnets
         {
+            // A subnet that lists nodes exists only on those, so its addresses are left out on any other node.
             if nodes.is_empty() || node.is_none_or(|node| nodes.iter().any(|listed| **listed == node)) {
                 parts.extend(addresses.iter().map(|ip| Part::Address {
                     ip: ip.value,
@@ -482,6 +486,7 @@ impl PackageConfig {
             })
         }));
 
+        // The sort is stable, so the parts of one module keep the order from above.
         let order = modules.order();
         parts.sort_by_key(|part| order.iter().position(|module| module == part.module()));
         parts

@@ -70,6 +70,7 @@ impl Connection {
         let output = child.stdout.take();
         let errors = child.stderr.take();
 
+        // One thread writes the requests to ssh. When `requests` is dropped, the thread ends and closes the input of ssh.
         let (requests, outgoing) = channel::<Vec<u8>>();
         std::thread::spawn(move || {
             let Some(mut input) = input else { return };
@@ -80,6 +81,7 @@ impl Connection {
             }
         });
 
+        // A second thread passes on the output line by line, so that `ask` can wait for it with a time limit.
         let (incoming, lines) = channel();
         std::thread::spawn(move || {
             let Some(mut output) = output.map(BufReader::new) else {

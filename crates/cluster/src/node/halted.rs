@@ -79,7 +79,7 @@ impl HaltedNodes {
         replace(&path, format!("{self}\n").as_bytes(), 0o644)
     }
 
-    /// The nodes that are offline now, and were not running according to the newest of the lists that the online nodes have published.
+    /// The nodes that are known to be halted: they are offline, and were not running according to the newest published list.
     /// `None` as long as an online node has not published its list.
     pub fn known(state: &EngineState) -> Option<BTreeSet<String>> {
         let published: Option<Vec<HaltedNodes>> = state

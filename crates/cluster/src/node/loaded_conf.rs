@@ -54,5 +54,6 @@ pub(crate) fn has_longer_timeout(paths: &Paths) -> bool {
         let (_, value) = line.rsplit_once("= ")?;
         value.trim().parse().ok()
     });
+    // `None` is less than any `Some`, so the result is false if the loaded value is unknown.
     written.is_some() && loaded > written
 }

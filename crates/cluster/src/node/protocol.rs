@@ -115,13 +115,13 @@ pub enum Request {
     Inventory { question: String },
     /// Connect to the quorum server as the files in force say.
     FollowQuorumServer,
-    /// Keep this node from joining at boot until the next [`Request::Start`], or end that.
+    /// With `stays_out`, keep this node from joining at boot until the next [`Request::Start`]. Without it, let the node join again.
     StayOut { stays_out: bool },
     /// Lock the configuration of this node until the session ends.
     Lock,
     /// Keep other senders of alerts waiting until the session ends, and send the record of this node.
     LockAlerted,
-    /// Replace that record.
+    /// Replace the record of the alerts that have been sent, which [`Request::LockAlerted`] has returned.
     StoreAlerted { alerted: Alerted },
     /// Run a tool of Corosync or Pacemaker.
     Tool {

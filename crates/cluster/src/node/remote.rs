@@ -64,11 +64,13 @@ impl Remote {
     fn identify(&mut self, node: &str) -> Result<Box<NodeInfo>, MemberError> {
         let mut answer = self.connection.ask(&Request::Probe);
         let mut addresses = std::mem::take(&mut self.addresses).into_iter();
+        // While the name does not lead to the node, its addresses are tried in turn. Other failures, such as a refused login, would be
+        // the same at any address.
         while let Err(ConnectionError::Ssh(trouble)) = &answer
             && matches!(trouble.cause, Cause::Resolve | Cause::Connect | Cause::TimeOut)
             && let Some(address) = addresses.next()
         {
-            // A node that is down must not cost the time limit of ssh once more for each address.
+            // A quick test of the port comes first. Otherwise a node that is down would cost the time limit of ssh for each address.
             let port = self.host.port.unwrap_or(22);
             if TcpStream::connect_timeout(&(address, port).into(), ANSWER).is_err() {
                 continue;
@@ -76,7 +78,7 @@ impl Remote {
             let Ok(mut connection) = Connection::open(&self.ssh, &self.host, Some(address)) else {
                 break;
             };
-            // If no address works either, the error for the name is the more useful one.
+            // Only a success replaces `answer`: if no address works either, the error for the name is the more useful one.
             if let Ok(reply) = connection.ask(&Request::Probe) {
                 answer = Ok(reply);
                 self.connection = connection;

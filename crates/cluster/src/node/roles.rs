@@ -58,7 +58,7 @@ fn rules(configuration: &Configuration, here: &str) -> String {
     }
 
     for package in &configuration.packages {
-        // Every word is fixed: a pattern would allow more packages.
+        // Each allowed command line is spelled out in full, because a wildcard would also match the names of other packages.
         let name = &package.name;
         let mut commands = with_any_arguments(LOOK);
         commands.extend(

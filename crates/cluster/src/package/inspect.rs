@@ -157,7 +157,8 @@ impl Inspector<'_> {
         }
     }
 
-    /// Whether a path may exist only where the package runs. `links` counts the symbolic links that have been followed so far.
+    /// Whether a path that is missing here may appear when the package starts, because it lies on storage that the start mounts. Its
+    /// absence is then no problem. `links` counts the symbolic links that have been followed so far.
     fn comes_with_start(&self, path: &Path, links: usize) -> bool {
         // The path may be on a file system of this package, or of one that it depends on.
         let needed: Vec<_> = self
@@ -184,9 +185,10 @@ impl Inspector<'_> {
                     .iter()
                     .any(|part| matches!(part, Part::Script { .. }))
         };
-        // The control script of a legacy package is itself the program to be checked, so it does not count.
+        // The scripts of this package and of those that it needs may mount something. If this package is a legacy one, its own script is
+        // not counted: that script is the very program being checked, and must exist before the start.
         let may_mount = (self.config.is_modular() && has_scripts(self.config)) || needed.iter().any(has_scripts);
-        // The package's external scripts themselves get no such excuse.
+        // The external scripts of this package must also exist before the start, so they are reported even in an empty directory.
         let is_script = self
             .parts
             .iter()
@@ -246,8 +248,9 @@ impl Inspector<'_> {
             for program in &needs.programs {
                 self.program(program.as_ref());
             }
-            // A wrapper need not start all of its members, so only the conditions of the main unit must hold.
-            let checked = if id == main {
+            // A unit may be a wrapper that only starts other units, its members. It need not start all of them, so the paths in the
+            // conditions of a unit are checked only for the main unit.
+            let condition_paths = if id == main {
                 needs.checked_paths(id)
             } else {
                 Vec::new()
@@ -260,7 +263,7 @@ impl Inspector<'_> {
                     ));
                 }
             }
-            for file in needs.files.iter().chain(&checked).map(Path::new) {
+            for file in needs.files.iter().chain(&condition_paths).map(Path::new) {
                 if !file.exists() && !self.comes_with_start(file, 0) {
                     self.problem(format!("the unit {id} needs {}, which does not exist", file.display()));
                 }
@@ -303,6 +306,7 @@ impl Inspector<'_> {
                 .metadata()
                 .ok()
                 .and_then(|meta| meta.modified().ok()?.elapsed().ok());
+            // The mark holds the name of the package. Without a mark, `age` is `None`, which is less than any `Some`.
             if age > Some(PUSH_TIME) && fs::read_to_string(mark).is_ok_and(|package| package == *self.config.name) {
                 let name = service.file_name().to_string_lossy().into_owned();
                 self.problem(format!(
@@ -353,7 +357,8 @@ fn is_missing_disk(name: &str) -> bool {
     disk.is_disk() && !exists()
 }
 
-/// The IDs of an account, each with its description. Empty if it does not exist.
+/// The IDs of an account such as `user postgres` or `group adm`, as pairs like (`the ID of user postgres`, `105`). Empty if the account
+/// does not exist.
 fn numbers(account: &str) -> Vec<(String, String)> {
     let described = |what: &str, id: u32| (format!("the {what} of {account}"), id.to_string());
     let numbers = match account.split_once(' ') {

@@ -27,7 +27,8 @@ pub(super) const KILL: Signal = Signal::SIGUSR1;
 const RUNNING_PAUSE: u16 = 500;
 /// Milliseconds between two checks of the processes while the service ends.
 const ENDING_PAUSE: u16 = 20;
-/// A process that loses its parent so shortly before the service ends by itself is no daemon. su(1) takes two seconds to end.
+/// When a service ends by itself, its processes lose their parents one by one, and then look like daemons. So a process that was adopted
+/// less than this time before the end does not count as a daemon. su(1) alone takes two seconds to end.
 const ENDING: Duration = Duration::from_secs(5);
 /// The argument with which the agent's program becomes a keeper.
 pub const KEEPER: &str = "keep";
@@ -51,7 +52,7 @@ pub(super) fn hand_over(service: &Command, keeper: &mut Command) -> io::Result<(
 
 struct Keeper {
     service: Pid,
-    /// The process group of the service. It has the number of the keeper, which has left it.
+    /// The process group of the service. The keeper has founded it and then left it, so its ID is the process ID of the keeper.
     group: Pid,
     signals: SignalFd,
     /// The last signal of the supervisor.
@@ -78,6 +79,7 @@ impl Keeper {
         // Signals are read after reaping, because a signal that has ended the service must not be missed.
         while let Some(info) = self.signals.read_signal()? {
             let signal = Signal::try_from(info.ssi_signo as i32).ok();
+            // Only a signal from the supervisor is an order, and an order to kill is final.
             if info.ssi_pid as i32 == getppid().as_raw() && self.order != Some(KILL) {
                 self.order = signal;
             }
@@ -112,15 +114,16 @@ impl Keeper {
         }
     }
 
-    /// Sends SIGTERM to those of the `pending` process groups that no parent is left to stop, and removes them from `pending`.
+    /// Sends SIGTERM to the process groups whose turn has come. A group below another process of the service waits while that parent
+    /// lives, so that the parent can stop it in good order. `pending` has the groups that have not been signalled yet.
     /// `left` has the remaining processes of the service.
     fn terminate(&self, left: &[Stat], pending: &mut BTreeSet<i32>) {
         let is_due = |process: &&Stat| {
             // A process is due if it is a child of the keeper or in the service's own group. So is a child of su(1), which gets
             // the signal in place of its parent; see `is_su`.
-            let is_first = process.parent == Pid::this().as_raw() || process.group == self.group.as_raw();
+            let is_top_level = process.parent == Pid::this().as_raw() || process.group == self.group.as_raw();
             let is_relayed = || left.iter().any(|parent| parent.pid == process.parent && is_su(parent));
-            is_first || is_relayed()
+            is_top_level || is_relayed()
         };
         let groups: BTreeSet<i32> = left.iter().filter(is_due).map(|process| process.group).collect();
         for group in groups {
@@ -128,9 +131,9 @@ impl Keeper {
                 continue;
             }
             let members = || left.iter().filter(|process| process.group == group);
-            // The service's own group is signalled as a whole, because only that reaches a process that is being forked. In any other
-            // group, a daemon could be hit too. There, and in a group with su(1), the processes are signalled one by one, except an su
-            // that has a child.
+            // The service's own group is signalled as a whole, because only that reaches a process that is being forked.
+            // Other groups may contain a daemon, so their processes are signalled one by one. The same goes for a group with su(1):
+            // an su that has a child must not get the signal.
             if group == self.group.as_raw() && !members().any(is_su) {
                 let _ = killpg(self.group, Signal::SIGTERM);
                 continue;
@@ -169,7 +172,8 @@ impl Keeper {
     }
 }
 
-/// These programs kill their child two seconds after a SIGTERM, and end with it if they get none.
+/// Whether a process is su(1) or runuser(1). After a SIGTERM these kill their child within two seconds, which would cut its shutdown
+/// short. So the child is signalled instead, and su ends when the child does.
 fn is_su(process: &Stat) -> bool {
     matches!(process.name.as_str(), "su" | "runuser")
 }
@@ -204,6 +208,7 @@ pub fn keep() -> io::Result<u8> {
     let daemons = keeper.watch()?;
     match keeper.finish(&daemons)? {
         WaitStatus::Signaled(_, signal, _) => {
+            // The keeper ends by the same signal as the service, so that the supervisor sees it, but must not dump core.
             prctl::set_dumpable(false)?;
             signal_hook::low_level::emulate_default_handler(signal as i32)?;
             Ok(128 + signal as u8)

@@ -51,6 +51,7 @@ impl Limits {
 
     /// A shell that runs `line` with these limits.
     pub(super) fn shell(&self, line: &str) -> Command {
+        // The shell inherits the limits and the umask of this process, so only those that differ have to be set.
         let own = Limits::current();
         let differs = |(name, limit): &(&String, &String)| own.resources.get(*name) != Some(limit);
         let options: Vec<String> = self

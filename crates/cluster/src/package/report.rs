@@ -17,8 +17,8 @@ pub(super) const REPORTED: &str = "reported";
 /// The time limit for a reset of this node. It exceeds the two minutes that the fence device gets.
 const RESET: Duration = Duration::from_secs(150);
 
-/// Sets or deletes the node attribute `sg-own-PACKAGE`. The constraints of a package whose switching is disabled spare the
-/// node that has it.
+/// Sets or deletes the node attribute `sg-own-PACKAGE`, which marks the node that runs the package. When switching is disabled, a
+/// constraint bans the package from all nodes without this mark, so the package keeps running where it is.
 pub(super) fn owns(parameters: &Parameters, owns: bool) {
     let name = attributes::owner(&parameters.package);
     set_attribute(parameters, &name, owns.then_some("1"));
@@ -93,6 +93,7 @@ pub(super) fn failed(parameters: &Parameters, paths: &Paths, why: &str) {
     if let Ok(log) = PackageLog::open(&parameters.log, &parameters.node) {
         log.line(&format!("Package {} has failed: {why}", parameters.package));
     }
+    // The cluster must not react to the failure of a package that it does not manage, as in maintenance mode.
     if super::maintenance::is_unmanaged(&parameters.package) {
         return;
     }

@@ -145,6 +145,7 @@ pub fn answer(paths: &Paths, request: &NodeRequest) -> Result<(), RequestError> 
         NodeRequest::AwaitChange { package } => {
             let config = applied(package)?;
             let wanted = files::module_environment(&config);
+            // The wait is over when the agent has tried the applied parameters, with or without success, or the package is down.
             let is_attempted = || running(&config).is_none_or(|running| running.attempted == wanted);
             if !wait::until(CHANGE_TIMEOUT, Duration::from_millis(100), is_attempted) {
                 return Err(RequestError::Pending(package.clone()));

@@ -104,7 +104,8 @@ pub(super) fn publish_all(paths: &Paths) {
     }
 }
 
-/// The resources that are down and that the scheduler does not evaluate.
+/// The resources of the type `during_package_start` that are down, each with its value. Those of the type `before_package_start` are left
+/// out, because Pacemaker itself acts on their node attributes.
 fn down<'a>(paths: &'a Paths, running: &'a Running) -> impl Iterator<Item = (&'a GenericResource, String)> {
     running
         .resources
@@ -124,7 +125,8 @@ pub(super) fn failure(paths: &Paths, running: &Running) -> Option<String> {
     })
 }
 
-/// Forgets what the monitors of an earlier run have reported as down: they run only while the package does.
+/// Forgets the "down" values from an earlier run of the package. The monitors that set them run only while the package does, so nothing
+/// could have corrected these values, and they would fail the new start.
 pub(super) fn reset(paths: &Paths, running: &Running) -> io::Result<()> {
     for (resource, _) in down(paths, running) {
         fs::remove_file(directory(paths).join(&resource.name))?;

@@ -19,6 +19,7 @@ pub(super) struct Selection {
     pub exclude: Vec<String>,
 }
 
+/// The record of a modular package that is up on this node: what was started, and with which settings.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Running {
     /// In the order of the start.

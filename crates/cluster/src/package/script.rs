@@ -77,7 +77,8 @@ pub(super) enum Verb {
     Stop(HaltReason),
 }
 
-/// Runs a script in a process group of its own. It begins only after `started` has got its process ID.
+/// Runs a script in a process group of its own. The callback `started` gets the process ID first, and the script begins only after the
+/// callback has succeeded. So no script runs that the caller has not recorded.
 pub(super) fn run(
     script: &Path,
     verb: Verb,
@@ -92,7 +93,7 @@ pub(super) fn run(
     let mut command = Command::new(shell);
     command.args(["-c", WAIT_AND_EXEC, shell]);
     if parameters.modular {
-        // A generated script lies in /run, which may be mounted noexec.
+        // A generated script lies in /run, which may be mounted noexec, so it is passed to bash instead of being executed.
         command.arg(BASH);
     }
     command
@@ -123,6 +124,7 @@ pub(super) fn run(
         return Err(error);
     }
 
+    // The shell is waiting for this line; see `WAIT_AND_EXEC`.
     permission.write_all(b"\n")?;
     let is_cancelled = || cancelled.load(Ordering::SeqCst);
     let end = match child::wait_while(&mut child, timeout.unwrap_or(Duration::MAX), || !is_cancelled())? {

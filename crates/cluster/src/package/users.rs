@@ -14,7 +14,8 @@ use dsau_base::sys::wait;
 /// How long killed processes may take to end, and the least time of a round that finds none.
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// The users of one mount point. The parents that it has suspended continue when it is dropped.
+/// Kills the "users" of one mount point: the processes that keep it busy. Their parents may be suspended for that, and continue when this
+/// value is dropped.
 pub(super) struct Users<'a> {
     point: &'a str,
     log: &'a PackageLog,
@@ -47,6 +48,8 @@ impl<'a> Users<'a> {
             let ancestors: Vec<i32> = std::iter::successors(Some(Pid::this().as_raw()), parent).collect();
             let new_users = users.iter().filter(|pid| !self.killed.contains(pid));
             for pid in new_users.filter_map(parent) {
+                // `pid` is the parent of a new user. It is not suspended if it is about to be killed as a user itself, if it is this
+                // process or one of its ancestors, or if it is suspended already.
                 if users.contains(&pid) || ancestors.contains(&pid) || self.suspended.contains(&pid) {
                     continue;
                 }

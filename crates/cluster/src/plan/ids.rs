@@ -12,6 +12,7 @@ use crate::model::PackageConfig;
 /// Gives an element a new id if another one has the same. Ids that are referred to from elsewhere stay as they are: those of
 /// resources, and of the constraints that `cmmodpkg` makes and deletes by name.
 pub(super) fn make_unique(configuration: &mut Element, packages: &[PackageConfig]) {
+    // First reserve the ids that must not change. Then walk over all elements, and rename those that collide.
     let mut taken = BTreeSet::new();
     for package in packages {
         taken.insert(package.name.to_string());
@@ -41,10 +42,11 @@ fn take_all(element: &Element, taken: &mut BTreeSet<String>) {
     }
 }
 
-/// Appends `.2`, `.3` and so on to the ids in this element that are taken. `is_reserved`: the element's own id is in `taken` on its
-/// behalf, and stays.
+/// Makes the ids of this element and its descendants unique, by appending `.2`, `.3` and so on to an id that is taken.
+/// `is_reserved` says that the id of this element was put into `taken` for this very element, so it is no collision.
 fn rename(element: &mut Element, is_reserved: bool, taken: &mut BTreeSet<String>) {
-    // The instances of a package that runs on several nodes are found by the id of the primitive in its clone.
+    // A package that runs on several nodes is a clone around a primitive. Its instances are found by the id of that primitive, so that id
+    // is reserved too.
     let is_package_clone = element.name == "clone"
         && element
             .children

@@ -52,8 +52,8 @@ pub fn subnet_attributes(cluster: &ClusterConfig, subnet: &Subnet) -> Vec<String
     network::SubnetMonitors::of(cluster, &[]).attributes(subnet)
 }
 
-/// The constraint that keeps a package from starting by itself, as a `constraints` section for `cibadmin --modify`. It never
-/// stops one that runs: that node has the attribute `sg-own-PACKAGE`.
+/// The constraint that keeps a package from starting by itself, as a `constraints` section for `cibadmin --modify`. It does not
+/// stop a running package, because it spares the node with the attribute `sg-own-PACKAGE`.
 pub fn no_auto(package: &str) -> String {
     let section = xml::Element::new("constraints");
     section.with([package::no_auto(package)]).to_string()

@@ -100,6 +100,8 @@ impl Element {
     /// Reads a document.
     pub fn parse(text: &str) -> Result<Element, XmlError> {
         let mut reader = Reader::from_str(text);
+        // The elements whose end tag is still to come, outermost first. A finished element becomes a child of the last of them; if there
+        // is none, it is the root.
         let mut open: Vec<Element> = Vec::new();
         loop {
             let closed = match reader.read_event().map_err(XmlError::new)? {
@@ -123,7 +125,8 @@ impl Element {
     }
 
     fn write(&self, f: &mut fmt::Formatter<'_>, depth: usize) -> fmt::Result {
-        write!(f, "{:1$}<{2}", "", depth * 2, self.name)?;
+        let indent = depth * 2;
+        write!(f, "{:indent$}<{}", "", self.name)?;
         for (name, value) in &self.attributes {
             write!(f, " {name}=\"{}\"", escape(value.as_str()))?;
         }
@@ -132,7 +135,7 @@ impl Element {
         }
         writeln!(f, ">")?;
         self.children.iter().try_for_each(|child| child.write(f, depth + 1))?;
-        writeln!(f, "{:1$}</{2}>", "", depth * 2, self.name)
+        writeln!(f, "{:indent$}</{}>", "", self.name)
     }
 }
 

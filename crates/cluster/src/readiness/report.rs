@@ -1,4 +1,4 @@
-//! What a node publishes about itself, in a private attribute that ends with its membership. Unknown members are ignored and missing
+//! What a node publishes about its readiness for a failover, as JSON in a private node attribute. Unknown fields are ignored and missing
 //! ones have defaults, so that versions can be mixed.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -72,6 +72,7 @@ impl Scope {
         reports: &Reports,
         node: &str,
     ) -> Scope {
+        // Only the node that runs a package sees who owns its data. So these accounts are taken from the reports of the other nodes.
         let mut accounts = BTreeMap::<String, BTreeSet<String>>::new();
         let others = reports.iter().filter(|(other, _)| *other != node);
         for (package, found) in others

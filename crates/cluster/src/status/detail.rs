@@ -204,7 +204,7 @@ fn node_detail(
         .iter()
         .enumerate()
         .map(|(index, agent)| {
-            // Pacemaker does not stay up on a node whose sbd does not run.
+            // A watchdog counts as up while its node is online, because Pacemaker does not stay up on a node whose sbd does not run.
             let status = if crate::plan::is_watchdog(agent) {
                 let online =
                     |state: &EngineState| state.nodes.iter().any(|other| other.name == *node.name && other.online);
@@ -273,6 +273,7 @@ fn package_detail(
         up: up(node),
         current: owners.iter().any(|owner| owner == node),
         is_ready: None,
+        // Both a command and an earlier failure on the node disable the package there. In a halted cluster, neither applies.
         switching: state.is_none_or(|state| {
             state.attribute(node, &attributes::disabled(name)).is_none() && state.fail_count(node, name) == 0
         }),

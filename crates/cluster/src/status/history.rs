@@ -8,7 +8,8 @@ use super::table::Selection;
 use crate::history::{Event, EventKind};
 use dsau_base::text::columns;
 
-/// The selected events. A halt and the start that follows from it are one move, and commands appear only as causes, unless `all`.
+/// The selected events. Two kinds of details are left out unless `all` is set: commands, which show as the causes of other events, and
+/// the halt with which a move begins, which the event of the move includes.
 pub fn entries<'a>(events: &'a [Event], selection: &Selection, all: bool) -> Vec<&'a Event> {
     // The events that a later one continues, each identified by its package and its `order`.
     let continued: BTreeSet<_> = events

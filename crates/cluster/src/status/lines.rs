@@ -49,6 +49,7 @@ pub fn lines(cluster: &ClusterStatus, selection: &Selection, details: &Details, 
 
     let one_package = selection.packages.len() == 1;
     let one_node = selection.nodes.len() == 1;
+    // The lines about the cluster itself are printed unless nodes or packages were asked for.
     let whole = selection.nodes.is_empty() && selection.packages.is_empty() && !selection.packages_only;
     if whole {
         out.say("name", &cluster.name);
@@ -182,7 +183,7 @@ fn package_lines(out: &mut Lines, package: &PackageStatus, details: &Details, su
         out.within("dependency", &dependency.name, |out| {
             out.say("condition", &dependency.condition);
             let holds_on = |node: &String| dependency.satisfied.get(node).copied().unwrap_or(false);
-            // A package that is down needs one node where it could run.
+            // A package that is down needs the dependency to hold on one of its nodes. A running one needs it wherever it runs.
             let satisfied = if package.nodes.is_empty() {
                 dependency.satisfied.values().any(|satisfied| *satisfied)
             } else {

@@ -178,12 +178,12 @@ fn items_of_running(out: &mut String, owner: &str, detail: &PackageDetail) {
         );
     }
 
-    for (item, (subnet, status)) in monitored(detail) {
-        row(item, status.get(owner).copied().unwrap_or("unknown"), "0", "0", subnet);
+    for (item, (name, status)) in monitored(detail) {
+        row(item, status.get(owner).copied().unwrap_or("unknown"), "0", "0", name);
     }
 }
 
-/// A subnet counts on each node that could run the package.
+/// The items of a package that runs nowhere. Its subnets and resources are listed once for each node that could run it.
 fn items_of_unowned(out: &mut String, detail: &PackageDetail) {
     let mut row = |item: &str, status: &str, node: &str, name: &str| {
         let _ = writeln!(out, "      {item:<8}   {status:<6}   {node:<10}   {name}");
@@ -194,12 +194,12 @@ fn items_of_unowned(out: &mut String, detail: &PackageDetail) {
     }
 
     for node in &detail.nodes {
-        for (item, (subnet, status)) in monitored(detail) {
+        for (item, (name, status)) in monitored(detail) {
             row(
                 item,
                 status.get(&node.name).copied().unwrap_or("unknown"),
                 &node.name,
-                subnet,
+                name,
             );
         }
     }
@@ -233,7 +233,7 @@ pub fn table(cluster: &ClusterStatus, selection: &Selection, details: Option<&De
         return out;
     }
 
-    // A header stands before the first node and again after each node that has packages.
+    // A header stands before the first node, and again whenever details or packages have interrupted the list of nodes.
     let mut header = true;
     for node in &cluster.nodes {
         let runs_here = |package: &&&PackageStatus| package.nodes.first() == Some(&node.name);

@@ -43,13 +43,14 @@ impl Owner {
     /// Makes `wanted`, which has the text for each unit, the only drop-ins of this owner. After an error it continues with the other
     /// units, and returns the first error.
     pub fn install(self, paths: &Paths, wanted: &BTreeMap<String, String>) -> io::Result<()> {
-        // This file marks that systemd must reload. It outlives a process that is killed between a change and the reload.
+        // This file marks that systemd must reload. It is created before each change, so the reload is not forgotten if this process is
+        // killed in between. It is no permit, but `permit` and `revoke` serve to create and remove it.
         let reload = paths.at("/run/dsau/daemon-reload");
         let mut result = Ok(());
         for unit in self.guarded(paths).iter().filter(|unit| !wanted.contains_key(*unit)) {
             let path = self.drop_in(paths, unit);
             result = result.and(permit(&reload).and_then(|()| fs::remove_file(&path)));
-            // The directory may have other drop-ins.
+            // The directory may have other drop-ins. Its removal then fails, as it should.
             if let Some(directory) = path.parent() {
                 let _ = fs::remove_dir(directory);
             }

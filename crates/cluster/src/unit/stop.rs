@@ -21,7 +21,8 @@ pub(crate) fn stop(name: &str) -> Result<bool, SystemctlError> {
     let mut is_queued = false;
     while !unit.is_stopped() {
         if Unit::show(NODE_UNIT)?.has_job() {
-            // The unit's drop-in orders this stop after that of the node's unit, which in turn is waiting for this one.
+            // The unit of the node has a job, as at shutdown, when it waits for the packages to halt. The drop-in of our unit makes a
+            // normal stop wait for that job, which would be a deadlock. So this stop ignores the ordering.
             systemctl(&["stop", "--no-block", "--job-mode=ignore-dependencies", "--", name])?;
         } else if !is_queued || !unit.has_job() {
             // The stop is requested once, and again if its job has gone without stopping the unit.
@@ -46,6 +47,7 @@ pub(crate) fn stop(name: &str) -> Result<bool, SystemctlError> {
     };
     let was_running = is_queued || !left().is_empty();
 
+    // Each signal goes once to each remaining process, also to those that appear during the grace period.
     for signal in [Signal::SIGTERM, Signal::SIGKILL] {
         let mut signalled = Vec::new();
         let begun = Instant::now();

@@ -98,8 +98,9 @@ impl Caller {
     /// How the caller depends on these mount points and addresses, if it does.
     pub fn dependency(&self, mount_points: &[PathBuf], addresses: &[IpAddr]) -> Option<CallerDependency> {
         let device = |path: &Path| fs::metadata(path).ok().map(|metadata| metadata.dev());
-        // Any open file on a disk of the package counts, whatever its path. But a bind mount shares its device with files that the halt
-        // does not affect, so the devices of the parent directory and of `/` are left out.
+        // The caller depends on a mount point if it uses a file below it, or any file on the same device, whatever its path.
+        // A bind mount, however, shares its device with files that the halt does not affect. So a device counts only if it differs from
+        // the device of the parent directory of the mount point, and from the device of `/`.
         let own_device = |point: &PathBuf| device(point).filter(|own| point.parent().and_then(device) != Some(*own));
         let root = device(Path::new("/"));
         let devices: Vec<u64> = mount_points

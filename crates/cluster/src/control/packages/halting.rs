@@ -12,10 +12,11 @@ const IDLE: Duration = Duration::from_secs(30);
 /// How often a message names what is being waited for.
 const REPORT: Duration = Duration::from_secs(10);
 
-/// Waits until packages have halted, or cannot. `left` returns those that still run in a state; their names are reported regularly.
+/// Waits until packages have halted, a halt has failed, or time is up, and returns the last state of the cluster. `still_running` picks
+/// from a state the packages that have yet to halt; their names are reported regularly.
 pub(crate) fn await_halt(
     engine: &Engine<'_>,
-    left: impl Fn(&EngineState) -> Vec<String>,
+    still_running: impl Fn(&EngineState) -> Vec<String>,
     limit: Duration,
     say: Progress<'_>,
 ) -> Result<EngineState, EngineError> {
@@ -25,7 +26,7 @@ pub(crate) fn await_halt(
     loop {
         let settled = engine.settle(REPORT)?;
         let state = engine.state()?;
-        let left = left(&state);
+        let left = still_running(&state);
         let is_fencing_stuck = state
             .nodes
             .iter()
@@ -36,8 +37,8 @@ pub(crate) fn await_halt(
             last_activity = Instant::now();
         }
 
-        // An idle Pacemaker ends the wait at once only if a halt has failed. During an election, or a change of the membership, it looks
-        // idle before it has planned the halt.
+        // That Pacemaker is idle (`settled`) is not enough to end the wait: during an election, or a change of the membership, it looks
+        // idle before it has planned the halt. So an idle Pacemaker ends the wait early only if a halt has failed.
         let has_failed = left.iter().any(|package| halt_failed_on(&state, package).is_some());
         let is_out_of_time = last_activity.elapsed() >= IDLE || begun.elapsed() >= limit;
         if left.is_empty() || (settled && has_failed) || is_out_of_time {

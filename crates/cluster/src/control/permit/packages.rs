@@ -17,6 +17,7 @@ pub(super) fn permit(
     let state = &running.state;
     let name = package.name.to_string();
     let maintenance = running.maintenance_mode(&name)?;
+    // The nodes that run the package.
     let owners = running_on(state, &name);
     let in_maintenance = |node: &str| ControlError::InMaintenance {
         package: name.clone(),
@@ -36,13 +37,17 @@ pub(super) fn permit(
     let is_failover = package.kind == PackageType::Failover;
     let refusal = match action {
         PackageAction::Run(node) => match (maintenance, halt_failed_on(state, &name)) {
+            // A package in maintenance mode is tied to one node.
             (Some((only, _)), _) if only != node => Some(in_maintenance(only)),
-            // Managing a running package, even briefly, would let Pacemaker act on what the maintenance has broken.
+            // A start hands the package to Pacemaker for a moment. If the package is already running in maintenance mode, Pacemaker would
+            // then react to whatever the maintenance has broken, so the start is refused.
             (Some(_), _) if !owners.is_empty() => Some(runs_on(node)),
+            // After a failed halt, parts of the package may still be running on that node.
             (_, Some(node)) => Some(ControlError::HaltFailed { package: name, node }),
             _ => {
                 let mut state = state.clone();
-                // The start of an instance enables it on its node.
+                // Starting a multi-node package on a node also enables it there. So the check uses a copy of the state in which the
+                // package is not disabled on this node.
                 if !is_failover {
                     state.attributes.remove(&(node.into(), attributes::disabled(&name)));
                 }
@@ -62,13 +67,13 @@ pub(super) fn permit(
         PackageAction::Halt(nodes) => {
             // Until the cluster has formed, a package that seems to be down may be running on a node that has not joined.
             let is_in_doubt = owners.is_empty() && !(state.quorate && running.is_formed);
-            let missing = nodes.iter().find(|node| !owners.contains(node)).cloned();
+            let not_an_owner = nodes.iter().find(|node| !owners.contains(node)).cloned();
             if is_in_doubt && let Some(node) = unrecorded(state).next() {
                 Some(ControlError::Unaccounted(node.name.clone()))
-            } else if owners.is_empty() || missing.is_some() {
+            } else if owners.is_empty() || not_an_owner.is_some() {
                 Some(ControlError::PackageHalted {
                     package: name,
-                    node: missing,
+                    node: not_an_owner,
                 })
             } else {
                 None

@@ -65,12 +65,14 @@ impl Settings {
 
     pub fn parse(text: &str, file: &'static str) -> Settings {
         let options = options(variable(text, "SBD_OPTS").unwrap_or_default());
+        // All values of an option, one for each time that it is given.
         let values = |letter: char| {
             options
                 .iter()
                 .filter(move |(other, _)| *other == letter)
                 .map(|(_, value)| *value)
         };
+        // A setting that has both an option and a variable. The last use of the option wins over the variable.
         let value = |letter: char, name: &str| values(letter).next_back().or(variable(text, name));
         let is_off = |name: &str| {
             let is_on = |value: &str| ["yes", "y", "true", "on", "1"].contains(&value.to_lowercase().as_str());
@@ -78,7 +80,7 @@ impl Settings {
         };
 
         // The name of the first setting that is present.
-        let first = |settings: [(bool, &'static str); 3]| {
+        let first_present = |settings: [(bool, &'static str); 3]| {
             settings
                 .into_iter()
                 .find(|(is_present, _)| *is_present)
@@ -95,12 +97,12 @@ impl Settings {
             watchdog: value('w', "SBD_WATCHDOG_DEV").unwrap_or("/dev/watchdog").to_string(),
             timeout: value('1', "SBD_WATCHDOG_TIMEOUT").map_or(Some(DEFAULT_TIMEOUT), |value| value.parse().ok()),
             // An option that is given twice has another meaning: `-W -W` switches the watchdog off, for example.
-            disarmed: first([
+            disarmed: first_present([
                 (is_off("SBD_WATCHDOG"), "SBD_WATCHDOG=no"),
                 (values('W').count() > 1, "-W -W in SBD_OPTS"),
                 (values('Z').count() > 1, "-Z -Z in SBD_OPTS"),
             ]),
-            needs_device: first([
+            needs_device: first_present([
                 (is_off("SBD_PACEMAKER"), "SBD_PACEMAKER=no"),
                 (values('P').count() > 1, "-P -P in SBD_OPTS"),
                 (values('T').count() > 0, "-T in SBD_OPTS"),

@@ -26,6 +26,7 @@ impl Agent {
             );
         };
 
+        // A command may have left a selection of modules for a partial start. It is used only once, and only if it is recent.
         let requested_at = self.state.file(SELECTION).metadata().and_then(|file| file.modified());
         let is_recent = requested_at.is_ok_and(|time| time.elapsed().is_ok_and(|age| age < SELECTION_LIFETIME));
         let selection = match self.state.load(SELECTION) {

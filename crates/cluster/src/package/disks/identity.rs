@@ -64,6 +64,7 @@ impl Volume {
 
     /// Whether writing to one can damage the other. Two partitions of a disk do not overlap.
     pub fn overlaps(&self, other: &Volume) -> bool {
+        // Whether `one` takes up entirely a device that `other` takes up or is built on, as a disk does for its partition.
         let covers = |one: &Volume, other: &Volume| {
             other
                 .whole()
@@ -77,7 +78,8 @@ impl Volume {
     pub fn differs_from(&self, other: &Volume) -> bool {
         let has_same_id = equal(&self.identity.fixed, &other.identity.fixed);
         let has_same_content = self.identity.has_content_of(&other.identity);
-        // Equal identifiers mean the same disk. Otherwise the content decides, and if that is unknown, the identifiers do.
+        // Equal identifiers mean the same disk. Otherwise the content decides, because the replicas of a disk have different identifiers
+        // but equal content. If the content is unknown, different identifiers count as different data.
         has_same_id != Some(true) && has_same_content.or(has_same_id) == Some(false)
     }
 }

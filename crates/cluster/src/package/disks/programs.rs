@@ -35,13 +35,14 @@ pub(super) fn missing(probe: &Probe<'_>, storage: &StorageNames) -> Vec<String> 
         let program = if is_replicated(name) { "drbdadm" } else { "vgchange" };
         if !is_installed(program) {
             missing.insert(format!("{name} needs {program}, which is not installed"));
-        // A group on a DRBD device is visible only where that is primary.
+        // A volume group on a DRBD device is visible only on the node where that device is primary. So the existence of groups is checked
+        // only if the package has no DRBD resource.
         } else if !storage.names.iter().any(is_replicated) && probe.lacks_group(group) {
             missing.insert(format!("{name} does not exist"));
         }
     }
 
-    // mount(8) takes a list of types, and `fuse.NAME`.
+    // A type may be a list (`ext4,xfs`) or have a subtype (`fuse.sshfs`). It is enough that one of the pieces can be mounted.
     let kinds = storage
         .types
         .iter()

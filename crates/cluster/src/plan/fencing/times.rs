@@ -39,8 +39,8 @@ impl FenceTimes {
                 .filter(move |(name, _)| names.contains(&name.as_str()))
                 .filter_map(|(_, value)| parse(value))
         };
-        // A time that is not set follows from the one before it. The first is the sum of the waits of the agent, with a margin in which
-        // the agent can report that it has given up.
+        // Without a configured timeout, an action gets the sum of the waits of the agent, plus `QUERY` as a margin in which the agent
+        // can report that it has given up. Without a configured timeout, a query gets as long as an action.
         let waits = QUERY + times(&WAITS).sum();
         let action = times(&ACTION_TIMEOUTS).max().unwrap_or(waits);
         let query = times(&["pcmk_monitor_timeout", "pcmk_status_timeout"])

@@ -9,7 +9,8 @@ use crate::plan::corosync::sync_timeout;
 const AGENT: &str = "fence_watchdog";
 /// The only parameter: the longest `SBD_WATCHDOG_TIMEOUT` of the nodes, in seconds.
 const TIMEOUT: &str = "watchdog_timeout";
-/// The default of sbd, and the margin above the wait for a quorum server.
+/// The seconds by which the watchdog timeout must exceed the wait for a quorum server. Without a server this is the shortest timeout, and
+/// equals the default of sbd.
 const MARGIN: u64 = 5;
 const MAX_TIMEOUT: u64 = 3600;
 

@@ -67,8 +67,8 @@ fn ask_server(server: &str, cluster: &str, authority: &str) -> (String, Option<S
     }
 }
 
-/// Gets a certificate if the cluster has none, or the server has a new authority. That needs root's login on the server; without it,
-/// a new server is used without TLS.
+/// Gets a certificate from the quorum server if the cluster has none, or if the server has a new certificate authority.
+/// Root must be able to log in to the server over ssh. If that login fails, a new server is used without TLS.
 pub(super) fn prepare(nodes: &ClusterNodes, survey: &Survey, change: &mut Reconfiguration) -> Result<(), ControlError> {
     let is_new = is_new(change);
     let (applied, after) = &mut change.after;
@@ -84,7 +84,8 @@ pub(super) fn prepare(nodes: &ClusterNodes, survey: &Survey, change: &mut Reconf
         return Err(ControlError::NameTaken { server, cluster });
     }
 
-    // TLS is switched on only if all nodes answer and have a version that supports it.
+    // TLS is switched on only if all nodes answer and have a version that supports it. `incapable` is the first node that prevents this.
+    // A cluster that has a certificate uses TLS already, so its nodes are not asked.
     let is_capable = |member: &Member| {
         let action = NodeRequest::Features;
         member.ask(&Request::Package { action }).is_ok()
@@ -97,8 +98,10 @@ pub(super) fn prepare(nodes: &ClusterNodes, survey: &Survey, change: &mut Reconf
 
     let has_vote = |member: &Member| Engine::new(member).server_connection().is_some_and(|now| now.is_voting);
     let value = |key: &str| Some(output.lines().find_map(|line| line.strip_prefix(key))?.to_string());
+    // The script prints a new certificate as the two lines `authority BASE64` and `bundle BASE64`.
     let issued = value("authority ").zip(value("bundle "));
     match (failure, incapable, issued) {
+        // The script has failed on a server that is new to the cluster.
         (Some(why), ..) if is_new => log::warn!(
             "the quorum server {server} is used without TLS, because no certificate could be obtained over ssh: {why}; \
              run 'csshsetup {server}', and apply the cluster file again"
@@ -108,6 +111,7 @@ pub(super) fn prepare(nodes: &ClusterNodes, survey: &Survey, change: &mut Reconf
             "cannot check the certificate of the quorum server {server} over ssh: {why}; \
              if it was reinstalled, run 'csshsetup --new-host-key {server}', and apply the cluster file again"
         ),
+        // The script has succeeded, but one node cannot use TLS.
         (None, Some(node), _) => log::warn!(
             "the quorum server {server} is used without TLS, because node {} is down or has an older version of dsau",
             node.name
@@ -161,8 +165,8 @@ pub(super) fn await_vote(
                 now.is_voting && now.host == server && now.requires_tls == applied.certificate.is_some()
             })
     };
-    let without = || nodes.members.iter().find(lacks_vote);
-    match wait::poll(VOTE, Duration::from_millis(300), without, Option::is_none) {
+    let first_without_vote = || nodes.members.iter().find(lacks_vote);
+    match wait::poll(VOTE, Duration::from_millis(300), first_without_vote, Option::is_none) {
         None => Ok(()),
         Some(member) => Err(ControlError::NoVote {
             server: server.to_string(),
