@@ -34,7 +34,7 @@ pub enum Verdict {
 /// The entries of one connection.
 #[derive(Debug, Default)]
 pub struct Sequence {
-    /// The journal still has the entry at the saved cursor.
+    /// The connection has started with the entry at the saved cursor, so the journal still has that entry.
     anchored: bool,
     /// An entry has been stored.
     advanced: bool,
@@ -60,8 +60,10 @@ fn parse(cursor: &str) -> Option<Cursor<'_>> {
 }
 
 impl Sequence {
-    /// Judges the entry at the cursor `next`. `last` is the cursor of the last stored entry. `is_live` says that the new entry was written
-    /// after the login. A hole before an older entry is in the journal itself, as after a vacuum that left a user's file.
+    /// Judges the entry at the cursor `next`. `last` is the cursor of the last stored entry.
+    ///
+    /// `is_live` says that the new entry was written after the login. Only before such an entry can a hole be a fault of journalctl,
+    /// which a new connection cures. A hole before an older entry is in the journal itself, as after a vacuum that left a user's file.
     pub fn judge(&mut self, last: Option<&str>, next: &str, is_live: bool) -> Verdict {
         let last = last.map(|last| split(last).0);
         let next = split(next).0;

@@ -25,12 +25,14 @@ pub const DIR: &str = "/var/opt/dsau/clog/spool";
 const SEGMENT: u64 = 1 << 20;
 /// The most bytes that are kept after they were sent, because a server that fails before it has stored them asks again.
 const KEEP: u64 = 32 << 20;
-/// The smallest limit, which also applies while the file system is almost full. Half of it exceeds what ssh buffers.
+/// The smallest limit for the size of the spool, which also applies while the file system is almost full. Half of it is more than ssh
+/// buffers, so the part that is kept after sending covers the lines that are still on their way.
 pub const MIN_LIMIT: u64 = 16 << 20;
 
 /// A place in one spool. As text it has a fixed width and is valid in a cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
+    /// Identifies the spool: the time of its creation, in microseconds.
     spool: u64,
     offset: u64,
 }
@@ -114,7 +116,7 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// Discards what follows `committed`. Without it, the published end counts.
+    /// Opens the spool, and discards what follows `committed`. Without `committed`, it discards what follows the published end.
     pub fn open(dir: &Path, committed: Option<Position>) -> io::Result<Self> {
         create_dir(dir)?;
         let end = committed.or(Writer::published(dir)?).unwrap_or(Position {
@@ -214,13 +216,13 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    /// Without a position of this spool, it starts at the oldest entry.
+    /// Reading starts at `position`. If that is `None` or belongs to another spool, it starts at the oldest entry.
     pub fn new(dir: &Path, position: Option<Position>) -> Self {
         let dir = dir.to_path_buf();
         Reader { dir, position }
     }
 
-    /// The next entries. In the place of entries that are gone there is one that says so.
+    /// The next entries. If entries have been removed before they were read, an entry that reports the loss takes their place.
     pub fn read(&mut self) -> io::Result<Vec<Line>> {
         // There is nothing to read without a published end, or if this reader has reached it.
         let Some(end) = Writer::published(&self.dir)?.filter(|end| Some(*end) != self.position) else {

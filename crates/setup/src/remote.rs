@@ -27,8 +27,8 @@ use sudo::Sudo;
 
 /// The wrapper of a script on this host.
 pub const LOCAL_WRAPPER: &str = include_str!("remote/locked.sh");
-/// The wrappers for other hosts first write this mark to standard error, because a login shell can end with status 0 without running
-/// the command.
+/// The wrappers for other hosts first write this mark to standard error. It proves that the command has started: a login shell can end
+/// with status 0 without running the command.
 const STARTED: &[u8] = b"dsau-step";
 /// The wrapper of a script on another host.
 const REMOTE_WRAPPER: &str = concat!(
@@ -212,8 +212,8 @@ impl SshRemote {
         }
     }
 
-    /// Whether to try the short name first: it worked before, or only it has a pinned key. This saves a connection that
-    /// would fail with an unknown key.
+    /// Whether to try the short name first. That is so if the short name has worked before, or if a key is pinned for the short name but
+    /// not for the full one. It saves a connection that would fail with an unknown key.
     fn short_first(&self, host: &str) -> bool {
         let short = HostName::new(host).short();
         if short == host {
@@ -234,7 +234,8 @@ impl SshRemote {
         only_short_is_pinned && !self.has_namesake(host)
     }
 
-    /// Whether the resolver takes the short name for a machine in another domain. The key under that name is not this host's.
+    /// Whether the short name of `host` means another machine, as when `host` is `web1.a.example` and `web1` resolves to
+    /// `web1.b.example`. A key that is pinned under the short name is then not this host's.
     fn has_namesake(&self, host: &str) -> bool {
         let look_up = || {
             let Some(name) = canonical_name(HostName::new(host).short()) else {
@@ -249,7 +250,8 @@ impl SshRemote {
         *self.namesakes.borrow_mut().entry(host.into()).or_insert_with(look_up)
     }
 
-    /// Runs one batch; `before` of `total` hosts are done already. Hosts whose sudo wants a password are tried once more.
+    /// Runs one batch. Hosts whose sudo wants a password are tried once more. `before` and `total` are only for the progress display:
+    /// `before` of `total` hosts were done in earlier batches.
     fn run_batch(&self, scripts: &[ScriptCall], before: usize, total: usize) -> Vec<Result<ScriptOutput, RemoteError>> {
         let mut results = self.log_in(scripts, before, total);
 

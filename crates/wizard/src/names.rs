@@ -30,6 +30,7 @@ impl ResolvedHost {
             .filter_map(|address| names.source_address(*address))
             .collect();
         let mut own = self.clone();
+        // `false` sorts first, and the sort is stable.
         own.addresses.sort_by_key(|address| !sources.contains(address));
         own
     }
@@ -246,7 +247,7 @@ pub fn domain_list<'a>(hosts: impl IntoIterator<Item = &'a str>) -> String {
     for host in hosts {
         let pattern = domain_of(host).map_or(host.to_string(), |domain| format!("*.{domain}"));
         let pattern = pattern.to_ascii_lowercase();
-        // As a pattern, the name `any` would mean every host.
+        // A host that is called `any` is left out, because as a pattern that name would mean every host.
         if !list.contains(&pattern) && pattern != "any" {
             list.push(pattern);
         }

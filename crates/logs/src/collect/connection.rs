@@ -76,7 +76,8 @@ pub(super) struct Connection<'a> {
     stop: &'a AtomicBool,
     /// The last logged failure, which is not logged again.
     failure: Option<String>,
-    /// The time at which the bytes stored so far would have arrived at the rate limit.
+    /// The time at which the bytes stored so far would have arrived if the host had sent exactly at its rate limit. The further this time
+    /// lies in the future, the more the host has exceeded the limit.
     within_rate: Instant,
     /// The collector ended the last connection itself, so the host still counts as connected.
     is_renewal: bool,
@@ -101,6 +102,7 @@ impl<'a> Connection<'a> {
             let start = Instant::now();
             let result = self.fetch();
             self.is_renewal = result.is_ok();
+            // The delay doubles with each quick failure. It starts over after a connection that lasted, or that the collector has ended.
             if start.elapsed() > MAX_RETRY_DELAY || result.is_ok() {
                 delay = Duration::ZERO;
             }
@@ -123,7 +125,7 @@ impl<'a> Connection<'a> {
         {
             writer.state.connected = false;
             writer.state.error = message.clone();
-            // On a full disk this fails too; readers look at the space and at the heartbeat.
+            // On a full disk this commit fails too. That does no harm, because readers also check the free space and the heartbeat.
             let _ = writer.commit();
         }
         self.failure = message;
@@ -171,7 +173,8 @@ impl<'a> Connection<'a> {
         let mut next_commit = Instant::now();
         // Whether there is something to commit.
         let mut is_dirty = false;
-        // The bytes of all reads that filled the buffer, which shows a backlog, and the time of the last such read.
+        // A read that fills the buffer shows that the host has a backlog. `backlog` sums the bytes of such reads, and `last_backlog` is
+        // the time of the last one.
         let mut backlog = 0usize;
         let mut last_backlog = start;
         let mut last_beat = start;
@@ -264,8 +267,8 @@ impl<'a> Connection<'a> {
                 }
             }
 
-            // Keep to the rate limit, which counts stored bytes. Input that yields no lines must count too, so an eighth of the input is
-            // the minimum. Ordinary input stays above that: its lines have about a quarter of its bytes.
+            // Keep to the rate limit, which counts stored bytes. A flood of input that yields no lines must be slowed down too, so at
+            // least an eighth of the input is counted. That does not affect ordinary input, of which about a quarter is stored.
             let stored = std::mem::take(&mut ingest.written);
             let pause = self.pause_after(stored.max(length as u64 / 8));
             if pause > COMMIT_INTERVAL {

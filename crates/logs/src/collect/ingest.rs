@@ -17,7 +17,7 @@ use crate::store::{DAY_SECONDS, Gap, HostEntry, OWN_LOG, Writer, day_of, is_vali
 use crate::{Error, record};
 use dsau_base::hosts::HostName;
 
-/// Devices that get a directory below one relay. Further ones stay in the relay's log.
+/// The most devices that get a directory below one relay. The messages of further devices stay in the relay's log.
 const MAX_DEVICES: usize = 1000;
 /// Losses of text lines that the state keeps.
 const MAX_TEXT_LOSSES: usize = 5;
@@ -29,9 +29,10 @@ pub struct Ingest<'a> {
     sequences: HashMap<String, Sequence>,
     /// The host's clock in seconds at the login.
     login: i64,
-    /// `None` until the first gap, which gets a warning at once. Then it counts the entries of later gaps, which share one warning.
+    /// The number of missing entries that still need a warning. The first gap gets its warning at once, and changes `None` to `Some(0)`.
+    /// Later gaps are added up here, and get one warning from [`Ingest::summarize_gaps`].
     unreported: Option<u64>,
-    /// Entries up to this time are stored already, although the cursor is lost.
+    /// Set if the host's cursor was lost: the time of the last stored entry, in microseconds. Entries up to that time are not stored again.
     stored_until: Option<i64>,
     line: Vec<u8>,
     /// Bytes appended since the caller reset it.
@@ -199,7 +200,7 @@ impl<'a> Ingest<'a> {
         log::warn!("{message}");
         self.line.clear();
         record::encode_warning(time, &self.host.name, &message, &mut self.line);
-        // The writer puts lines of an earlier day into the current file.
+        // The warning belongs in the current file. The writer puts lines of any earlier day there, so the earliest day is passed.
         self.writer.append(OWN_LOG, day_of(Timestamp::UNIX_EPOCH), &self.line)?;
         Ok(true)
     }
@@ -220,7 +221,7 @@ impl<'a> Ingest<'a> {
     }
 }
 
-/// Beyond the limit, the namespace with the oldest last entry is forgotten.
+/// Saves the cursor of a namespace. If there would be more than [`MAX_NAMESPACES`], the namespace with the oldest last entry is forgotten.
 fn set_namespace_cursor(cursors: &mut BTreeMap<String, String>, namespace: &str, cursor: &str) {
     if cursors.len() >= MAX_NAMESPACES && !cursors.contains_key(namespace) {
         let oldest = cursors
@@ -233,7 +234,7 @@ fn set_namespace_cursor(cursors: &mut BTreeMap<String, String>, namespace: &str,
     cursors.insert(namespace.to_string(), cursor.to_string());
 }
 
-/// Losses within a day of each other add up.
+/// Records a loss of `entries` in `gap`. If the loss that is recorded there is less than a day older, the two counts are added up.
 fn add_gap(gap: &mut Option<Gap>, entries: Option<u64>, time: Timestamp) {
     let noticed = time.as_second();
     let recent = gap.filter(|gap| noticed - gap.noticed < DAY_SECONDS);

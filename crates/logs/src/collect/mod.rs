@@ -61,7 +61,7 @@ pub struct Collector {
 }
 
 impl Collector {
-    /// Locks the directory. Its own limits, if it has any, override `settings`.
+    /// Locks the log directory. If that directory has a file of limits, they override `settings`.
     pub fn new(store: Store, settings: Settings) -> Result<Self, Error> {
         Ok(Collector {
             _lock: store.lock()?,
@@ -122,6 +122,7 @@ impl Collector {
         });
     }
 
+    /// Stops the threads whose host has changed or left the list, and starts a thread for each listed host that has no running one.
     fn update_workers(&mut self) {
         let listed: HashMap<&str, &HostEntry> = self.hosts.iter().map(|host| (host.name.as_str(), host)).collect();
         let is_outdated = |name: &String, worker: &mut Worker| {

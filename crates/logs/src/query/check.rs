@@ -78,7 +78,8 @@ impl LogProblem {
         }
     }
 
-    /// The kind of a problem that lasts until it is repaired. A host that is down fails in several ways in turn, which are one kind.
+    /// For a problem that lasts until it is repaired, a word for its kind; `None` for the others, such as a past loss. A host that is
+    /// down fails in several ways in turn, so those ways are all of one kind.
     fn fault(&self) -> Option<&str> {
         use LogProblem::{Clock, Expired, Missing, NoLabels, Suppressed, TextLost};
         Some(match self {
@@ -190,7 +191,7 @@ pub fn settled_statuses(store: &Store, is_selected: &dyn Fn(&str) -> bool) -> Re
 pub struct Scope<'a> {
     pub filter: &'a Filter,
     pub is_selected: &'a dyn Fn(&str) -> bool,
-    /// The hosts were named, so one that has left the list is still expected.
+    /// Whether the search names its hosts. If so, a named host that has left the host list is reported.
     pub names_hosts: bool,
     /// Only the latest entries are wanted.
     pub is_tail: bool,
@@ -217,7 +218,7 @@ pub fn incomplete(store: &Store, scope: &Scope<'_>, now: Timestamp) -> Result<Ve
             None => expired.map_or(0, |day| day.duration_since(day_of(Timestamp::UNIX_EPOCH)).as_secs()),
         };
         let mut host = status_since(store, name, is_collecting, start, now);
-        // A host that has left the list needs no repair, so only its losses remain.
+        // A host that has left the list needs no repair, so the problems that ask for one are dropped.
         if !listed.contains(name) {
             host.problems.retain(|problem| problem.fault().is_none());
             if scope.names_hosts {
@@ -287,6 +288,7 @@ fn status_since(store: &Store, name: &str, is_collecting: bool, since: i64, now:
         problems.push(LogProblem::Stalled);
     }
 
+    // The host counts as connected only if none of the problems above applies.
     let connected = problems.is_empty();
     let newest = state.newest.and_then(|time| Timestamp::from_microsecond(time).ok());
     if connected && state.delay > TOLERANCE {

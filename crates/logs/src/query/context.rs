@@ -22,7 +22,7 @@ struct Window {
     hidden: VecDeque<Vec<u8>>,
     /// How many more lines belong to the last match.
     context_left: usize,
-    /// `hidden` has all lines since the last one that was shown.
+    /// Whether `hidden` has all lines since the last one that was shown. If so, the next shown line continues that line's group.
     is_joined: bool,
 }
 
@@ -86,6 +86,7 @@ impl Context {
 
         let is_match = self.matches_left > 0 && self.filter.matches(line);
         if is_match || window.context_left > 0 {
+            // Show the hidden lines as the context before this line, and then the line itself.
             let neighbours = window.hidden.iter().map(|line| (line.as_slice(), false));
             for (line, is_match) in neighbours.chain([(line, is_match)]) {
                 let starts_group = !window.is_joined;

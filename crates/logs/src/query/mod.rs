@@ -89,7 +89,7 @@ impl Follower {
             let (Some(end), Ok(dir)) = (log.end, log.dir.metadata()) else {
                 return false;
             };
-            // An end that moved back belongs to a file that was emptied or removed.
+            // If the end has moved back, the file was emptied or removed. Reading then starts over at the beginning of the end's day.
             let restart = |start: Position| {
                 if start > end {
                     Position { offset: 0, ..end }
@@ -117,14 +117,16 @@ struct Reader<'a> {
     intact_day: Option<Date>,
     block: Vec<u8>,
     lines: Vec<Range<usize>>,
-    /// The place of each of `lines` in the merge; for a damaged line, that of the one before.
+    /// For each of `lines`, the time stamp by which it is merged with the lines of other logs. A damaged line gets the stamp of the line
+    /// before it.
     stamps: Vec<Stamp>,
-    /// The current line in `block`, and its place in the merge.
+    /// The current line in `block`, and the stamp by which it is merged.
     line: Range<usize>,
     stamp: Stamp,
 }
 
 impl Reader<'_> {
+    /// Finds the `stamps` of the newly selected `lines`, and arranges both as stacks in the direction of reading.
     fn order_lines(&mut self) {
         let mut stamp = self.stamp;
         for line in &self.lines {
@@ -174,7 +176,7 @@ impl Reader<'_> {
     }
 }
 
-/// The greatest reader has the next line.
+/// A [`BinaryHeap`] yields its greatest item first, so the reader whose line comes next compares as the greatest.
 impl Ord for Reader<'_> {
     fn cmp(&self, other: &Self) -> Ordering {
         let order = (&self.stamp, self.index).cmp(&(&other.stamp, other.index));
@@ -204,7 +206,7 @@ pub fn search<'a>(
     reverse: bool,
     visit: &mut dyn FnMut(&'a str, &[u8]) -> bool,
 ) -> Vec<Error> {
-    // An entry can be in the file of a neighbouring day if the clocks differ.
+    // An entry can be in the file of a neighbouring day if the clocks differ, so one more day is read on each side of the period.
     let day = |stamp: Option<Stamp>| Some(store::day_of(record::time_of(&stamp?)?));
     let first = day(filter.since).and_then(|day| day.yesterday().ok());
     let last = day(filter.until).and_then(|day| day.tomorrow().ok());

@@ -59,8 +59,8 @@ impl Candidate {
             .any(|other| *other != self.host.name && HostName::new(other).is_same_host(name))
     }
 
-    /// For a client of csync that is not listed yet, finds another client that is collected from the same address and port. One of the
-    /// two must be named by an IP address.
+    /// For a client of csync that is not listed yet, finds another client that is collected from the same address and port, as when
+    /// `web1` is added and `192.0.2.7` is listed already. Such a pair counts only if one of the two is named by an IP address.
     fn same_address_as<'r>(&self, roster: &'r Roster, addition: &Addition) -> Option<&'r HostEntry> {
         if addition.site.is_none() || roster.entry(&self.name).is_some() {
             return None;
@@ -143,6 +143,7 @@ impl Wizard<'_> {
                 (Ok(key), None) => {
                     let listed = roster.hosts.len();
                     let name = self.list(&mut roster, &candidate, key, addition)?;
+                    // The list has grown, so the host is new, and not a repaired one.
                     if roster.hosts.len() > listed {
                         new_hosts.push(candidate.host.clone());
                     }
@@ -157,7 +158,8 @@ impl Wizard<'_> {
 
         // The directories come first: clogd starts on a host as soon as it is listed.
         let saved = store.prepare_for(&roster.hosts).and_then(|_| roster.save());
-        // New hosts that could not be listed must not keep the server's login, if the wizard has set it up.
+        // If the list could not be saved, the new hosts must not keep the server's login. It is revoked only where the wizard has set it
+        // up, and not on a host that has authorized the server itself.
         if saved.is_err() && addition.host_key.is_none() {
             let _ = self.revoke_keys(store, &new_hosts);
         }
@@ -268,6 +270,7 @@ impl Wizard<'_> {
         let old = roster.unlist(&entry.name);
         if let Some(old) = &old {
             entry.relay |= old.relay;
+            // No port was typed or configured, so the listed port stays.
             if candidate.host.port.is_none() && entry.port == SSH_PORT {
                 entry.port = old.port;
             }

@@ -1,7 +1,8 @@
 //! Moves a log directory to another file system. Either directory may be a mount point, so the entries move and not the directory.
 //!
-//! While a directory has `.clog.partial` instead of `.clog`, its content is an incomplete copy of logs that are complete in the other
-//! one. It is not a log directory then, and the next move to it removes that content.
+//! A log directory is marked by its subdirectory `.clog`. During a move, the side that does not count has `.clog.partial` instead: first
+//! the new directory while it is filled, and then the old one while it is emptied. So after an interruption one side has the complete
+//! logs, and the next move to the other side clears that side first.
 
 use std::fs::{self, File};
 use std::io;
@@ -55,7 +56,7 @@ pub(super) fn relocate(from: &Store, to: &Store) -> Result<(), SetupError> {
     rename_synced(from.dir(), CONFIG, PARTIAL)
         .and_then(|()| remove_partial(from.dir()))
         .map_err(Error::io("remove the moved logs from", from.dir()))?;
-    // A mount point stays.
+    // This fails for a mount point, which may stay.
     let _ = fs::remove_dir(from.dir());
     Ok(())
 }

@@ -119,7 +119,8 @@ impl Wizard<'_> {
         Ok(hosts)
     }
 
-    /// Whether a host has refused a user or a password, so that another try can succeed.
+    /// Whether a host has refused a login as a user other than root, or sudo has failed there. The user or the password may then be
+    /// mistyped, so the host is not given up.
     fn may_be_mistyped(&self, name: &str, error: &HostError) -> bool {
         match error {
             HostError::Remote(RemoteError::Unreachable(failure)) => {
@@ -165,7 +166,7 @@ impl Wizard<'_> {
                     }
                 }
 
-                // The list goes last, so that an interrupted run can be repeated.
+                // The logins are revoked before the host list is emptied, so that an interrupted run can be repeated.
                 self.revoke(&store, &list)?;
                 let mut roster = store.roster()?;
                 for host in &list {

@@ -17,6 +17,7 @@ const FIELDS: &str = "--output-fields=MESSAGE,PRIORITY,SYSLOG_FACILITY,SYSLOG_ID
     _SYSTEMD_UNIT,UNIT,_TRANSPORT,N_DROPPED,CLOG_FILE,CLOG_PACKAGE,CLOG_DEVICE,COREDUMP_UNIT,OBJECT_SYSTEMD_UNIT,\
     _SYSTEMD_USER_UNIT,USER_UNIT,COREDUMP_USER_UNIT,OBJECT_SYSTEMD_USER_UNIT,CONTAINER_NAME";
 
+/// An entry that journalctl has delivered.
 pub struct Item {
     pub cursor: String,
     /// Microseconds since the epoch.
@@ -35,7 +36,7 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// The calling thread is unparked when entries arrive.
+    /// Starts journalctl at `cursor`, and a thread that parses its output. The calling thread is unparked when entries arrive.
     pub fn follow(paths: &Paths, namespace: Option<&str>, cursor: Option<&str>) -> io::Result<Self> {
         let mut command = Command::new("journalctl");
         // --follow reads earlier boots only with --merge, which also includes journals received from other machines.

@@ -45,7 +45,7 @@ pub fn machine_id(paths: &Paths) -> String {
 /// The result changes when the directory of the journal is replaced or becomes readable, which a running journalctl does not notice.
 pub fn place(paths: &Paths) -> Option<(u64, u64, Option<SystemTime>)> {
     let dir = paths.at(PERSISTENT).join(machine_id(paths));
-    // The file is missing for a moment during a rotation.
+    // A journal file that cannot be read gives `None`. A missing one does not, because it is missing for a moment during each rotation.
     optional(File::open(dir.join("system.journal"))).ok()?;
     let dir = fs::metadata(dir).ok()?;
     Some((dir.dev(), dir.ino(), dir.created().ok()))
@@ -151,6 +151,7 @@ impl Journals {
             _ => None,
         });
 
+        // The last priority is `debug`. With any other limit, journald drops messages.
         if let Some((level, place)) = level.filter(|(level, _)| *level < PRIORITIES.len() - 1) {
             let name = PRIORITIES[level];
             self.problems.push(format!(
@@ -164,6 +165,7 @@ impl Journals {
 fn socket_problem(paths: &Paths) -> Option<String> {
     let error = UnixDatagram::unbound().ok()?.connect(paths.at(SOCKET)).err()?;
     let is_closed = match error.kind() {
+        // A missing socket is a problem only on a system that was booted with systemd.
         ErrorKind::NotFound => paths.at("/run/systemd/system").exists(),
         kind => kind == ErrorKind::ConnectionRefused,
     };
@@ -177,6 +179,7 @@ fn config_files(paths: &Paths, name: &str) -> Vec<PathBuf> {
     for dir in places.iter().map(|place| place.with_extension("conf.d")) {
         for name in names(&dir).filter(|name| name.ends_with(".conf") && !name.starts_with('.')) {
             let path = dir.join(&name);
+            // Of drop-ins with the same name, only the one in the first directory applies.
             drop_ins.entry(name).or_insert(path);
         }
     }

@@ -1,4 +1,8 @@
-//! The host's end of a connection: merges its journals and its spool by time into one stream in the Journal Export Format.
+//! The host's end of a connection from the log server. It merges three kinds of input by time into one stream in the Journal Export
+//! Format: the main journal, the journals of systemd's *namespaces*, and the [`spool`], which has the lines of text logs.
+//!
+//! A *cursor* names an entry of a journal. The server saves the last cursor that it got, and sends it back at its next login, so that the
+//! stream continues there. The cursor of the main journal is combined with the position in the spool.
 //!
 //! | what | from the server | to the server |
 //! |---|---|---|
@@ -6,8 +10,9 @@
 //! | namespaces | their cursors, as a JSON object on standard input | entries with `CLOG_NAMESPACE` and their own cursors |
 //! | [`Report`] | | entries without a cursor: the greeting, and one after each change |
 //!
-//! A server of version 0.3.0 sends no input and gets no namespaces. It saves the combined cursor like any other, so it collects text
-//! logs, and the package `clog` can move between the versions. A host of that version ignores the input.
+//! Versions can be mixed. A server of version 0.3.0 sends nothing on standard input, so it gets no namespaces. It saves the combined
+//! cursor without looking into it, so it still collects text logs, and the cluster package `clog` can move between old and new servers. A
+//! host of version 0.3.0 ignores the standard input.
 
 mod journal;
 mod journald;
@@ -29,7 +34,7 @@ use dsau_base::text::error_text;
 use journal::Journal;
 use journald::Journals;
 
-/// With this many, the server's request still fits into a pipe.
+/// The most namespaces that are followed. With this many cursors, the server's request on standard input still fits into a pipe.
 pub(crate) const MAX_NAMESPACES: usize = 64;
 const MAX_REQUEST: u64 = 64 << 10;
 /// The journal's part of a cursor before any entry of it has been sent.
@@ -67,28 +72,36 @@ enum Origin {
     Namespace(usize),
 }
 
+/// A journal namespace that this connection follows.
 struct Namespace {
+    /// `None`: journalctl could not be started.
     journal: Option<Journal>,
+    /// When journalctl was last started, or was to be started.
     started: Instant,
-    /// The last entry that this connection has sent.
+    /// The cursor of the last entry of this namespace that this connection has sent.
     sent: Option<String>,
 }
 
+/// The state of one connection.
 struct Source<'a, W: Write> {
     paths: &'a Paths,
     out: io::BufWriter<W>,
     main: Journal,
-    /// The two parts of the server's cursor.
+    /// How far the main journal has been sent. This is the first part of the combined cursor.
     cursor: String,
+    /// How far the spool has been sent. This is the second part of the combined cursor.
     position: Option<Position>,
-    /// A server of 0.3.0 takes the first entry for the one at its cursor, so that must be the journal's.
+    /// Whether lines of the spool may be sent yet. A server of version 0.3.0 expects the first entry of a connection to be the journal's
+    /// entry at its saved cursor. So for such a server the spool waits until an entry of the main journal has been sent.
     may_send_text: bool,
-    /// `None`: the server does not know namespaces.
+    /// The server's saved cursor for each namespace. `None`: the server is of a version that does not know namespaces.
     requested: Option<BTreeMap<String, String>>,
     namespaces: BTreeMap<String, Namespace>,
     spool: spool::Reader,
+    /// The lines that have been read from the spool and not sent yet.
     lines: VecDeque<spool::Line>,
     spool_error: Option<String>,
+    /// The last report that was sent.
     report: Option<Report>,
 }
 
@@ -127,7 +140,7 @@ impl<W: Write + AsFd> Source<'_, W> {
     fn run(&mut self) -> io::Result<()> {
         let mut next_report = Instant::now();
         let mut noted_position = None;
-        let first_place = journald::place(self.paths);
+        let first_directory = journald::place(self.paths);
         loop {
             // Take more lines from the spool. Its errors are reported to the server, and do not end the connection.
             let mut spool_result = Ok(());
@@ -142,7 +155,7 @@ impl<W: Write + AsFd> Source<'_, W> {
             let has_problems = self.report.as_ref().is_some_and(|report| !report.problems.is_empty());
             if Instant::now() >= next_report || (has_new_lines && has_problems) {
                 self.inspect()?;
-                if journald::place(self.paths).is_some_and(|now| first_place != Some(now)) {
+                if journald::place(self.paths).is_some_and(|current| first_directory != Some(current)) {
                     // The journal's directory has been replaced. End the connection: the next login starts a new journalctl.
                     return Ok(());
                 }
@@ -184,6 +197,7 @@ impl<W: Write + AsFd> Source<'_, W> {
         } = Journals::inspect(self.paths);
         self.namespaces.retain(|name, _| namespaces.contains(name));
         for name in namespaces {
+            // A server that does not know namespaces gets none.
             let Some(requested) = &self.requested else { break };
             let known = self.namespaces.get(&name);
             let has_failed = known.is_some_and(|known| known.journal.as_ref().is_none_or(|journal| journal.has_ended));
@@ -249,6 +263,7 @@ impl<W: Write + AsFd> Source<'_, W> {
     fn send_some(&mut self) -> io::Result<bool> {
         let backlog = Timestamp::now().as_microsecond() - BACKLOG_AGE;
         for _ in 0..1000 {
+            // A fresh entry is sent at once. Before an entry of the backlog, wait for journals that may have even older entries.
             let oldest = match self.oldest(Duration::ZERO) {
                 Some((time, _)) if time < backlog => self.oldest(PATIENCE),
                 oldest => oldest,
@@ -278,6 +293,8 @@ impl<W: Write + AsFd> Source<'_, W> {
         Ok(true)
     }
 
+    /// Sends an entry of the main journal or the spool, with the combined cursor. `marker` is a line to put first, and is empty for an
+    /// entry of the journal.
     fn send(&mut self, marker: &str, fields: &[u8]) -> io::Result<()> {
         write!(self.out, "{marker}__CURSOR={}", self.cursor)?;
         if let Some(position) = self.position {
@@ -287,6 +304,7 @@ impl<W: Write + AsFd> Source<'_, W> {
         self.out.write_all(fields)
     }
 
+    /// Sends the next entry of a namespace. A restarted journalctl begins with the entry that was sent last, which is not sent again.
     fn send_from_namespace(&mut self, index: usize) -> io::Result<()> {
         if let Some((name, namespace)) = self.namespaces.iter_mut().nth(index)
             && let Some(item) = namespace.journal.as_mut().and_then(|journal| journal.items.pop_front())

@@ -38,7 +38,8 @@ pub(crate) struct Blocks {
 impl Blocks {
     /// Opens the file of a day. `range` counts uncompressed bytes. Returns `None` if the day has expired.
     pub fn open(dir: &Path, day: Date, range: Range<u64>, reverse: bool) -> Result<Option<Self>, Error> {
-        // The plain file is removed only after the compressed one exists.
+        // The plain file is tried first. It is removed only after the compressed one exists, so this order finds a day that is just being
+        // compressed.
         for (path, is_compressed) in [(plain_file(dir, day), false), (compressed_file(dir, day), true)] {
             // The collector owns the directory, and root may be the reader: follow no link, and do not hang on a pipe.
             let flags = nix::libc::O_NOFOLLOW | nix::libc::O_NONBLOCK;
@@ -123,6 +124,7 @@ impl Source {
             }
             (true, true) => {
                 let mut file = BufReader::new(file);
+                // gzip cannot be read backwards, but the file is a series of small gzip members. Find where each of them starts.
                 let mut offsets = Vec::new();
                 while !file.fill_buf()?.is_empty() {
                     offsets.push(file.stream_position()?);

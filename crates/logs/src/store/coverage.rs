@@ -79,7 +79,8 @@ impl Store {
 }
 
 impl Roster {
-    /// The entry of each host of the site; no two get the same. The resolver is asked only about entries that are left over.
+    /// Finds the roster's entry for each of `hosts`, in their order. No two hosts get the same entry. The resolver is asked only about
+    /// entries that match no host by name.
     pub(crate) fn entries_of(&self, hosts: &[SiteHost]) -> Vec<Option<&HostEntry>> {
         let mut found = vec![None; hosts.len()];
         let mut left = Vec::from_iter(&self.hosts);
@@ -131,7 +132,8 @@ impl Roster {
         names
     }
 
-    /// After clog_wizard has added hosts: those that are clients are no longer left out, and leave when csync removes them.
+    /// Called after clog_wizard has added hosts. A listed host that is also a client of csync is no longer excluded. If the collector
+    /// follows the site, that host is also marked as a client, so that it leaves the roster when csync removes it.
     pub(crate) fn mark_clients(&mut self) {
         let (listed, _) = self.coverage(&self.site);
         for (client, name) in listed {

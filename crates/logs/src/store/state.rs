@@ -24,7 +24,8 @@ pub const OWN_LOG: &str = "";
 /// Part of [`State::error`] if the host has refused the login.
 pub(crate) const REFUSAL_HINT: &str = "AllowUsers and AllowGroups of its sshd must admit clog";
 
-/// A copy of [`State::namespaces`], which a server of version 0.3.0 drops from the state.
+/// The file with a copy of [`State::namespaces`]. A server of version 0.3.0 drops that field when it saves the state, and the copy brings
+/// it back.
 const NAMESPACES: &str = ".namespaces";
 
 /// A place in a log. Offsets count uncompressed bytes.
@@ -62,7 +63,8 @@ pub struct State {
     /// Seconds by which the host's clock was ahead at the last login.
     pub clock_offset: i64,
     pub connected: bool,
-    /// The collector calls [`State::touch`] while it is connected and idle. Up to version 0.5.0 it does not.
+    /// Whether the collector calls [`State::touch`] while it is connected and idle. Collectors up to version 0.5.0 do not, so an old
+    /// state file does not show that such a collector hangs.
     pub heartbeat: bool,
     /// [`HostEntry::endpoint`](super::HostEntry::endpoint) of the last connection. Version 0.3.0 records none.
     pub endpoint: Option<String>,
@@ -126,7 +128,8 @@ impl State {
             .map_err(Error::io("remove", &copy))
     }
 
-    /// The directory is not synced: an earlier state is consistent too, and the entries since then are fetched again.
+    /// Replaces the state file. The directory is not synced, so a crash may bring the previous state back. That state is consistent too,
+    /// and the entries since then are fetched again.
     pub(super) fn save(&self, dir: &Path) -> Result<(), Error> {
         let new = dir.join("state.new");
         let path = dir.join("state");
@@ -134,7 +137,7 @@ impl State {
             let mut file = File::create(&new)?;
             file.write_all(&serde_json::to_vec(self)?)?;
             file.sync_data()?;
-            // A file server would date it by its own clock.
+            // Readers compare the file's time with this host's clock. So it is set here, because a file server would use its own clock.
             file.set_modified(SystemTime::now())?;
             fs::rename(&new, &path)?;
             if self.namespaces.is_empty() {

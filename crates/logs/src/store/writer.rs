@@ -38,8 +38,9 @@ impl Writer {
         })
     }
 
-    /// Appends whole lines. Days never go backwards: lines of an earlier day go to the current file. The state must not yet include
-    /// these lines, because a new day commits it.
+    /// Appends whole lines. Days never go backwards: lines of an earlier day go to the current file.
+    ///
+    /// The start of a new day commits the state. So the caller must advance the cursor in the state only after this call.
     pub fn append(&mut self, log: &str, day: Date, lines: &[u8]) -> Result<(), Error> {
         if self.state.logs.get(log).is_none_or(|end| end.day < day) {
             self.start_day(log, day)?;
@@ -62,7 +63,7 @@ impl Writer {
     }
 
     fn start_day(&mut self, log: &str, day: Date) -> Result<(), Error> {
-        // Cuts off what a crash left in the old day.
+        // Opening the file of the old day cuts off what a crash has left in it.
         self.open_file(log)?;
         let dir = self.dir.join(log);
         fs::create_dir_all(&dir).map_err(Error::io("create", &dir))?;

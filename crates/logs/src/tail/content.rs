@@ -11,9 +11,9 @@ use dsau_base::digest::{Blake3, hex};
 use dsau_base::sys::child;
 use serde::{Deserialize, Serialize};
 
-/// Bytes at the start of a file, and before the offset, that identify it.
+/// A file is recognized by two windows of this many bytes: one at its start, and one just before the offset that reading has reached.
 const WINDOW: u64 = 32 << 10;
-/// Bytes at the start that are saved as they are.
+/// This many bytes from the start of a file are saved literally, and not only as a digest.
 pub const HEAD: usize = 256;
 /// The extensions of compressed files and their programs.
 const PACKERS: [(&str, &str); 5] = [
@@ -140,7 +140,7 @@ impl Content {
     /// The directory that the file is in now, without links.
     pub fn directory(&self) -> Option<PathBuf> {
         let path = std::fs::read_link(format!("/proc/self/fd/{}", self.file.as_raw_fd())).ok()?;
-        // The state file has the path as text.
+        // The state file stores the path as text, so a path that is not UTF-8 is left out.
         path.parent()
             .filter(|dir| dir.to_str().is_some())
             .map(Path::to_path_buf)
@@ -150,8 +150,10 @@ impl Content {
         self.packed.is_some()
     }
 
-    /// Whether this is a large gzip file that begins like `mark` and ends at it. That needs no decompression: the last four bytes of the
-    /// file are its uncompressed size modulo 2³² (RFC 1952). Up to 1 MiB, the result is false, and the caller compares the content.
+    /// A shortcut that tells without decompression whether a large gzip file has been read completely: the file begins with the head of
+    /// `mark`, and its uncompressed size is the offset of `mark`. The last four bytes of a gzip file are that size modulo 2³² (RFC 1952).
+    ///
+    /// For an offset up to 1 MiB the result is always false, and the caller compares the content instead.
     pub fn ends_at(&self, mark: &Mark) -> bool {
         let mut size = [0; 4];
         let trailer = self.metadata().map_or(0, |file| file.len().saturating_sub(4));
@@ -189,7 +191,7 @@ impl Content {
             bytes.truncate(length);
             io::Result::Ok(bytes)
         };
-        // One read for the known and the new bytes, so that both are of the same content.
+        // The window before the offset and the new bytes are read in one call, so that the file is not replaced between the two.
         let bytes = read(base, end.max(WINDOW) - base)?;
         let start = match base {
             0 => bytes[..bytes.len().min(WINDOW as usize)].to_vec(),

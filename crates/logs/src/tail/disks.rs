@@ -118,6 +118,7 @@ pub struct Disks {
     pub parked: Vec<Progress>,
     /// See [`super::state::State::disks`].
     pub digests: BTreeMap<PathBuf, Option<String>>,
+    /// The disks that were mounted at the start of this poll.
     table: Table,
     open: BTreeMap<PathBuf, OpenDisk>,
     /// Since when each disk that has logs has not been ready.
@@ -203,7 +204,9 @@ impl Disks {
     fn park(&mut self, files: &mut Vec<Followed>) {
         let mut disk_of = self.table.disks_of_logs();
         let mut is_reachable = |file: &Progress| match (&file.disk, disk_of(&file.log.path)) {
+            // A file on a disk needs that disk to be open.
             (Some(own_disk), _) => self.open.contains_key(own_disk),
+            // A local file must not be hidden by a disk.
             (None, covering_disk) => covering_disk.is_none(),
         };
         files.extend(self.parked.extract_if(.., |file| is_reachable(file)).map(Followed::new));
@@ -211,8 +214,10 @@ impl Disks {
         self.parked.extend(unreachable.map(|file| file.progress));
     }
 
-    /// Called when a disk is opened for the first time. Parked files below its mount point count as local so far, but some may have been
-    /// read on this very disk, as by an earlier version. This assigns those to the disk. The others are local files that it hides.
+    /// Assigns parked files to a disk that is opened for the first time.
+    ///
+    /// Until then, all parked files below its mount point count as local. Some of them may have been read on this very disk, for example
+    /// by an earlier version that knew no disks, and those are assigned to it. The rest are local files that the mount hides.
     fn claim_parked(&mut self, point: &PathBuf) {
         let mut disk_of = self.table.disks_of_logs();
         let mut is_on_disk = |file: &Progress| {
@@ -236,8 +241,8 @@ impl Disks {
         }
     }
 
-    /// Reads the positions on a disk; `None` if it has none, or those that this host has seen last. Positions of files that are not on
-    /// this disk are dropped.
+    /// Reads the positions on a disk. Returns `None` if there is nothing new: the disk has no positions, or it has the ones that this
+    /// host last read or wrote. Positions of files that are not on this disk are dropped.
     fn load(&mut self, point: &PathBuf) -> io::Result<Option<Positions>> {
         let known = self.digests.entry(point.clone()).or_default();
         let text = optional(text_logs::read_positions(point))?;
@@ -245,7 +250,7 @@ impl Disks {
             return Ok(None);
         };
 
-        // The message of the parser would quote the file.
+        // The parser's error is dropped, because its message would quote the content of the file.
         let mut positions: Positions = serde_json::from_str(&text).map_err(|_| io::ErrorKind::InvalidData)?;
         *known = Some(digest(&text));
         let is_on_disk = |dir: &Path| self.table.disk_of(dir) == Some(point);
@@ -321,7 +326,8 @@ impl Tailer {
             has_logs: false,
             saved: None,
             problem: None,
-            // Without the lock a halt does not wait, and kills this process instead.
+            // The lock makes a halt of the package wait until the files are closed. The disk is opened even if the lock cannot be taken;
+            // a halt then kills this process instead.
             _lock: package.and_then(|name| text_logs::hold(&self.paths, name).ok()),
         };
 
@@ -404,14 +410,14 @@ impl Tailer {
             };
 
             let is_used = disk.has_logs || files.iter().any(|file| file.content.is_some());
-            // The file of positions may have been removed or changed its owner since it was written.
+            // Unchanged positions are written again if their file has been removed or has changed its owner since.
             let is_saved = || disk.saved.as_ref() == Some(&positions) && text_logs::open_positions(point).is_ok();
             if !is_used || is_saved() {
                 continue;
             }
 
             let save = || {
-                // Otherwise a power cut could leave a position beyond the end of its log.
+                // Sync the logs first. Otherwise a power cut could leave a position beyond the end of its log.
                 files.into_iter().try_for_each(Followed::sync)?;
                 let text = serde_json::to_string(&positions)?;
                 cluster.save_positions(mount, &text).map(|()| digest(&text))

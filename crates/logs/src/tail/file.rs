@@ -63,11 +63,11 @@ pub fn mount_depth(path: &Path) -> usize {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     pub log: TextLog,
-    /// 0: the content is no longer in the file that it was read from.
+    /// The inode of the file. It is 0 if the content that was read is no longer in that file, as after a truncation or deletion.
     pub inode: u64,
     #[serde(flatten)]
     pub mark: Mark,
-    /// The stamp that the file had when its end was last reached.
+    /// The stamp that the file had when its end was last reached; `None` while there may be more to read.
     pub stamp: Option<Stamp>,
     /// The file has been renamed, so it does not have the name of the log.
     #[serde(default)]
@@ -75,9 +75,9 @@ pub struct Progress {
     /// The file is read to its end and no more lines are expected, so nothing is lost if it disappears.
     #[serde(default)]
     pub complete: bool,
-    /// The [`mount_depth`] of the log. If that changes, the file is not gone but unmounted.
+    /// The [`mount_depth`] of the log. If the file is missing and this depth has changed, the file is not gone but unmounted.
     pub mount: Option<usize>,
-    /// Where it was last seen, without links. It is looked for there as well as beside its log.
+    /// The directory in which the file was last seen, without links. A scan looks for the file there as well as beside its log.
     #[serde(default)]
     pub directory: Option<PathBuf>,
     /// An earlier mark, up to which the file has certainly reached the disk. After a power cut, reading continues there.
@@ -86,9 +86,10 @@ pub struct Progress {
     /// The mount point, if it is on a file system of a cluster package.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<PathBuf>,
-    /// Only in the state of 0.3.0: the ID of its lines in the journal, and the time after which rotations are unread.
+    /// Only in the state of version 0.3.0: the ID that the lines of this file have in the journal.
     #[serde(skip_serializing)]
     pub id: Option<String>,
+    /// Only in the state of version 0.3.0: the time after which rotations are unread.
     #[serde(skip_serializing)]
     pub since: Option<SystemTime>,
 }
@@ -102,11 +103,11 @@ pub struct Followed {
     pub start: Vec<u8>,
     /// The line at the end that has no line feed yet.
     pub unfinished: Vec<u8>,
-    /// When that line is taken as it is, unless the file changes.
+    /// When the unfinished line is sent without its line feed, unless the file changes before.
     pub unfinished_due: Instant,
-    /// When it was opened, rotated or closed, or last had new lines.
+    /// When the file was opened, rotated or closed, or last had new lines.
     pub changed: Instant,
-    /// When it was opened or its end was last reached.
+    /// When the file was opened, or its end was last reached.
     pub caught_up: Instant,
     /// The [`parent_identity`] of the log when the file was opened.
     pub parent: Option<(u64, u64)>,
@@ -173,7 +174,7 @@ impl Followed {
         self.caught_up = Instant::now();
     }
 
-    /// Takes a rotation as read for as long as it does not change.
+    /// Closes a rotated file and records it as completely read. That holds for as long as its stamp does not change.
     pub fn finish_at(&mut self, metadata: &Metadata) {
         let progress = &mut self.progress;
         progress.inode = metadata.ino();
@@ -208,7 +209,8 @@ impl Followed {
             .is_some_and(|file| self.progress.stamp == Some(stamp(&file)))
     }
 
-    /// Saves the first bytes of a file that has to wait, so that it is known which rotation has them.
+    /// Saves the first bytes of a file of which nothing could be read yet. If the file is rotated meanwhile, they show which rotation it
+    /// is.
     pub fn note_head(&mut self) {
         if self.progress.mark.head.is_empty()
             && !self.is_read()
@@ -244,6 +246,7 @@ impl Followed {
         let is_deleted = metadata.nlink() == 0;
         let is_read = self.is_read();
         let idle = self.changed.elapsed();
+        // A deleted file is closed soon, even if it has unread lines. A rotated file is closed later, and only once it is read.
         if (is_deleted && idle > LINGER_DELETED) || (self.progress.rotated && is_read && idle > LINGER) {
             if is_read {
                 // An error leaves the file incomplete, which is reported if it does not turn up again.
@@ -309,6 +312,7 @@ impl Followed {
             }
 
             self.start.clone_from(&view.start);
+            // The chunk has reached its limit of bytes or lines, so there may be more.
             if !is_end || count == CHUNK_LINES {
                 progress.stamp = None;
                 progress.complete = false;
@@ -336,8 +340,10 @@ impl Followed {
     }
 }
 
-/// Advances [`Progress::durable`] to a mark that is older than [`WRITEBACK`]. `next` is the candidate that is still too young. `old` is
-/// the mark before the last read, which was reached at `since`.
+/// Advances [`Progress::durable`] to a mark that was reached more than [`WRITEBACK`] ago, and so is on the disk.
+///
+/// There are two candidates. `old` is the mark before the last read, and was reached at `since`. In a busy file that mark is never old
+/// enough, so `next` keeps an earlier mark, with its time, until that has aged.
 fn checkpoint(progress: &mut Progress, next: &mut Option<(Mark, Instant)>, old: Mark, since: Instant) {
     let durable = match next.take() {
         // `old` is the best choice if it is old enough itself, and the only one if there is no durable mark yet.
@@ -359,8 +365,9 @@ fn checkpoint(progress: &mut Progress, next: &mut Option<(Mark, Instant)>, old: 
 
 /// Takes a line from the input. One that is too long for an entry is split between two characters.
 fn next_line<'a>(input: &mut &'a [u8], is_last: bool) -> Option<&'a [u8]> {
-    // copytruncate leaves zero bytes if the program does not append.
+    // Skip zero bytes. logrotate's copytruncate leaves them at the start of a log whose program does not write in append mode.
     *input = &input[input.iter().take_while(|byte| **byte == 0).count()..];
+    // In UTF-8, a byte of the form `10xxxxxx` continues a character, and a character has at most three such bytes.
     let starts_character = |at: &usize| input[*at] & 0xc0 != 0x80;
     let length = match input[..input.len().min(MAX_MESSAGE + 1)].find_byte(b'\n') {
         Some(end) => end + 1,

@@ -24,7 +24,7 @@ const SYSLOG_DAEMONS: [&str; 4] = [
     "/usr/sbin/syslogd",
     "/sbin/syslogd",
 ];
-/// Stands for the logs of packages among the settings.
+/// The logs of cluster packages are collected without a setting. Where a setting is needed for them, this is its path.
 pub(super) const PACKAGES: &str = "packages";
 
 /// A text log under its current name.
@@ -111,7 +111,8 @@ impl Found {
             }
             files.sort();
 
-            // A wildcard also matches rotations, which are read as parts of their logs.
+            // A wildcard also matches rotations, such as `app.log.1` beside `app.log`. They are read as parts of their logs, so they and
+            // compressed files do not count as logs of their own.
             let is_log = |path: &&PathBuf| {
                 let is_listed = |name: &PathBuf| files.binary_search(name).is_ok() || is_syslog(name);
                 packer(path).is_none() && !former_names(path, Numbering::Suffix).iter().any(is_listed)
@@ -188,7 +189,8 @@ impl Found {
             places.extend(search.expand(parent).into_iter().map(|dir| (dir, name)));
         }
 
-        // Among several directories, one that never had a log is an archive of rotations that were read elsewhere.
+        // If the setting matches several directories, one that never had a log is taken for an archive of rotations that were read
+        // elsewhere, and is skipped.
         let is_single = places.len() == 1;
         places.retain(|(dir, _)| is_single || directories.contains(dir));
         for (dir, pattern) in places {
@@ -223,6 +225,7 @@ impl Found {
             Ok(metadata) if !metadata.is_file() => "is not a regular file",
             // The state file has the path as text.
             Ok(_) if path.to_str().is_none() => "has a name that is not UTF-8",
+            // The same file was added under another name.
             Ok(metadata) if !self.files.insert((metadata.dev(), metadata.ino())) => return,
             Ok(_) => {
                 let package = package.map(|name| name.to_string_lossy().into_owned());
@@ -297,6 +300,7 @@ impl Found {
 
 /// A path without links. Its end need not exist, and may be a link into a file system that is not mounted.
 pub(super) fn resolve(path: &Path) -> PathBuf {
+    // Resolve the longest start of the path that exists or is a dangling link, and append the rest unchanged.
     let real = |start: &Path| {
         let link_target = || Some(fs::canonicalize(start.parent()?).ok()?.join(fs::read_link(start).ok()?));
         let real_start = fs::canonicalize(start).ok().or_else(link_target)?;

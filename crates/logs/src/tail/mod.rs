@@ -41,7 +41,7 @@ const SCAN_ATTEMPTS: usize = 3;
 pub struct Tailer {
     paths: Paths,
     spool: spool::Writer,
-    /// Rotations come before current files.
+    /// The files of all logs. The rotations of a log come before its current file, and are read in that order.
     files: Vec<Followed>,
     disks: Disks,
     /// See [`State`] for these four.
@@ -52,6 +52,7 @@ pub struct Tailer {
     state_file: StateFile,
     /// The state was damaged, and no scan has completed since.
     is_state_lost: bool,
+    /// The state as it was last written.
     saved: State,
     committed: Option<Instant>,
     scanned: Instant,
@@ -102,7 +103,8 @@ impl Tailer {
         })
     }
 
-    /// Adds the text logs of the last poll, also from before a restart, so that a mistake in a drop-in file does not end them.
+    /// Adds to `settings` the text logs that were configured at the last poll, even if that was before a restart. So a mistake in a
+    /// drop-in file does not end their collection.
     pub fn keep_logs(&self, settings: &mut Settings) {
         for path in self.settings.keys().filter(|path| path.as_os_str() != logs::PACKAGES) {
             if settings.text_logs.iter().all(|log| log.path != *path) {
@@ -120,7 +122,7 @@ impl Tailer {
         let dir = self.paths.at(spool::DIR);
         let room = self.spool.make_room(settings.spool_size);
         room.map_err(Error::io("write to", &dir))?;
-        // File times come from a clock that lags by up to a tick.
+        // `now` will be compared with file times, whose clock lags by up to a tick. So it is set back a little.
         let now = SystemTime::now() - Duration::from_millis(50);
         let mut found = logs::find(
             &self.paths,
@@ -131,7 +133,8 @@ impl Tailer {
         self.open_disks(&mut found);
 
         let mut problems = std::mem::take(&mut found.problems);
-        // Match the files with what has been read. After a complete scan, each setting is known, with the time when it was new.
+        // Match the files with what has been read. After a complete scan, record the current settings: a known setting keeps the time
+        // when it was first seen, and a new one gets `now`.
         let is_scanned = (0..SCAN_ATTEMPTS).any(|_| self.scan(&found, &mut problems));
         if is_scanned {
             let configured = settings.text_logs.iter().map(|setting| setting.path.clone());
@@ -199,9 +202,11 @@ impl Tailer {
         }
 
         let mut queue: std::collections::VecDeque<Vec<usize>> = logs.into_values().collect();
+        // Start at another log each time, so that the first logs do not take all the room in the spool.
         queue.rotate_left(self.turn % queue.len().max(1));
         while let Some(indices) = queue.pop_front() {
             if self.spool.is_full() || self.spool.is_due() {
+                // Reading can go on right after a commit, but not while the spool is full.
                 return !self.spool.is_full();
             }
             self.turn = self.turn.wrapping_add(1);
@@ -226,7 +231,8 @@ impl Tailer {
     }
 
     pub fn commit(&mut self) -> Result<(), Error> {
-        // A state without the logs would have them read from their starts.
+        // After a damaged state, nothing is saved until a scan has found the logs. A saved state without them would have them read from
+        // their starts after a restart.
         if self.is_state_lost {
             return Ok(());
         }

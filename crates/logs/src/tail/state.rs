@@ -1,4 +1,8 @@
-//! The state file of clog_tail: the progress in each file and the end of the spool that belongs to it, replaced in one rename.
+//! The state file of clog_tail. It has the progress in each followed file, and the end that the spool had at that progress. Both are
+//! replaced in one rename, so they always agree.
+//!
+//! Most followed files do not change between two commits. So the list of files is written now and then to a second file, the *base*, and
+//! the state file has only ranges of the base and the entries that differ from it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs;
@@ -15,16 +19,16 @@ use crate::Error;
 use crate::error::optional;
 use crate::spool::{self, Position};
 
-/// Up to this many files are saved in full each time.
+/// No new base is written while at most this many entries differ from the current base.
 const FEW_FILES: usize = 16;
-/// The base is replaced when the entries that differ from it have cost this many times its size.
+/// A new base is written when the differing entries, summed over all saves since the last base, outnumber its entries by this factor.
 const REBASE_COST: usize = 4;
 
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
     #[serde(skip)]
     pub files: Vec<Progress>,
-    /// When each setting was new.
+    /// For the path of each setting of a text log, when that setting was first seen.
     pub settings: BTreeMap<PathBuf, SystemTime>,
     /// Inode and stamp of files that only repeat what has been read in another one.
     pub copies: BTreeSet<(u64, Stamp)>,
@@ -40,7 +44,7 @@ pub struct State {
     pub upgraded: Option<SystemTime>,
 }
 
-/// The form on the disk. Most files do not change between two commits, so they are in a second file, the base.
+/// The content of the state file. `files` replaces [`State::files`], and refers to the base.
 #[derive(Serialize, Deserialize)]
 struct Stored<S> {
     #[serde(flatten)]
@@ -49,14 +53,15 @@ struct Stored<S> {
     files: Vec<Part>,
 }
 
-/// Which of two files has the base, and its digest. The next base goes to the other one.
+/// Whether the base is in `.base2` and not in `.base1`, and its digest. The two files are used in turn, so that the base of the current
+/// state is intact while the next base is written.
 #[derive(Clone, Serialize, Deserialize)]
 struct BaseName(bool, String);
 
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
 enum Part {
-    /// A range of the base.
+    /// The entries `start..end` of the base.
     Unchanged(usize, usize),
     Changed(Box<Progress>),
 }
@@ -83,7 +88,8 @@ impl StateFile {
         self.path.with_extension(if is_second { "base2" } else { "base1" })
     }
 
-    /// `None`: the file is damaged, and its copy does not belong to the spool's `published` end.
+    /// Reads the state. If the state file is damaged, its copy is used, but only if that copy ends where the spool's `published` end is.
+    /// Returns `None` if neither can be used.
     pub fn load(&mut self, published: Option<Position>) -> Result<Option<State>, Error> {
         let Some(bytes) = optional(fs::read(&self.path)).map_err(Error::io("read", &self.path))? else {
             return Ok(Some(State::default()));
@@ -141,6 +147,7 @@ impl StateFile {
                 .get(&(&file.log.path, file.inode))
                 .filter(|index| self.base[**index] == *file);
             match (index, parts.last_mut()) {
+                // The entry follows the last range in the base, so that range grows.
                 (Some(index), Some(Part::Unchanged(_, end))) if end == index => *end += 1,
                 (Some(index), _) => parts.push(Part::Unchanged(*index, index + 1)),
                 (None, _) => parts.push(Part::Changed(Box::new(file.clone()))),
@@ -182,7 +189,8 @@ fn write(path: &Path, value: &impl Serialize) -> Result<Vec<u8>, Error> {
     Ok(bytes)
 }
 
-/// Version 0.3.0 wrote the lines to the journal, which is ahead of the state if that version was killed.
+/// The offset of the last line that version 0.3.0 has written to the journal for the file `id`. If that version was killed, the journal
+/// is ahead of its state file, so this offset is preferred.
 #[expect(
     clippy::disallowed_methods,
     reason = "it searches the whole journal, and without its answer lines would be sent twice"

@@ -74,6 +74,7 @@ pub(crate) fn own_clients(
         let is_leaving = leaving.iter().any(|other| other == name);
         !is_leaving && site.clients.iter().any(|client| client == name)
     };
+    // The result: for each client that is still this master's, whether an earlier removal has stopped its scheduled runs.
     let mut own = BTreeMap::new();
     let mut notes = Vec::new();
     // For each client of another master: this master, with the addresses at which that client may still trust it.

@@ -35,13 +35,13 @@ pub(crate) struct ClientHealth {
     pub client: String,
     /// Whether `trouble` is empty.
     pub ok: bool,
-    /// Why root cannot run commands there.
+    /// Why root cannot run commands on the client; `None` if it can.
     pub ssh: Option<String>,
     /// The master and the client trust each other's current key.
     pub keys: Option<bool>,
-    /// Policy files that differ from those of the master.
+    /// The client's policy files that differ from those of the master.
     pub policy_differs: Vec<String>,
-    /// Seconds since the master's version of them changed.
+    /// Seconds since the oldest of the files in `policy_differs` was changed on the master.
     pub policy_behind: Option<u64>,
     /// cfservd runs.
     pub cfservd: Option<bool>,

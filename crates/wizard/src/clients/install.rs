@@ -152,7 +152,7 @@ fn install_packages(fleet: &mut Fleet<'_>, systems: &HashMap<String, System>, pa
         results.extend(new);
     }
 
-    // An outdated host that no package fits has failed.
+    // Sort the hosts by their results. A host has failed if it is outdated and no package fits it.
     let mut installed = Vec::new();
     for member in fleet.members.iter_mut().filter(|member| member.fault.is_none()) {
         let system = systems.get(&member.host.name).cloned().unwrap_or_default();
@@ -162,6 +162,7 @@ fn install_packages(fleet: &mut Fleet<'_>, systems: &HashMap<String, System>, pa
                 continue;
             }
             Some(Installed::Current) => continue,
+            // No package fits, but the host's version is recent enough.
             _ if !is_older(&system.version, VERSION) => continue,
             Some(Installed::OtherArchitecture(why)) => why,
             None if system.format.is_empty() => "it has neither dpkg nor rpm".to_string(),

@@ -196,7 +196,8 @@ pub(crate) fn follow_restore(env: Environment<'_>, dialog: &mut dyn Dialog) -> R
     Ok(exit)
 }
 
-/// Updates the collector after clients were removed. If the switch is off, the collector keeps them and its logins there.
+/// Updates the collector after clients were removed. If the switch is off, the collector goes on collecting their logs, and the
+/// administrator is told how to end that.
 pub(crate) fn follow_removal(
     env: Environment<'_>,
     dialog: &mut dyn Dialog,
@@ -216,8 +217,8 @@ pub(crate) fn follow_removal(
     Ok(exit)
 }
 
-/// Updates the collector after a client was renamed. The old name is added as an alias here, because cfrun.hosts keeps it as one only
-/// if it is not an address.
+/// Updates the collector after a client was renamed. The collector needs the old name as an alias of the new one. cfrun.hosts does not
+/// keep an old name that is an address, so the alias is added here.
 pub(crate) fn follow_rename(
     env: Environment<'_>,
     dialog: &mut dyn Dialog,
@@ -253,11 +254,12 @@ fn follow_with(
         }
     }
 
-    // An error without a hint adds nothing about a host that the lines above have named.
-    let is_named = |name: &String| coverage.missing.iter().any(|host| host.name == *name);
+    // The lines above have named the hosts whose logs are missing. An error about such a host is shown only if it adds a hint.
+    let is_reported_missing = |name: &String| coverage.missing.iter().any(|host| host.name == *name);
     for error in &errors {
         match error {
-            WizardError::Logs(SetupError::Host { host, .. }) if is_named(host) && error.hints().is_empty() => {}
+            WizardError::Logs(SetupError::Host { host, .. })
+                if is_reported_missing(host) && error.hints().is_empty() => {}
             _ => dialog.report_error(error)?,
         }
     }

@@ -110,6 +110,7 @@ pub(crate) fn listed_name(env: Environment<'_>, clients: &[String], name: &str) 
         };
         let last_address = Location::read(env.paths, client).map(|location| location.address);
         if addresses.contains(&address) || last_address == Some(address) {
+            // The match is doubtful if the client last connected from an address to which its name does not resolve.
             let sources_agree = last_address.is_none_or(|last_address| addresses.contains(&last_address));
             is_certain &= sources_agree;
             found.push(client.clone());
@@ -169,7 +170,8 @@ fn host_to_add(
     Ok(host)
 }
 
-/// The names that are worth recording as answers: all except those in `unusable` that will not work on a later attempt either.
+/// The names that are worth recording as answers. A name in `unusable` is left out, unless it has only failed to resolve, and so may work
+/// on a later attempt.
 pub(crate) fn without_refused(env: Environment<'_>, names: &[String], unusable: &[String]) -> Vec<String> {
     names
         .iter()
@@ -189,7 +191,8 @@ pub(crate) fn client_host(
         env.remote.set_alias(&host.name, name);
     }
 
-    // The members of the master's cluster have its key, and are configured with it.
+    // Neither the master nor a member of its cluster can be a client: the members have the master's key, and are configured together with
+    // the master.
     if host.name == master.name {
         return Err(WizardError::MasterItself(host.name));
     }

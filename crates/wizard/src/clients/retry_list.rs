@@ -78,7 +78,7 @@ fn retry_files(paths: &Paths) -> Vec<PathBuf> {
     files
 }
 
-/// The listed clients with the logins of their failed attempts, which may be mistyped: only `--retry` uses them.
+/// The listed clients, with the ssh users and ports of their failed attempts. Those may be mistyped, so only `--retry` uses them.
 pub(crate) fn stored_retries(paths: &Paths) -> Result<Vec<Host>, WizardError> {
     let mut clients: Vec<Host> = Vec::new();
     for file in retry_files(paths) {
@@ -198,9 +198,10 @@ fn matching_entries(env: Environment<'_>, listed: &[String], names: &[String], m
     }
 
     let is_loose = matching == Matching::Loose;
+    // Each name and each entry is compared as a pair: its text in lower case, and its host if it resolves.
     let resolve = |name: &String| (name.to_ascii_lowercase(), resolve_client(env, name).ok());
     let names: Vec<_> = names.iter().map(resolve).collect();
-    let is_named = |entry: &&String| {
+    let matches_a_name = |entry: &&String| {
         let (entry, entry_host) = resolve(entry);
         names.iter().any(|(name, named_host)| match (&entry_host, named_host) {
             _ if entry == *name => true,
@@ -222,7 +223,7 @@ fn matching_entries(env: Environment<'_>, listed: &[String], names: &[String], m
             (None, None) => entry == HostName::new(name).short(),
         })
     };
-    listed.iter().filter(is_named).cloned().collect()
+    listed.iter().filter(matches_a_name).cloned().collect()
 }
 
 /// Updates the list after a run. `unusable`: names that could not be used; only those that may yet resolve are listed.
@@ -287,9 +288,11 @@ pub(crate) fn drop_retries(
         store_retries(env.paths, env.remote, &clients, &BTreeMap::new(), BTreeMap::new())?;
     }
 
-    // An entry that matches only loosely is the removed machine under another name, or its successor.
+    // An entry that matches only loosely is either the removed machine under another name, or its successor. So it stays listed, but its
+    // retry will not apply the policy.
     for name in matching_entries(env, &clients, names, Matching::Loose) {
-        add_retries(env.paths, env.remote, std::slice::from_ref(&name), true)?;
+        let no_run = true;
+        add_retries(env.paths, env.remote, std::slice::from_ref(&name), no_run)?;
         dialog.say(&format!(
             "{name} may be the same system, and is still listed for --retry, which will not apply the policy there."
         ))?;

@@ -108,8 +108,8 @@ impl Cluster {
         self.node_named(names, name) == Some(self.here.as_str())
     }
 
-    /// The member that a name means. A member's short name in another domain means that member only if the host has one of the member's
-    /// addresses, or has the key that all members of a master share.
+    /// The member that a name means. The same short name is not enough: `node1.other.example` means the member `node1` only if that host
+    /// has one of the member's addresses, or has the key that all members of a master share.
     fn node_named(&self, names: &dyn NameService, name: &str) -> Option<&str> {
         let name = HostName::new(name);
         let node = self
@@ -202,7 +202,7 @@ impl Cluster {
         }
     }
 
-    /// The subnet of the cluster that an address is in, as this node has it.
+    /// The subnet of this node that contains `ip`. Fails unless a member's address in the cluster is in that subnet too.
     pub(crate) fn subnet_of(&self, host: &dyn ClusterHost, ip: IpAddr) -> Result<IpNetwork, ClusterError> {
         host.network_with(ip)
             .filter(|network| self.addresses().any(|own| network.contains(own)))
@@ -241,7 +241,8 @@ impl Cluster {
     }
 }
 
-/// If the master runs as the package, adds the addresses of all members to it: any of them can run `cfrun`, and all have the same key.
+/// If the master runs as the package, adds the addresses of all members to `master`. Clients must accept them all, because any member can
+/// run `cfrun`, and all members have the same key.
 pub(crate) fn master_with_nodes(paths: &Paths, names: &dyn NameService, mut master: ResolvedHost) -> ResolvedHost {
     let package = PackageSettings::installed(paths).filter(|package| master.addresses.contains(&package.address));
     if package.is_some()

@@ -53,13 +53,14 @@ impl Wizard<'_> {
         let resolved = resolve::client_host(self.env(), new, &master);
         let is_unresolved = resolved.is_err();
         let new = match resolved {
-            // The canonical name is used, unless that is the old one: the name servers may still have the new name as its alias.
+            // Use the canonical name, unless that is the old name. That happens if the name servers have the new name only as an alias of
+            // the old one.
             Ok(host) if host.name != old => host.name,
             Err(error @ (WizardError::MasterItself(_) | WizardError::ClusterMember(_))) => return Err(error),
             Err(error @ WizardError::Name(NameError::LikeMaster { .. })) => return Err(error),
             // The new name need not resolve if the key is stored by name, because the client is then found at its last address.
             Err(error) if !trust.has_name(&old) => return Err(error),
-            // The new name is such an alias, or does not resolve: it is listed as typed.
+            // The new name is an alias of the old one, or does not resolve. It is listed as typed.
             _ if is_name(new) => new.to_ascii_lowercase(),
             _ => return Err(NameError::Form(new.into()).into()),
         };

@@ -163,8 +163,8 @@ impl Wizard<'_> {
     }
 }
 
-/// Refuses the policy of a master that this system is not, such as the package of a cluster that was deleted since: clients
-/// would ask an address that nobody has.
+/// Refuses a backup whose policy names a master other than this system, such as a cluster package that has been deleted since. With that
+/// policy, clients would ask an address that nobody has.
 fn refuse_other_master(paths: &Paths, names: &dyn NameService, saved: &[SavedFile]) -> Result<(), WizardError> {
     let Some((_, text)) = saved
         .iter()

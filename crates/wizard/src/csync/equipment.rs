@@ -1,7 +1,7 @@
 //! What a member of the cluster needs on its own disks to be the master. Everything else is on the file system of the package `csync`.
 //!
-//! The member that runs the package lists what the site uses of it ([`needs`]). Each member then compares that list with what it has
-//! itself ([`shortfalls`]).
+//! The member that runs the package lists what the site uses on that member's own disks, such as the program `age` or the account of an
+//! administrator ([`needs`]). Each member then compares that list with what it has itself ([`shortfalls`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -64,7 +64,7 @@ enum Amount {
 /// Something that the site uses.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Need {
-    /// An [`Item`] or an [`Amount`], which an older member may not know.
+    /// An [`Item`] or an [`Amount`]. It is kept as JSON, so that a member with an older version can skip the kinds that it does not know.
     item: serde_json::Value,
     /// The item's value on the master: see [`Item::value`].
     value: String,
@@ -104,6 +104,7 @@ pub fn needs(paths: &Paths) -> Vec<Need> {
     if master.has_downloads() {
         programs.extend(["curl", "git", "gzip", "xz", "zstd", "bzip2"]);
     }
+    // A push has a commit if it was made from git.
     if pushes.iter().any(|push| !push.commit.is_empty()) {
         programs.extend(["git", "git-lfs", "git-crypt"]);
     }
@@ -201,7 +202,7 @@ fn active_lines(file: &Path) -> Vec<String> {
         .collect()
 }
 
-/// The programs that send alerts. They are found in the text of the policy, because loading the policy would run its commands.
+/// The programs that the policy names for sending alerts. The policy is searched as text, because loading it would run its commands.
 fn alert_programs(paths: &Paths) -> Vec<String> {
     let commands = ["FleetAlertCommand", "FleetHeartbeatCommand"];
     // In `FleetAlertCommand = ( "/usr/bin/notify -q" )`, the program is the first word after the name. Mail needs sendmail.

@@ -84,6 +84,7 @@ impl Probe {
                 Ok(Err(failure)) => {
                     why = failure.error.to_string();
                     attempt = self.start(patience.silent);
+                    // A server that may be overloaded is listening, so an earlier absence is over.
                     if failure.may_be_overloaded {
                         absent_since = None;
                     }
@@ -131,7 +132,7 @@ impl Probe {
         })
     }
 
-    /// Whether a server may be listening. A time-out counts, because that is what the kernel does while the listener's queue is full.
+    /// Whether a server may be listening. A time-out counts as yes, because connections time out while the listener's queue is full.
     fn may_be_listening(&self) -> bool {
         match TcpStream::connect_timeout(&self.address, CONNECT_TIMEOUT) {
             Ok(_) => true,
@@ -147,6 +148,7 @@ pub fn is_server_stopped(paths: &Paths) -> bool {
     };
     let program = |pid: i32| fs::read_link(format!("/proc/{pid}/exe")).ok();
 
+    // The network process is a child of the daemon that runs the same program. Other children are ignored.
     procfs::processes()
         .filter(|process| process.pid == daemon || process.parent == daemon)
         .filter(|process| program(process.pid) == program(daemon))

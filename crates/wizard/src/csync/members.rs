@@ -59,8 +59,8 @@ pub struct Members<'a> {
 }
 
 impl Members<'_> {
-    /// Makes a new member a managed client that can run the package. Can be repeated. Steps that do not need a failed one are
-    /// done all the same; all errors are returned.
+    /// Makes a new member a managed client that can run the package. Can be repeated. After a step has failed, the steps that do not
+    /// depend on it are still done. Returns all errors.
     pub fn add(&self, host: &str) -> Vec<MemberError> {
         let mut errors = Vec::new();
         if let Err(error) = self.configure(host, &mut errors) {
@@ -88,7 +88,7 @@ impl Members<'_> {
         let store = KeyStore::at(self.paths.ppkeys());
         let key = store.load_local().map_err(WizardError::from)?.public();
         local::trust(&store, &member.addresses, &key)?;
-        // The other members must trust the new one too, which gets the same key as they have.
+        // The other members must trust the new member too. All members share one key, so `key` is also that of the new member.
         errors.extend(self.run_on_others(&member.name, |other| client::trust(other, &member, &key)));
         if let Some(master) = membership::package_master(self.paths, self.names) {
             // The master's name may be in /etc/hosts only, so the member needs a line for it.
@@ -100,7 +100,7 @@ impl Members<'_> {
         let files = shared_files::member_files(self.paths)?;
         let rc = client::receive(host, files).run(self.remote).map_err(at_host)?;
 
-        // The agent runs here first, because the policy that is handed over must be that of the last change.
+        // The agent runs on this node first, so that the policy which the new member gets includes the last change.
         if let Err(error) = local::run_agent(self.paths) {
             errors.push(error.into());
         }
@@ -136,6 +136,7 @@ impl Members<'_> {
         errors.into_iter().map(MemberError::from).collect()
     }
 
+    /// The name of a member in cfrun.hosts: its fully qualified name, or `host` if that does not resolve.
     fn listed_name(&self, host: &str) -> String {
         names::find(self.names, host, false).map_or_else(|_| host.to_string(), |found| found.name)
     }
@@ -153,7 +154,7 @@ impl Members<'_> {
         Ok(policy::write_policy_file(self.paths, "cfrun.hosts", &listed)?)
     }
 
-    /// Ends the trust in a member that was deleted, on all members. `nodes`: those that are left, with their addresses in the
+    /// Ends the trust in a member that was deleted, on all members. `nodes` has the remaining members, each with its addresses from the
     /// cluster file.
     pub fn delete(&self, host: &str, nodes: &[(&str, Vec<IpAddr>)]) -> Vec<MemberError> {
         let store = KeyStore::at(self.paths.ppkeys());

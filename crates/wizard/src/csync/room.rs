@@ -18,7 +18,7 @@ const RESERVE: Room = Room {
     files: 64,
 };
 
-/// The room that the package's file system needs for a revision, reports, and the record of the alert that names the shortage.
+/// The room that the package's file system needs for a revision, for reports, and to record the alert about the lack of room itself.
 const PACKAGE_RESERVE: Room = Room {
     bytes: 4 << 20,
     files: 64,
@@ -31,7 +31,7 @@ pub(super) struct Room {
     files: u64,
 }
 
-/// The directories that a takeover brings up to date with those of the last master.
+/// The directories of this node into which a takeover *imports* files of the last master.
 fn imported(paths: &Paths) -> [PathBuf; 4] {
     [
         paths.ppkeys(),
@@ -75,7 +75,7 @@ impl Room {
         let bytes = u64::from(stat.blocks_available()).saturating_mul(u64::from(stat.fragment_size()));
         let files = u64::from(stat.files_available());
 
-        // A file system without a limit reports a total of zero.
+        // A file system without a limit on blocks or inodes reports a total of zero, so each is checked only if its total is above zero.
         if stat.flags().contains(FsFlags::ST_RDONLY) {
             Some("is read-only".into())
         } else if stat.blocks() > 0 && bytes < self.bytes {
@@ -113,7 +113,7 @@ pub(super) fn shortages(paths: &Paths, master: Room) -> Vec<String> {
     let mut devices = BTreeSet::new();
     let mut shortages = Vec::new();
     for (dir, needed) in directories {
-        // A missing directory is created in its nearest ancestor.
+        // A missing directory would be created in its nearest existing ancestor, so that ancestor is examined.
         if let Some((dir, meta)) = dir.ancestors().find_map(|dir| Some((dir, dir.metadata().ok()?)))
             && let Some(why) = needed.obstacle(dir)
             && devices.insert(meta.dev())

@@ -31,13 +31,14 @@ use crate::site::local::{self, USER};
 const SERVER_POLICY: &str = "cfservd.conf";
 /// Time between two checks of cfservd.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// How often new trusted keys are copied in each [`INTERVAL`]. If this node fails, the next master lacks those added since then.
+/// How often new trusted keys are copied to the package's file system in each [`INTERVAL`]. It is frequent because, if this node fails,
+/// the next master lacks the keys that were added after the last copy.
 const KEY_CHECKS: u32 = 10;
 /// How long cfservd may take to listen after a start.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a cfservd that may be overloaded has for an answer. A restart would only add the retries of all clients to its load.
 const MAX_SILENCE: Duration = Duration::from_secs(60);
-/// The patience with a running cfservd. A port that is closed for a moment means that somebody else is restarting it.
+/// The patience with a running cfservd. Its port may be closed for a moment, because somebody else may be restarting it.
 const RUNNING: Patience = Patience {
     absent: Duration::from_secs(1),
     silent: MAX_SILENCE,
@@ -151,9 +152,10 @@ impl<'a> MasterService<'a> {
         let master = Master::on_package(self.paths, &self.mount);
         let mut policy = master.server_policy().map_err(WizardError::from)?;
         let own = self.paths.inputs().join(SERVER_POLICY);
-        // `policy` has cfservd.conf and the files that it imports. Take out the former, to install it last.
+        // `policy` has cfservd.conf and the files that it imports. cfservd.conf is taken out, because it is installed last.
         let main_text = match policy.remove(SERVER_POLICY.as_bytes()) {
             Some(text) => text,
+            // The master's policy has no cfservd.conf, so this node keeps its own.
             None if own.exists() => return Ok(()),
             // Neither the master's policy nor this node has the file, and cfservd waits for it: use that of the working tree.
             None => {
@@ -210,8 +212,8 @@ impl<'a> MasterService<'a> {
         }
     }
 
-    /// Waits until cfservd has no file open on the package's file system, which could not be unmounted. A long transfer is
-    /// interrupted; its client goes on with the next master.
+    /// Waits until cfservd has no file open on the package's file system, because an open file prevents the unmount. If a transfer takes
+    /// too long, cfservd is restarted; the client of that transfer goes on with the next master.
     fn release(&self) {
         let Ok(mount) = self.mount.canonicalize() else {
             return;
@@ -224,7 +226,8 @@ impl<'a> MasterService<'a> {
         }
     }
 
-    /// Has cfservd read its policy again: its rules for a master apply where the master's files are.
+    /// Has cfservd read its policy again. The rules for a master apply only on the node that has the master's files, so this is needed
+    /// whenever the link to those files comes or goes.
     fn reload(&self) {
         let pid = local::daemon_pid(self.paths, "cfservd").and_then(|pid| i32::try_from(pid).ok());
         if let Some(pid) = pid {
@@ -291,8 +294,10 @@ impl<'a> MasterService<'a> {
         }
     }
 
-    /// A halt removes the address before it stops this service, so every wait here must end with the halt: a service that is killed
-    /// after its timeout leaves the link behind.
+    /// Waits for an answer of cfservd, and copies new keys meanwhile. The wait ends as soon as the package halts.
+    ///
+    /// A halt removes the package's address before it stops this service, so no answer would come. A service that kept waiting would be
+    /// killed after its timeout, and would leave the link to the master's files behind.
     fn await_answer(&mut self, patience: Patience, stop: &Receiver<()>) -> Liveness {
         Probe::new(self.paths, self.address).await_answer(patience, |time| {
             self.publish_keys();

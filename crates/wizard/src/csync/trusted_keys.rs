@@ -16,8 +16,8 @@ use dsau_setup::backup::private_dir;
 
 /// The end of the name of a key that was removed.
 const REMOVED: &str = ".removed";
-/// A file in the copy with a unique ID, written when a single master becomes the package. If a member takes over and has not seen that
-/// ID yet, then its keys that the copy lacks are left over from an earlier package.
+/// A file in the copy with a unique ID, which is written when a single master becomes the package. A member that takes over and has not
+/// seen that ID yet may still have keys from an earlier package. So that member removes all its keys that the copy lacks.
 const ORIGIN: &str = ".origin";
 /// Larger files are no keys.
 const MAX_KEY_FILE: u64 = 64 * 1024;
@@ -31,7 +31,7 @@ pub(crate) struct TrustedKeys {
     shared: PathBuf,
     /// A local file with the content of [`ORIGIN`] as this member has last seen it.
     seen_origin: PathBuf,
-    /// The local files before the last [`TrustedKeys::publish`].
+    /// The stamps that the local files had at the last [`TrustedKeys::publish`], so that unchanged keys are not copied again.
     published: Option<Stamps>,
 }
 
@@ -66,6 +66,7 @@ impl TrustedKeys {
 
         let origin = self.get(ORIGIN)?;
         let is_new_origin = origin.is_some() && origin != read(&self.seen_origin)?;
+        // A local key that the copy lacks is kept, unless it is from an earlier package or was removed on purpose.
         for name in local.keys().filter(|name| !shared.contains_key(*name)) {
             if is_new_origin || self.shared.join(format!("{name}{REMOVED}")).exists() {
                 ::log::info!("removing the key {name}, which the last master did not trust");
@@ -79,7 +80,7 @@ impl TrustedKeys {
         Ok(())
     }
 
-    /// Makes the local keys the only ones that any member trusts.
+    /// Makes the local keys the only ones that any member will trust as the master: copies them, and writes a new [`ORIGIN`].
     pub fn originate(&mut self) -> io::Result<()> {
         self.publish()?;
         let name = format!("{} {}\n", sys::clock::now(), std::process::id());

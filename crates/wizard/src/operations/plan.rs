@@ -136,6 +136,8 @@ fn take_over_package(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<()
             mounted.end()
         }
         Err(error) => {
+            // The package's file system cannot be mounted. If the administrator agrees, the policy that this node runs as a client
+            // becomes the master's policy instead.
             dialog.say(&format!("{error}."))?;
             if !dialog.ask_yes(&package_question::USE_COPY)? {
                 return Err(error);
@@ -147,8 +149,8 @@ fn take_over_package(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<()
     }
 }
 
-/// Whether the master has lost an address that its clients may know, or that cannot be ruled out. A master trusts its own key at each
-/// address that it has had.
+/// Whether the master has lost an address that its clients may know. A master trusts its own key at each address that it has ever had, so
+/// the trusted keys show its former addresses. If the keys cannot be read, the answer is yes.
 fn has_left_an_address(paths: &Paths, master: &ResolvedHost) -> bool {
     let store = KeyStore::at(paths.ppkeys());
     let Ok(own) = store.load_local().map(|key| key.public()) else {
@@ -180,11 +182,11 @@ pub(super) fn plan_single<'w>(
 
     // If the master has a new name or address, or gets a new key, all its clients must be configured again.
     let has_key = wizard.paths.ppkeys().join("localhost.priv").exists();
-    let has_changed = site
+    let needs_all_clients = site
         .policy_host
         .as_ref()
         .is_some_and(|old| *old != master.name || !has_key || has_left_an_address(wizard.paths, &master));
-    let wanted = if has_changed {
+    let wanted = if needs_all_clients {
         with_existing_clients(answers, &site)
     } else {
         answers.clients.clone()

@@ -104,8 +104,8 @@ fn interrupted(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Option<O
         return Ok(None);
     }
 
-    // Another member may have recovered the run, if it knows of it. It does not know of a change of keys before the systems begin to
-    // switch to them.
+    // Another member may have recovered the run, but only if that member had a copy of the journal. A run that saves files sends the
+    // copies at its start. A change of keys sends them only when the systems begin to switch.
     let is_known_to_members = has_files || run.journal.switching;
     if is_known_to_members && journal_copy::was_recovered(env.remote, &run.journal) {
         if has_files {
@@ -120,7 +120,8 @@ fn interrupted(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Option<O
     Ok(Some(run))
 }
 
-/// New keys that no system uses yet are removed or created again. If one system uses them, all others switch too.
+/// Recovers an interrupted change of keys. If the switch to the new keys has begun, all remaining systems switch too. Otherwise the new
+/// keys are removed, and the change is repeated if the administrator wants that.
 fn recover_keys(env: Environment<'_>, dialog: &mut dyn Dialog, run: &OpenRun) -> Result<Exit, WizardError> {
     let journal = &run.journal;
     if journal.switching {

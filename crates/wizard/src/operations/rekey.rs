@@ -180,6 +180,7 @@ fn use_next_keys(
     );
 
     let next = store.dir().join("next.priv");
+    // If the next key is missing, an interrupted run has activated it already.
     match fs::rename(&next, store.dir().join("localhost.priv")) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => {
             return Err(WizardError::io(format!("cannot activate {}", next.display()))(e));
@@ -197,7 +198,8 @@ fn use_next_keys(
     }
     staging::publish_settings(env.paths)?;
     if let Some(package) = package_of(env.paths, master) {
-        // A member with the new key must not find the old one in the copy.
+        // A member that takes over compares its key with the one in the copy on the package's file system. So that copy gets the new key
+        // before the members do.
         let mut keys = TrustedKeys::on_package(env.paths, &env.paths.at(&package.mount_point));
         keys.publish()
             .map_err(WizardError::io("cannot copy the trusted keys for the next master"))?;

@@ -96,7 +96,7 @@ pub(crate) fn remove(
     );
     deferred_signals.release();
     if matches!(done, Err(WizardError::RolledBack(_))) {
-        // The rollback has restored the files; this configures the clients again.
+        // The rollback has restored the master's files, but clients may have been cleaned already. So they are configured again.
         let _ = add_again(wizard, &client_names);
     }
     done?;

@@ -172,7 +172,7 @@ pub(crate) fn follow_moves(paths: &Paths, remote: &dyn ScriptRunner, clients: &[
 /// `[USER@]HOST[:PORT]`, for an answer file.
 pub(crate) fn with_login(names: &dyn NameService, remote: &dyn ScriptRunner, name: &str) -> String {
     let mut login = remote.login(name);
-    // A journal has the logins under the full names.
+    // A login that was loaded from a journal is known only under the host's full name, so that name is tried too.
     if login.user.is_none()
         && login.port.is_none()
         && let Ok(full) = names::find(names, name, false)

@@ -89,7 +89,8 @@ fn all_off(mut text: Vec<u8>) -> Vec<u8> {
     {
         match switch(&text, name, false) {
             Some(switched) if switched != text => text = switched,
-            // The switch finds the first example of that name, which is off already if two have the same name.
+            // Nothing has changed, so stop, or the loop would never end. That happens if two examples have the same name, because
+            // `switch` finds only the first, which is off already.
             _ => break,
         }
     }
@@ -221,8 +222,8 @@ pub(crate) fn is_scheduled(paths: &Paths) -> bool {
         .any(|name| name == "cron" || name == "schedule")
 }
 
-/// Removes a cf.main that is the template apart from its switches, and the unedited files of its examples: they were
-/// prepared for a master that is not set up.
+/// Removes what `--enable` has prepared on a system that is not a master: cf.main, and the unedited files that its examples import. Does
+/// nothing if cf.main differs from its template in more than which examples are switched on.
 pub(crate) fn remove_prepared(paths: &Paths) -> Result<(), WizardError> {
     let file = paths.master().join("inputs/cf.main");
     let Ok(template) = template(paths) else { return Ok(()) };

@@ -97,7 +97,7 @@ fn render(templates: &Path, name: &str, content: &PolicyValues) -> Result<Vec<u8
     }
 
     let text = template::render(Language::Tokens, &shown, &text, &values)?;
-    // A master may have no domain.
+    // If the master has no domain, the line that sets the domain has no value, and is left out.
     let lines = text.lines_with_terminator().filter(|line| line.trim() != b"domain =");
     Ok(bstr::concat(lines))
 }

@@ -274,7 +274,8 @@ pub(crate) fn ensure_own_key(store: &KeyStore, addresses: &[IpAddr]) -> Result<P
         Err(other) => return Err(other.into()),
     };
 
-    // After a crash between the two files the public one can be missing or old.
+    // The private and the public key are two files. After a crash between their writes, the public one is missing or old, so it is
+    // written again.
     let public_file = store.local().with_extension("pub");
     let pem = private.public().pem();
     if fs::read(&public_file).ok().as_deref() != Some(pem.as_bytes()) {

@@ -51,7 +51,7 @@ pub(crate) fn is_wanted(paths: &Paths) -> bool {
     request_file(paths).exists() || staged_master(paths).is_some()
 }
 
-/// The policy file `name` as `host` gets it, or without a host, as a new one does.
+/// The policy file `name` as it is served to `host`. Without a host, it is the file as a new client gets it.
 pub(crate) fn served_policy(paths: &Paths, host: Option<&str>, name: &str) -> Result<Vec<u8>, WizardError> {
     if name != "cfrun.hosts"
         && let Some(master) = staged_master(paths)
@@ -63,8 +63,8 @@ pub(crate) fn served_policy(paths: &Paths, host: Option<&str>, name: &str) -> Re
     fs::read(&path).map_err(WizardError::io(format!("cannot read {}", path.display())))
 }
 
-/// Agents before 0.4.0 skip the rule that keeps some distributed files private, and so would leave them open to other users. Returns one
-/// such file, if the site has any.
+/// Returns a distributed file that an old client would leave readable for other users, if the site has one. Agents before version 0.4.0
+/// skip the rule that keeps such files private.
 pub(crate) fn file_that_old_clients_open(paths: &Paths) -> Result<Option<String>, WizardError> {
     let Ok(master) = Master::find(paths) else {
         return Ok(None);
@@ -74,7 +74,8 @@ pub(crate) fn file_that_old_clients_open(paths: &Paths) -> Result<Option<String>
     Ok(files.needing_values().next().map(|path| path.to_string()))
 }
 
-/// Applies the wizard's settings in the working tree, and nothing else of it, to the revisions in use.
+/// Copies the wizard's settings, such as `policyhost`, from the working tree to the revisions in use. Other edits in the working tree are
+/// not copied.
 pub(crate) fn publish_settings(paths: &Paths) -> Result<(), WizardError> {
     let Some(master) = staged_master(paths) else {
         return Ok(());
@@ -152,7 +153,8 @@ pub(crate) fn switch_staging(paths: &Paths, dialog: &mut dyn Dialog, on: bool) -
         (false, _) => {
             clear_request(paths)?;
             if let Some(master) = staged_master(paths) {
-                // Clients would get the encrypted files in the place of the decrypted ones.
+                // Staging must stay on while the tree has a secret: without it, clients would get the encrypted files in the place of the
+                // decrypted ones.
                 if let Some(path) =
                     secrets::first_in_tree(&master).map_err(WizardError::io("cannot read the working tree"))?
                 {

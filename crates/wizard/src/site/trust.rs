@@ -70,8 +70,8 @@ impl<'a> Trust<'a> {
             .take_from_list(&host.name)
             .map(|named| named.addresses)
             .unwrap_or_default();
-        // What was recorded about the host's connections is reset. A client that has moved keeps its location, because it is found only by
-        // that.
+        // Forget where and on which machine the host was last seen. But a client that has moved to another address keeps its recorded
+        // location, because that record is the only way to find it.
         if logins::moved_to(self.paths, &host.name).is_none() {
             Location::forget(self.paths, &host.name);
         }
@@ -86,6 +86,7 @@ impl<'a> Trust<'a> {
             self.remove_name(&host.name)?;
         }
 
+        // End the trust at the addresses that the host had before and has no longer.
         let abandoned: Vec<IpAddr> = earlier_addresses
             .into_iter()
             .filter(|old| !host.addresses.contains(old))
@@ -93,7 +94,8 @@ impl<'a> Trust<'a> {
         local::distrust(&self.store, &abandoned)
     }
 
-    /// Removes the key of a host wherever it is stored, and no key of another host that is stored by name.
+    /// Removes the key of a host, both under its name and for its addresses. An address of the host that another host's named key lists
+    /// is left alone.
     pub fn remove(&mut self, host: &ResolvedHost) -> Result<(), WizardError> {
         let mut addresses = self.addresses_of(&host.name);
         self.take_from_list(&host.name);

@@ -33,8 +33,10 @@ pub(crate) fn set_up_run(
     })
 }
 
-/// Writes the journal, saves the files, calls `change`, and rolls everything back if that fails. `keys`: the addresses
-/// whose trusted keys may change. `stops_server`: cfservd must not run meanwhile.
+/// Writes the journal, saves the files, calls `change`, and rolls everything back if `change` fails.
+///
+/// `keys` has the addresses whose trusted keys may change, so that their key files are saved too. With `stops_server`, a running cfservd
+/// is stopped before the change.
 pub(crate) fn transact<R>(
     env: Environment<'_>,
     dialog: &mut dyn Dialog,
@@ -66,6 +68,7 @@ pub(crate) fn transact<R>(
         .backups
         .begin(&saved_files)
         .map_err(WizardError::io("cannot save the configuration files"));
+    // Nothing has changed yet, so after a failure the run is ended without a rollback.
     if let Err(error) = begun.and_then(|()| journal_copy::copy_journal(env.paths, env.remote, &run)) {
         journal_copy::end_run(env, &run)?;
         return Err(error);

@@ -1,8 +1,8 @@
 //! The journal of a run: written before the first change and removed at the end, so that the next run can finish an
 //! interrupted one or roll it back.
 //!
-//! It holds the answers, the clients that change, and whether cfservd ran. Files of the master are in [`dsau_setup::backup`]. In a
-//! cluster the other members have a copy: [`super::journal_copy`].
+//! The journal holds the answers, the clients that change, and whether cfservd ran. The master's files are not in it: they are saved by
+//! [`dsau_setup::backup`]. In a cluster the other members have a copy: see [`super::journal_copy`].
 
 use std::fs;
 use std::io;
@@ -32,11 +32,11 @@ const LOCAL_PREFIX: &str = "local_";
 pub(crate) struct Journal {
     /// Identifies the run, here and on the clients.
     pub run_id: String,
-    /// `None`: the run can only be rolled back.
+    /// The answers with which the run can be repeated. A run that restores a backup has none, and so can only be rolled back.
     pub answers: Option<Answers>,
     /// The fully qualified names of the clients that the run changes.
     pub touched: Vec<String>,
-    /// `USER@HOST:PORT` for those of them that have a user or a port.
+    /// `USER@HOST:PORT` for each client in `touched` that has an ssh user or port.
     pub logins: Vec<String>,
     /// cfservd was running before.
     pub was_running: bool,
@@ -93,7 +93,7 @@ impl Journal {
                 "SSH_PORT" => journal.logins.push(value),
                 "RUNNING" => journal.was_running = value == "1",
                 "NO_RUN" => journal.no_run = value == "1",
-                // Version 0.3 has recorded names that it refused.
+                // A journal of version 0.3 may have invalid client names. They are skipped, so that the rest can be read.
                 "CLIENT" if logins::parse(&value).is_none() => {}
                 "SWITCHING" => journal.switching = value == "1",
                 "NEW_PACKAGE" => journal.new_package = value == "1",

@@ -1,5 +1,13 @@
-//! The steps that create the cluster package `csync`, as which the master moves between the members. Each step is followed by the
-//! function that rolls it back. In runs that create no package, they change nothing.
+//! The steps that create the cluster package `csync`. The package is the master as a service that moves between the members of a cluster,
+//! with the master's files on the package's own file system. A *single master* is one that is not a package.
+//!
+//! | step | rolled back by |
+//! |---|---|
+//! | [`prepare_members`] | [`restore_members`] |
+//! | [`fill_file_system`] | [`bring_edits_back`] |
+//! | [`start_package`] | [`delete_package`] |
+//!
+//! In a run that creates no package, these functions change nothing.
 
 use std::fs;
 use std::path::Path;
@@ -36,7 +44,7 @@ const SERVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// A file in the master's directory on the package's file system, with the ID of the run that filled that directory.
 const FILLED_BY: &str = ".csync_wizard.run";
 
-/// The package that a run makes.
+/// The package that a run creates; `None` if the package existed before, or if the master is not a package.
 fn new_package(journal: &Journal) -> Option<&PackageSettings> {
     if journal.new_package { journal.package() } else { None }
 }
@@ -59,6 +67,7 @@ pub(super) fn prepare_members(
     let here = own_short_name(env.names)?;
     let this = ThisNode::new(env.host, env.paths);
 
+    // The same two steps run first on this member, and then on the others over ssh.
     client::prepare(&here, id, master, &key)
         .run(&this)
         .and_then(|_| node_step::store(&here, /* is_here */ true, package, &files).run(&this))
@@ -73,7 +82,7 @@ pub(super) fn prepare_members(
     Ok(node_step::all_done(&mut run.nodes)?)
 }
 
-/// Restores the earlier state of all members. If one cannot be reached, the next wizard that is started there does it.
+/// Restores the earlier state of all members. A member that cannot be reached is restored by the next wizard that is started on it.
 pub(super) fn restore_members(env: Environment<'_>, dialog: &mut dyn Dialog, run: &OpenRun) -> Result<(), WizardError> {
     let Some(package) = new_package(&run.journal) else {
         return Ok(());
@@ -113,8 +122,10 @@ pub(super) fn restore_members(env: Environment<'_>, dialog: &mut dyn Dialog, run
     Ok(())
 }
 
-/// Puts the policy on the package's file system. If this system is a single master, that is its own policy, with its records. Otherwise
-/// a policy that is there already stays, and missing files come from the templates.
+/// Puts the policy on the package's file system.
+///
+/// If this system is a single master, its policy, records and trusted keys are copied there. Otherwise the file system keeps the policy
+/// that an earlier package may have left on it, and missing files are made from the templates.
 pub(super) fn fill_file_system(paths: &Paths, host: &dyn ClusterHost, run: &mut Run<'_>) -> Result<(), WizardError> {
     let Some(package) = new_package(&run.journal) else {
         return Ok(());
@@ -122,10 +133,11 @@ pub(super) fn fill_file_system(paths: &Paths, host: &dyn ClusterHost, run: &mut 
 
     let mounted = Mounted::new(host, paths, package)?;
     let place = master_place(paths, package);
-    if run.site.policy_host.is_some() {
+    let was_single_master = run.site.policy_host.is_some();
+    if was_single_master {
         local::replace_tree(paths, &paths.master(), &place)?;
         copy_records(&Master::single(paths), &on_package(paths, package))?;
-        // An earlier package may have left the keys of clients that were removed since.
+        // An earlier package may have left the keys of clients that were removed since. So the keys of this master replace all others.
         let keys = TrustedKeys::on_package(paths, &paths.at(&package.mount_point)).originate();
         keys.map_err(WizardError::io("cannot copy the trusted keys"))?;
     }
@@ -137,7 +149,8 @@ pub(super) fn fill_file_system(paths: &Paths, host: &dyn ClusterHost, run: &mut 
     }
 
     let values = policy_values(&run.master, &run.members);
-    // With staging, the working tree may hold a draft, which this node must not run.
+    // The policy that this node runs is normally made from the master's files. With staging those may hold a draft, which this node must
+    // not run, so the node's policy is made from its own current files.
     let local_source = match staging::staged_master(paths) {
         Some(_) => paths.inputs(),
         None => inputs.clone(),
@@ -152,13 +165,14 @@ pub(super) fn fill_file_system(paths: &Paths, host: &dyn ClusterHost, run: &mut 
     mounted.end()?;
 
     // If this system was no master, the clients are those of the policy that was on the file system already.
-    if run.site.policy_host.is_none() {
+    if !was_single_master {
         run.inherit(inherited);
     }
     Ok(())
 }
 
-/// If this system was a master before, restores its files, including edits made on the package's file system since.
+/// Rolls back [`fill_file_system`]. If this system was a single master before the run, it gets its master's directory back, with the
+/// edits that were made on the package's file system in the meantime.
 pub(super) fn bring_edits_back(
     env: Environment<'_>,
     dialog: &mut dyn Dialog,
@@ -171,17 +185,19 @@ pub(super) fn bring_edits_back(
     let paths = env.paths;
     let master = paths.master();
     let aside = paths.master().with_extension("standalone");
+    // The package's service puts a link to the package's file system in the place of the master's directory.
     if fs::symlink_metadata(&master).is_ok_and(|found| found.is_symlink()) {
         fs::remove_file(&master).map_err(WizardError::io(format!("cannot remove {}", master.display())))?;
     }
 
     // The run may have been killed while it had the file system mounted.
     Mounted::end_leftover(env.host, paths, package);
-    // Only the member that started the run can have been a master, and it was one only if its backup has an update.conf.
+    // Only the member that started the run can have been a single master, so the others have nothing to bring back.
     if run.is_copy {
         return Ok(());
     }
 
+    // This system was a master only if the backup from before the run has an update.conf.
     let old = run
         .backups
         .read(None)
@@ -193,7 +209,7 @@ pub(super) fn bring_edits_back(
         return Ok(());
     }
 
-    // When the package's service starts, it moves the files of a single master aside.
+    // When the package's service starts, it moves the directory of a single master aside. Move it back, unless its place is taken.
     let has_served = aside.exists();
     if fs::symlink_metadata(&master).is_err() && has_served {
         fs::rename(&aside, &master).map_err(WizardError::io(format!("cannot move {} back", aside.display())))?;
@@ -202,6 +218,7 @@ pub(super) fn bring_edits_back(
     let mounted = match Mounted::new(env.host, paths, package) {
         Ok(mounted) => mounted,
         Err(error) => {
+            // If the package has never served the files, there are no edits to tell of.
             if has_served {
                 dialog.note(&format!("Later edits remain on the package's file system: {error}."));
             }
@@ -226,6 +243,7 @@ fn copy_edits(
 ) -> Result<(), WizardError> {
     let paths = env.paths;
     let master = paths.master();
+    // The wizard has written to the policy files, so the edits in them are separated from the changes of the run.
     for name in files::NAMES {
         let read = |dir: &Path| fs::read(dir.join("inputs").join(name)).ok();
         let old = read(&master);
@@ -244,6 +262,7 @@ fn copy_edits(
         }
     }
 
+    // These directories are copied back whole if they differ.
     for name in ["master_files", "roles", "values"] {
         let edited = place.join(name);
         let own = master.join(name);
@@ -274,7 +293,7 @@ pub(super) fn start_package(
         let conf = paths.at(PACKAGE_DIR).join("csync.conf");
         let conf = conf.to_string_lossy();
         let mut args = vec!["-f", "-P", &*conf];
-        // The dialog warns about members that cannot be fenced before its first question.
+        // The administrator was warned about members that cannot be fenced before the first question, so they are accepted here.
         if own_cluster(paths, names)?.is_some_and(|cluster| !cluster.unfenced().is_empty()) {
             args.push("--unfenced");
         }
@@ -328,6 +347,7 @@ fn reason(tool: &str, output: &str) -> String {
             .lines()
             .filter(|line| !line.contains("warning: ") && !line.trim().is_empty())
     };
+    // The message is the first line that begins with the name of the tool, or else the last line.
     lines()
         .find_map(|line| line.strip_prefix(&start))
         .or_else(|| lines().next_back())

@@ -21,10 +21,11 @@ use crate::site::{files, local};
 const INPUTS: &str = "/var/opt/dsau/cfengine_master/inputs";
 const KEYS: &str = "/var/opt/dsau/cfengine/ppkeys";
 
+/// Where the master's policy files are at this moment.
 pub(crate) enum PolicyPlace {
     /// On this system.
     Here,
-    /// On this member.
+    /// On the other member of this name, which runs the package.
     Node(String),
 }
 
@@ -87,7 +88,7 @@ pub(super) fn write_policy_at(
     }
 }
 
-/// Restores a trusted key on the other member that runs the package, if there is one: that member decides which keys are trusted.
+/// If another member runs the package, restores a trusted key there, because that member decides which keys are trusted.
 pub(super) fn restore_key_at(
     remote: &dyn ScriptRunner,
     place: &PolicyPlace,
@@ -100,7 +101,8 @@ pub(super) fn restore_key_at(
     write_on(remote, node, &format!("{KEYS}/{}", name.display()), 0o600, bytes)
 }
 
-/// Removes on the other members the keys that the run has removed here. One that is down drops them when it takes over.
+/// Removes on the other members the keys that the run has removed here. Failures are ignored: a member that is down drops those keys when
+/// it becomes the master.
 pub(super) fn remove_keys_on_members(remote: &dyn ScriptRunner, run: &OpenRun) {
     if run.journal.members.is_empty() {
         return;

@@ -23,7 +23,8 @@ pub(crate) fn record(env: Environment<'_>, master: &ResolvedHost) -> Result<(), 
     answers::store_answers(env.names, env.remote, answers, &env.paths.wizard_answers())
 }
 
-/// The answers to record: existing clients and all named ones, so that a replay tries failed ones again.
+/// The answers to record after a run that has set up the master. For a single master they list the existing clients, and every client
+/// that the run was asked to add. Clients that have failed are included, so that a replay tries them again.
 pub(super) fn answers_of_run(env: Environment<'_>, run: &Run<'_>) -> Answers {
     let answers = run.answers();
     let master = &run.master;
@@ -33,6 +34,7 @@ pub(super) fn answers_of_run(env: Environment<'_>, run: &Run<'_>) -> Answers {
 
     let mut clients: Vec<String> = run.site.clients.clone();
     for name in &answers.clients {
+        // Record the client under its listed or fully qualified name. If that cannot be found, record it as it was typed.
         let name = resolve::listed_name(env, &run.site.clients, name).unwrap_or_else(|_| name.clone());
         let full = resolve::client_host(env, &name, master).map_or(name, |host| host.name);
         if !clients.contains(&full) {

@@ -1,7 +1,7 @@
 //! The rollback of a policy file.
 //!
-//! The wizard writes one line of a policy file, or the hosts in cfrun.hosts. If somebody has edited the file since, only these are
-//! rolled back.
+//! In an existing policy file the wizard changes only the line of one setting, or in cfrun.hosts the list of hosts. If somebody has
+//! edited the file since the run, only that line or those hosts are rolled back, and the edits stay.
 
 use std::fs;
 use std::path::Path;
@@ -19,6 +19,7 @@ pub(crate) struct Versions<'a> {
     pub old: Option<&'a [u8]>,
     /// What the run wrote; `None` if that is not known, as for a run of an earlier version of the wizard.
     pub written: Option<&'a [u8]>,
+    /// At the time of the rollback.
     pub now: Option<&'a [u8]>,
 }
 
@@ -30,7 +31,7 @@ pub(crate) enum Revert {
     Restore,
     /// The file gets this text, which has the later edits but not the changes of the run.
     Merge(Vec<u8>),
-    /// As [`Revert::Restore`], but the edited file is kept in the backup: it cannot stay.
+    /// The file was edited, but the edits cannot stay. It is restored as for [`Revert::Restore`], and the edited text goes to the backup.
     SetAside,
 }
 
@@ -49,13 +50,13 @@ pub(super) fn revert(name: &str, file: Versions<'_>, clients: &[String], templat
         return Revert::Restore;
     }
 
-    // From here on, the file may have been edited after the run. If it did not exist before, it is removed only if it is unedited. Where
-    // the run has not recorded what it wrote, the template shows that.
+    // From here on, the file may have been edited after the run. A file that the run has created is removed if it is unedited. If the run
+    // has not recorded what it wrote, a file counts as unedited if it still equals its template.
     let Some(old) = file.old else {
         let is_unedited = file.written.is_none() && is_from_template(name, now, templates);
         return match name {
             _ if is_unedited => Revert::Restore,
-            // This file alone would make the system a master.
+            // An update.conf alone would make the system a master, so it cannot stay even though it was edited.
             "update.conf" => Revert::SetAside,
             _ => Revert::Keep,
         };

@@ -120,7 +120,8 @@ fn restore_local(saved: &SavedFile) -> io::Result<()> {
     saved.put_back()
 }
 
-/// The current start-up file of cfservd with the old value of [`CONFIGURED`]; `None` if the old file lacks it, or one cannot be read.
+/// The current start-up file of cfservd with the old value of [`CONFIGURED`]; `None` if the old file lacks that setting, or if either
+/// file cannot be read.
 fn with_old_start(path: &Path, old: &[u8]) -> Option<Vec<u8>> {
     let parse = |bytes: &[u8]| RcFile::parse("cfservd", bytes, UnknownLines::Keep).ok();
     let value = parse(old)?.get(CONFIGURED)?.to_vec();

@@ -26,7 +26,7 @@ pub(crate) struct Run<'w> {
     pub members: Vec<String>,
     /// The policy files that were written.
     pub policy_files: Vec<PolicyFile>,
-    /// The first run of cfagent on this system, and why it failed, which does not fail the run.
+    /// The result of the first run of cfagent on this system, and its error if it failed. Such an error does not fail the wizard's run.
     pub own_first_run: Option<(FirstRun, Option<ClientError>)>,
 }
 
@@ -44,14 +44,15 @@ impl Run<'_> {
         self.site.clients = clients;
     }
 
-    /// The clients of [`Run::inherit`] that this run does not configure.
+    /// The clients of [`Run::inherit`] that this run does not configure. Only a run that creates the package on a system that was no
+    /// master inherits clients.
     pub fn inherited(&self) -> Vec<String> {
         if !self.journal.new_package || self.site.policy_host.is_some() {
             return Vec::new();
         }
-        let is_named = |name: &String| self.clients.members.iter().any(|member| member.host.name == *name);
+        let is_in_run = |name: &String| self.clients.members.iter().any(|member| member.host.name == *name);
         let mut clients = self.site.clients.clone();
-        clients.retain(|name| !is_named(name) && !self.members.contains(name) && *name != self.master.name);
+        clients.retain(|name| !is_in_run(name) && !self.members.contains(name) && *name != self.master.name);
         clients
     }
 

@@ -50,8 +50,8 @@ pub(super) fn run_all(
     record_answers(env, options, run)
 }
 
-/// Lists for `--retry` the clients that an earlier package has left on its file system. A second run configures them, and the wizard may
-/// be killed before that.
+/// Puts the clients that an earlier package has left on its file system on the list for `--retry`. A second run configures them right
+/// after this one; the list keeps them from being forgotten if the wizard is killed in between.
 fn list_inherited(env: Environment<'_>, options: &Options, run: &Run<'_>) -> Result<(), WizardError> {
     let names = run.inherited();
     if names.is_empty() {
@@ -61,7 +61,7 @@ fn list_inherited(env: Environment<'_>, options: &Options, run: &Run<'_>) -> Res
     retry_list::add_retries(env.paths, env.remote, &names, options.no_run)
 }
 
-/// Rolls back all steps, the last one first. For those that are not named here, restoring the saved files is enough.
+/// Rolls back all steps, the last one first. A step that has no function here is rolled back by restoring the saved files.
 pub(super) fn undo_all(env: Environment<'_>, dialog: &mut dyn Dialog, run: &OpenRun) -> Result<(), WizardError> {
     restore_clients(env, dialog, run)?;
     package_steps::delete_package(env, run)?;
@@ -109,11 +109,12 @@ fn exchange_keys(
     for member in run.clients.members.iter_mut().filter(|member| member.fault.is_none()) {
         let Some(key) = &member.key else { continue };
         match trust.other_owner(&member.host.name, key).map(String::from) {
+            // Another client has the same key, so this host has a copy of that client's key and is refused.
             Some(other) if listed.iter().any(|name| same_host(name, &other)) => {
                 member.fault = Some(ClientError::CopiedKey(other));
                 continue;
             }
-            // The other owner of the key was taken out of cfrun.hosts by hand.
+            // The other owner of the key was taken out of cfrun.hosts by hand, so the key passes to this host.
             Some(other) => trust.remove_name(&other)?,
             None => {}
         }
@@ -134,7 +135,8 @@ fn restore_clients(env: Environment<'_>, dialog: &mut dyn Dialog, run: &OpenRun)
     let wanted = answers.policy_host.as_deref();
     let master = match &answers.package {
         Some(package) => lookup::package_host(env.paths, env.names, package.address, wanted),
-        // The package may have moved to another member since.
+        // The answers name no package, as when clients are added. But the master may be a package that has moved to another member since,
+        // so if this system is not the master, the installed package is tried.
         None => role::own_master(env.paths, env.names, wanted).or_else(|error| {
             match PackageSettings::installed(env.paths) {
                 Some(package) => lookup::package_host(env.paths, env.names, package.address, wanted),
@@ -252,7 +254,8 @@ fn all_clients(old: &[String], fleet: &Fleet<'_>) -> Vec<String> {
     all
 }
 
-/// Runs [`client::set_up`] on all clients. A member of the cluster is reached by its node name, and has its full name in `members`.
+/// Runs [`client::set_up`] on all hosts of `fleet`. If they are members of the cluster, `fleet` has their node names, such as `node1`,
+/// and `members` has the full names under which the policy lists them. For ordinary clients, `members` is empty.
 fn roll_out(fleet: &mut Fleet<'_>, members: &[String], files: &[PolicyFile], no_run: bool) {
     let file = |name: &str| {
         files
