@@ -138,7 +138,8 @@ impl Entry {
         for (_, field) in NAMES {
             match field {
                 Field::Cursor => {}
-                // One more byte makes the next parser mark the message as truncated too.
+                // A truncated message has exactly the maximum length. One byte is added, so that the server's parser cuts the message
+                // again and marks it as truncated too.
                 Field::Message if self.truncated => put(field, &[self.get(field), b"."].concat(), &mut out),
                 _ => put(field, self.get(field), &mut out),
             }
@@ -164,7 +165,7 @@ enum Expect {
     Name,
     /// The rest of a line.
     Text,
-    /// A length, of which `read` bytes have arrived.
+    /// The eight bytes of the length of a binary value. `read` of them have arrived, and are in `value`.
     Length { value: u64, read: u32 },
     /// This many more bytes of a binary value.
     Binary(u64),
@@ -242,7 +243,7 @@ impl Parser {
             return length;
         };
 
-        // Of a repeated field the first value counts.
+        // The value is kept only if the line is a field, and the entry has no value for it yet: of a repeated field, the first counts.
         let is_new = |field: &Field| matches!(separator, b'=' | b'\n') && self.entry.get(*field).is_empty();
         self.field = Field::named(&self.name).filter(is_new);
         self.expect = match separator {

@@ -222,6 +222,8 @@ pub(crate) fn without_colours(message: &[u8]) -> Cow<'_, [u8]> {
     if message.find_byte(0x1b).is_none() {
         return Cow::Borrowed(message);
     }
+    // Each part after the first follows an `ESC [`. If it begins with parameters and `m` or `K`, only its text is kept. Any other
+    // sequence is put back.
     let mut parts = message.split_str("\x1b[");
     let mut out = parts.next().unwrap_or_default().to_vec();
     for part in parts {

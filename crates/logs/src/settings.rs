@@ -36,7 +36,7 @@ const KEYS: [&str; 11] = [
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct TextLogSetting {
     pub path: PathBuf,
-    /// What the files contain when the setting is new is skipped.
+    /// Whether to skip the lines that the files already have when this setting is added.
     pub from_end: bool,
 }
 
@@ -167,7 +167,7 @@ impl Settings {
                 }),
                 LOG_START if !["", "beginning", "end"].contains(&&*value) => return Err(invalid("beginning or end")),
                 name if KEYS.contains(&name) => {}
-                // If a misspelled limit were ignored, the default limit would delete logs.
+                // An unknown setting is an error. If a misspelled limit were ignored, the default limit would delete logs.
                 name => {
                     let similar = did_you_mean(name.as_bytes(), KEYS).map(|hint| format!("; {hint}"));
                     let message = format!("unknown setting {name}{}", similar.unwrap_or_default());

@@ -43,14 +43,14 @@ impl Pattern {
     }
 }
 
-/// All conditions must hold; an empty list is no condition.
+/// The conditions of a query. All of them must hold; an empty list is no condition.
 #[derive(Clone, Debug, Default)]
 pub struct Filter {
     pub since: Option<Stamp>,
     pub until: Option<Stamp>,
     pub priorities: Option<RangeInclusive<usize>>,
     pub facilities: Vec<String>,
-    /// From [`unit_pattern`]. The two lists are one condition.
+    /// Patterns from [`unit_pattern`]. A line must match one of `units` or one of `user_units`, unless both lists are empty.
     pub units: Vec<Regex>,
     pub user_units: Vec<Regex>,
     /// The values of one field are alternatives. [`Field::Host`] matches nothing.
@@ -76,7 +76,7 @@ pub fn unit_pattern(unit: &str) -> Result<Regex, regex::Error> {
 }
 
 impl Filter {
-    /// Whether it selects by a field that hosts up to version 0.5.0 do not send.
+    /// Whether the filter selects by a field that hosts up to version 0.5.0 do not send.
     pub(super) fn needs_labels(&self) -> bool {
         let is_label = |(field, _): &(Field, String)| matches!(field, Field::Unit | Field::UserUnit | Field::Container);
         !self.units.is_empty() || !self.user_units.is_empty() || self.fields.iter().any(is_label)
@@ -122,7 +122,7 @@ impl Filter {
             if start >= block.len() {
                 break;
             }
-            // Each of the two searches continues only once its last result has been passed.
+            // `matched` and `escape` are the next hits of two searches. A search is repeated only if its hit was in the line just judged.
             if matched.is_some_and(|at| at < start) {
                 matched = next_match(start);
             }
@@ -187,6 +187,7 @@ impl Filter {
         }
 
         // The entry may come from one of the units, or be about one, as when systemd reports that a service has failed.
+        // Here and below, `values` gets an empty host name, because only `Field::Host` uses that argument.
         let mut labelled_units = Field::Unit.values("", record).filter(|name| *name != record.source);
         if is_in(&self.units, record.source) || labelled_units.any(|name| is_in(&self.units, name)) {
             return true;

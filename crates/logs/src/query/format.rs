@@ -144,6 +144,7 @@ impl Formatter {
     }
 
     fn json(&self, name: &str, record: &Record<'_>, out: &mut Vec<u8>) {
+        // For JSON, `set_time` has formatted the seconds since the epoch. With the six digits of the fraction, they are microseconds.
         let second = &self.before_fraction;
         let fraction = fraction(record)[1..].as_bstr();
         let priority = record.priority;

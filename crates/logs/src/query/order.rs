@@ -7,8 +7,11 @@ use crate::record::Stamp;
 /// The length of a stamp up to its minutes. Smaller steps back are usual, because a host has several sources.
 const MINUTE: usize = 16;
 
-/// Finds the places where the time steps back, and gives the lines that were ahead the time of the line that follows them. The run of
-/// lines before a step counts as wrong if it ends later than `now`, or if it is no longer than the run of earlier lines after the step.
+/// Finds the places where the time steps back, and gives the lines that were ahead the time of the line that follows them. For example,
+/// the times 10:00, 15:00, 10:01, 10:02 become 10:00, 10:01, 10:01, 10:02.
+///
+/// At a step back, either side may have the wrong time. The lines before the step are taken to be wrong if they end later than `now`, or
+/// if they are not the majority: at least as many lines after the step are earlier than the last line before it.
 pub(super) fn level(stamps: &mut [Stamp], now: &Stamp) {
     for at in 1..stamps.len() {
         let high = stamps[at - 1];
@@ -17,6 +20,8 @@ pub(super) fn level(stamps: &mut [Stamp], now: &Stamp) {
             continue;
         }
 
+        // `ahead` counts the lines just before the step that are later than `low`. `behind` counts the lines after the step that are
+        // earlier than `high`; more than `ahead` of them need not be counted.
         let ahead = stamps[..at].iter().rev().take_while(|stamp| **stamp > low).count();
         let behind = stamps[at..]
             .iter()

@@ -49,7 +49,8 @@ pub(super) fn stored_name(name: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
 }
 
-/// The entry of a member of the cluster. The resolver is not asked, because a node's name may lead to a private network.
+/// The roster's entry for a member of the cluster: the entry with exactly its name, or else the only one with a like name or alias. The
+/// resolver is not asked, because a node's name may lead to a private network.
 pub(super) fn of_member<'a>(roster: &'a Roster, member: &Host) -> Option<&'a HostEntry> {
     let is_alike = |name: &String| HostName::new(&member.name).is_alike(name);
     let mut alike = roster
@@ -160,6 +161,7 @@ impl Wizard<'_> {
         }
 
         let mut remote = self.remote.run_all(&calls).into_iter().map(result);
+        // Put the local and the remote results back into the order of `hosts`.
         is_local
             .into_iter()
             .filter_map(|is_local| if is_local { Some(locally()) } else { remote.next() })

@@ -74,7 +74,7 @@ impl Wizard<'_> {
         };
         let mut first = public_key(store, "key")?;
 
-        // The key may be older than this server's FIPS mode.
+        // The first key may have been created before this server was put into FIPS mode, which forbids Ed25519. An ECDSA key is used then.
         let is_fips = fs::read(self.paths.at("/proc/sys/crypto/fips_enabled")).is_ok_and(|text| text.starts_with(b"1"));
         if is_fips && has_type(&first, "ed25519") {
             key_of_type("ecdsa")?;
@@ -123,7 +123,8 @@ impl Wizard<'_> {
         result
     }
 
-    /// Revokes all keys of the server, one at a time as hosts of version 0.3.0 need it. A host that fails is not tried again.
+    /// Revokes all keys of the server on the hosts. There is one call for each key, because hosts of version 0.3.0 take only one. A host
+    /// that fails is skipped for the remaining keys.
     pub(super) fn revoke_keys(&self, store: &Store, hosts: &[Host]) -> Result<Outputs, SetupError> {
         let mut outputs: Outputs = hosts.iter().map(|_| Ok(String::new())).collect();
         for name in store.key_names() {

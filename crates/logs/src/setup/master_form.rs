@@ -36,7 +36,8 @@ impl Wizard<'_> {
             return self.keep_beside_package(own, "the file system of the package is not mounted here");
         }
 
-        // Two collectors would take each other's lines from the spools of the hosts.
+        // The package has a log directory from earlier. This machine's own collector is stopped, because two collectors would take each
+        // other's lines from the spools of the hosts.
         if shared.is_in_use() {
             self.run_server(false)?;
             return self.say(&format!(
@@ -52,6 +53,7 @@ impl Wizard<'_> {
         self.say(&format!("Moving the logs from {own_dir} to {dir}."))?;
         self.run_server(false)?;
         if let Err(error) = relocation::relocate(own, &shared) {
+            // Unless the copy was completed, the logs are still here, and this machine goes on collecting.
             if !shared.is_in_use() {
                 self.run_server(true)?;
             }
@@ -107,7 +109,7 @@ impl Wizard<'_> {
             }
         }
 
-        // This comes last: until then, the next run takes up the move again.
+        // This machine's `CLOG_DIR` is changed last. As long as it names the package's directory, the next run takes up the move again.
         if Store::at(self.paths.at(&default)).is_in_use() {
             self.set_up(Server {
                 dir: Some(default),

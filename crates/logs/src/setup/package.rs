@@ -147,7 +147,7 @@ impl Wizard<'_> {
     }
 
     pub(super) fn delete_package(&self) -> Result<(), SetupError> {
-        // This fails for a package that is down; cmdeleteconf refuses one that is still up.
+        // The halt fails for a package that is down already, so its error is ignored. If the package is still up, cmdeleteconf refuses it.
         let _ = self.cluster_command("cmhaltpkg", &[PACKAGE]);
         self.cluster_command("cmdeleteconf", &["-f", "-p", PACKAGE])
     }
@@ -206,7 +206,8 @@ impl Wizard<'_> {
 
         let roster = store.roster()?;
         let mut members = self.members()?;
-        // A member that was added as an ordinary host before it joined is not a relay yet, and lacks the package's settings.
+        // Only members that are listed as relays are complete. A member that was added as an ordinary host before it joined the cluster
+        // is not a relay yet and lacks the package's settings, so it is enrolled again.
         members.retain(|member| !host::of_member(&roster, member).is_some_and(|entry| entry.relay));
         let addition = Addition {
             relay: true,

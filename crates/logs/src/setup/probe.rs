@@ -54,8 +54,11 @@ impl Probe {
         }
     }
 
-    /// Whether the host has nothing of what was collected, because it was installed anew. Its whole journal is then read, so a
-    /// mistake would store entries twice. Two of three signs must therefore agree; an image can keep the machine ID.
+    /// Whether the host was installed anew, and so has none of the entries that were collected from it.
+    ///
+    /// The whole journal of such a host is read, so a wrong yes would store entries twice. Therefore two of three signs must agree: a new
+    /// machine ID, a journal that begins after the last stored entry, and no trace of a log server. All three are not required, because a
+    /// host that was installed from an image can keep its machine ID.
     pub fn is_reinstalled(&self, machine: &Machine, state: &State) -> bool {
         let ids = machine.id.as_ref().zip(self.identity.machine_id.as_ref());
         let times = state.newest.zip(self.begins);

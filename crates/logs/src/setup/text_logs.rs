@@ -1,4 +1,5 @@
-//! Sets up the text logs of hosts from the server, which remembers them for reinstalled hosts and for later members of groups.
+//! Sets up from the server which text logs the hosts send. The server remembers these settings, so that it can apply them again to a host
+//! that was reinstalled, and to a host that joins a group later. Settings that a host has yet to get are its `pending_logs`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -103,6 +104,7 @@ impl Wizard<'_> {
 
                 let machine = roster.machine(&entry.name);
                 for log in &logs {
+                    // A machine is given each log of a group only once, so a log that was removed from it later does not come back.
                     if !machine.group_logs.contains(log) {
                         machine.group_logs.push(log.clone());
                         machine.pending_logs.push(log.clone());

@@ -78,7 +78,8 @@ impl Wizard<'_> {
         let restore = || backups.read(None)?.iter().try_for_each(|file| file.put_back());
         restore().map_err(Error::io("restore the configuration from", backups.dir()))?;
         backups.finish().map_err(Error::io("write to", backups.dir()))?;
-        // If the services are why the run failed, they fail here too; that is already reported.
+        // Apply the restored settings to the services. An error is ignored: if the services have made the run fail, they fail here too,
+        // and that is reported already.
         let _ = self.on_this_host(&["services"]);
         Ok(())
     }

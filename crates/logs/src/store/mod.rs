@@ -75,7 +75,7 @@ impl Store {
         &self.dir
     }
 
-    /// A file in `.clog`.
+    /// A file in `.clog`. With an empty name, it is that directory itself.
     pub fn config(&self, name: &str) -> PathBuf {
         self.dir.join(".clog").join(name)
     }
@@ -103,6 +103,7 @@ impl Store {
         let device = |dir: &Path| fs::metadata(dir).map(|dir| dir.dev()).ok();
         // In a cluster, the master's tree leads to the file system of its package.
         let vital = ["/", "/var", "/var/opt/dsau/cfengine_master"].map(|dir| device(Path::new(dir)));
+        // Whether the logs share their file system with the operating system or with the master.
         let is_shared = vital.contains(&device(&self.dir));
         Ok(Space { is_shared, ..space })
     }
@@ -115,7 +116,7 @@ impl Store {
             .create(true)
             .open(&path)
             .map_err(Error::io("open", &path))?;
-        // `is_collecting` holds the lock for a moment.
+        // A reader in `is_collecting` holds the lock for a moment, so wait a little before concluding that another collector runs.
         let is_taken = lock::exclusive_within(&file, Duration::from_secs(1)).map_err(Error::io("lock", &path))?;
         if is_taken {
             Ok(file)
@@ -135,8 +136,10 @@ impl Store {
         Ok(is_held.map_err(Error::io("read", &self.dir))?.unwrap_or(false))
     }
 
-    /// As root: creates the directories of the listed hosts and gives the collector what it needs. Its user ID can differ between
-    /// the members of a cluster. The directory itself and the configuration stay root's, so the collector cannot change them.
+    /// Creates the directories of the listed hosts, and gives the collector's user access to them, to the keys and to the lock. Must be
+    /// run as root. Existing files get their owner again too, because that user's ID can differ between the members of a cluster.
+    ///
+    /// The log directory itself and the configuration stay root's, so the collector cannot change them.
     pub fn prepare(&self) -> Result<User, Error> {
         self.prepare_for(&self.hosts()?)
     }

@@ -54,6 +54,7 @@ impl SshCall<'_> {
         if self.host.user.is_some() {
             output = sudo::result(output)?;
         }
+        // Success without the mark means that the login shell has ended without running the script. That is turned into a failure.
         if !has_started && output.status == 0 {
             output.status = 1;
             output.stderr = b"the login shell does not run commands; check its start-up files\n".to_vec();

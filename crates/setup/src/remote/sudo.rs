@@ -42,6 +42,7 @@ impl Sudo {
         if password.is_none() {
             return false;
         }
+        // This is false for a host that has had the password already, so its call is not repeated again.
         self.hosts.borrow_mut().insert(host.to_string())
     }
 }

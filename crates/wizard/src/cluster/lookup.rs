@@ -42,7 +42,8 @@ pub(crate) fn ended_package(paths: &Paths, names: &dyn NameService) -> Result<Op
     let Some(followed) = followed_master(paths) else {
         return Ok(None);
     };
-    // The name may have gone from DNS together with the package.
+    // This system follows the package if its master's name has the package's address. A name that does not resolve counts too, because it
+    // may have gone from DNS together with the package.
     let addresses = names.addresses(&followed);
     let package = PackageSettings::installed(paths);
     Ok(package.filter(|package| addresses.is_empty() || addresses.contains(&package.address)))

@@ -29,7 +29,8 @@ pub(crate) fn check_storage(
     nodes.run(|node| node_step::check(&node.host.name, part, storage));
     node_step::all_done(&mut nodes)?;
 
-    // cmapplyconf would find a conflict too late: the wizard mounts the disk before it applies the package.
+    // Check here that no other package uses the disk. cmapplyconf would find that too late, because the wizard mounts the disk before it
+    // applies the package.
     if matches!(part, StoragePart::Group | StoragePart::Device | StoragePart::All) {
         let conflicts = env.host.disk_conflicts(env.paths, storage.names())?;
         if let Some(conflict) = conflicts.into_iter().next() {

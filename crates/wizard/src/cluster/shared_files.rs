@@ -45,7 +45,7 @@ pub(crate) fn renew_member_keys(env: Environment<'_>, dialog: &mut dyn Dialog) -
 
 /// What all members have alike: keys, policy and the files of the package, as a bundle.
 pub fn member_files(paths: &Paths) -> Result<Vec<u8>, WizardError> {
-    // With staging, this node's copy is a revision; the working tree may hold a draft.
+    // With staging, the working tree may hold a draft. So the policy is taken from this node's own copy, which is a revision.
     let policy = match staging::staged_master(paths) {
         Some(_) => paths.work(),
         None => paths.master(),

@@ -42,6 +42,7 @@ impl Wizard<'_> {
         let command_line = self.options.clone();
         let mut exit = recovery_exit;
         for (stored, clients) in groups {
+            // The stored options add to those of the command line. An `--install` on the command line replaces the stored packages.
             self.options = command_line.clone();
             self.options.no_run |= stored.no_run;
             if stored.install && !command_line.install {

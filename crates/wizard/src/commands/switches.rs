@@ -62,7 +62,7 @@ impl Wizard<'_> {
             }
             require_strict_support(self.env())?;
         }
-        // Only a strict site may have downloads.
+        // Only a strict site may have downloads, so a site that has one must stay strict.
         if !on && switches_strict && strict::is_enabled(self.paths) {
             let download = secrets::master(self.paths).first_download();
             if let Some(path) = download.map_err(WizardError::io("cannot read the working tree"))? {
@@ -80,7 +80,7 @@ impl Wizard<'_> {
         if !examples.is_empty() {
             examples::edit_examples(self.paths, self.dialog, &examples, on)?;
             let has_policy = self.paths.master().join("inputs/cfagent.conf").exists();
-            // Other lines of the policy may override the example that was just edited.
+            // Other lines of the policy may override the example that was just edited, so check that the edit has had its effect.
             if switches_strict && has_policy && strict::is_enabled(self.paths) != on {
                 return Err(WizardError::StrictSettingIgnored);
             }

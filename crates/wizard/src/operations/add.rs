@@ -19,7 +19,8 @@ use crate::site::staging;
 /// Adds clients. A master whose tree was restored on a new installation is set up first, or the clients could not fetch anything.
 pub(crate) fn add_or_set_up(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exit, WizardError> {
     let (site, master) = role::require_master(wizard.env())?;
-    if site.at_boot || site.running.is_some() || package_of(wizard.paths, &master).is_some() {
+    let is_set_up = site.at_boot || site.running.is_some() || package_of(wizard.paths, &master).is_some();
+    if is_set_up {
         return add(wizard, names);
     }
     set_up(
@@ -73,7 +74,8 @@ pub(crate) fn add(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exit, Wiz
 
 /// Resumes management after a removal was rolled back.
 ///
-/// Only a client whose schedule was stopped runs the policy, which starts it again. Others may be waiting for a push.
+/// A client whose scheduled runs the removal has stopped must run the policy, because that starts them again. The other clients do not
+/// run it, because they may be meant to wait for a push.
 pub(crate) fn add_again(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exit, WizardError> {
     let (_, master) = role::require_master(wizard.env())?;
     let mut fleet = fleet::named(wizard.remote, names);

@@ -13,8 +13,8 @@ use crate::site::package_settings::package_of;
 use crate::site::{examples, staging};
 use crate::transaction::run::Run;
 
-/// The closing lines: connections that do not work, and what the first runs have changed. A host that only cannot be pushed to
-/// can still fetch, so that does not change the exit status.
+/// Prints the closing lines: connections that do not work, and what the first runs have changed. A host that a push cannot reach is
+/// reported, but does not change the exit status, because it can still fetch the policy.
 pub(super) fn report_first_runs(wizard: &mut Wizard<'_>, run: &Run<'_>) -> Result<(), WizardError> {
     let mut lines = Vec::new();
     let mut has_replaced = false;

@@ -340,8 +340,10 @@ pub(crate) fn replay(host: &str, answers: &[u8], no_run: bool) -> ClientStep<(St
     }
 }
 
-/// Installs the first policy, starts cfservd now and at boot, and does [`first_run`]. `listed`: its name in cfrun.hosts.
-/// `rc`: its current start-up file.
+/// Installs the first policy, starts cfservd now and at boot, and does [`first_run`].
+///
+/// `listed` is the client's name in cfrun.hosts. `update` and `server` are the texts of update.conf and cfservd.conf. `rc` is the
+/// client's current start-up file.
 pub fn set_up(
     host: &str,
     listed: &str,
@@ -352,6 +354,7 @@ pub fn set_up(
     let rc = rc_with(host, rc, "1")?;
     // The script SET_UP ends with the script of `first_run`, so it has the same first argument and the same output.
     let mut step = first_run(host, no_run);
+    // The three files are sent as one input, which the script splits by their lengths.
     step.call
         .args
         .extend([update, server, &rc].map(|part| part.len().to_string()));

@@ -57,7 +57,8 @@ impl<'a> Fleet<'a> {
         Fleet { remote, members }
     }
 
-    /// Runs a step on every client that has not failed; `store` stores the result.
+    /// Runs a step on every client that has not failed. `step` makes the step for a client, and `store` gets its result. If making or
+    /// running the step fails, the error becomes that client's `fault`.
     pub fn run_and_store<R>(
         &mut self,
         step: impl Fn(&Member) -> Result<ClientStep<R>, ClientError>,
@@ -118,7 +119,7 @@ impl<'a> Fleet<'a> {
         self.run_and_store(|member| Ok(step(member)), |_, ()| {});
     }
 
-    /// The logins of the clients that csshsetup(1) would help.
+    /// The logins of the clients that have failed because their ssh login is not set up, which csshsetup(1) can do.
     pub fn without_login(&self) -> Vec<String> {
         self.failed()
             .filter(|(_, fault)| fault.needs_login())

@@ -141,7 +141,7 @@ pub fn log_coverage(paths: &Paths) -> LogCoverage {
     let site = store
         .as_ref()
         .map(|store| match log_site(paths) {
-            // `site` is right only if this user may also look at the switch, whether that is on or not.
+            // To a user who may not look at the switch file, the switch would seem to be off. Such a user gets the store's copy instead.
             Ok(site) if switch_file(paths).try_exists().is_ok() => site,
             _ => store.site(),
         })

@@ -241,7 +241,8 @@ fn path(what: &str, value: &str) -> Result<String, String> {
     }
 }
 
-/// `-o rw, largefiles`, as the manual of HP has it, means `-o rw`: on Linux files may always be large.
+/// Checks mount options, and returns them as `-o A,B`, or empty if there are none. The option `largefiles` from the manual of HP is
+/// dropped, because on Linux files may always be large.
 fn mount_options(value: &str) -> Result<String, String> {
     let list = value.strip_prefix("-o").unwrap_or(value);
     let options: Vec<&str> = list

@@ -58,6 +58,7 @@ pub(crate) fn switch_roaming(
 ) -> Result<(), WizardError> {
     let site = CurrentConfig::read(paths)?;
     if site.policy_host.is_none() {
+        // A master that is not set up yet will have roaming, so there is nothing to enable, and no file in which to disable it.
         return if on { Ok(()) } else { Err(WizardError::NotMaster) };
     }
     set_roaming(paths, on)?;
