@@ -45,6 +45,7 @@ fn edits(a: &[&[u8]], b: &[&[u8]]) -> Vec<Edit> {
     let mid_b = &b[head..b.len() - tail];
     let mut out = vec![Edit::Same; head];
     out.extend(myers(mid_a, mid_b).unwrap_or_else(|| {
+        // Too many lines differ: delete the whole middle of `a`, and insert that of `b`.
         let mut whole = vec![Edit::Delete; mid_a.len()];
         whole.extend(vec![Edit::Insert; mid_b.len()]);
         whole
@@ -59,6 +60,7 @@ fn edits(a: &[&[u8]], b: &[&[u8]]) -> Vec<Edit> {
 /// equal lines are passed for free along the diagonal k = x - y. Round `d` finds how far `d` edits reach on each diagonal.
 fn myers(a: &[&[u8]], b: &[&[u8]]) -> Option<Vec<Edit>> {
     let most = (a.len() + b.len()).min(MOST_EDITS);
+    // k can be negative, so the variable `diagonal` holds k + offset.
     let offset = most + 1;
     // `furthest[k + offset]` is the largest x on diagonal k. `trace` keeps these values as they were before each round.
     let mut furthest = vec![0usize; 2 * offset + 1];
@@ -120,6 +122,7 @@ fn walk_back(mut x: usize, mut y: usize, trace: &[Vec<usize>], last: usize) -> O
         x = from_x;
         y = from_y;
     }
+    // Round 0 makes no edit; it only passes the equal lines at the beginning.
     out.extend(vec![Edit::Same; x]);
     out.reverse();
     Some(out)
@@ -128,6 +131,7 @@ fn walk_back(mut x: usize, mut y: usize, trace: &[Vec<usize>], last: usize) -> O
 /// Writes all hunks. Changes whose contexts touch or overlap share one hunk.
 fn hunks(edits: &[Edit], a: &[&[u8]], b: &[&[u8]], out: &mut Vec<BString>) {
     let changes: Vec<usize> = (0..edits.len()).filter(|at| edits[*at] != Edit::Same).collect();
+    // `changes` holds indices into `edits`, and `next` is the first change that is in no hunk yet.
     let mut next = 0;
     while next < changes.len() {
         let start = changes[next].saturating_sub(CONTEXT);

@@ -88,7 +88,8 @@ impl Chunker {
             min: normal / 2,
             normal,
             max: normal * 4,
-            // The high bits of the hash depend on the most bytes.
+            // The masks select the high bits of the hash, because those depend on the most bytes of the file. A mask of `bits` bits would
+            // give a cut every `normal` bytes on average; the strict mask has two bits more, and the loose mask two fewer.
             strict_mask: u64::MAX << (u64::BITS - bits - 2),
             loose_mask: u64::MAX << (u64::BITS - bits + 2),
             hash: 0,
@@ -150,8 +151,8 @@ fn roll(hash: &mut u64, bytes: &[u8], mask: u64) -> Option<usize> {
     let gear = &*GEAR;
     let step = |hash: u64, byte: u8| (hash << 1).wrapping_add(gear[usize::from(byte)]);
 
-    // The hash is linear, so the share of four bytes can be computed without the hash before them, which is added afterwards. Only one
-    // step in four then has to wait for the previous one.
+    // A step shifts the hash and adds a number. So what four bytes contribute can be computed first, and the old hash shifted and added
+    // afterwards. That is faster, because only one step in four has to wait for the old hash.
     let (fours, rest) = bytes.as_chunks::<4>();
     let mut at = 0;
     for [a, b, c, d] in fours {

@@ -39,6 +39,7 @@ pub fn blake3_of(len: u64, read_at: &ReadAt<'_>, tick: &mut Tick<'_>) -> io::Res
         Ok(hasher)
     };
     let hashed = for_each(subtrees.len(), &hash, tick)?;
+    // BLAKE3 finishes the root of the tree differently from inner nodes. A small file has one subtree, which is the root.
     if let [whole] = &hashed[..] {
         return Ok(*whole.finalize().as_bytes());
     }
@@ -73,8 +74,10 @@ fn merge(len: u64, values: &mut dyn Iterator<Item = ChainingValue>) -> ChainingV
 
 /// The chunks of a file of `size` bytes; `UnexpectedEof` if it is shorter. `chunker` is copied for each part that is cut.
 ///
-/// The threads cut each segment as if a chunk began at its start, so its first cuts may be wrong. This thread then cuts on from the
-/// last true cut until it meets a cut of the segment. From there on, all cuts of the segment are true.
+/// The file is divided into *segments*, and the threads cut each segment as if a chunk began at its start. The first cuts of a segment may
+/// therefore differ from the *true* cuts, which a single pass over the file would make. To repair that, the calling thread continues from
+/// the last true cut before the segment, until one of its cuts coincides with a cut of the segment. From there on, all cuts of the segment
+/// are true.
 pub fn chunks_of(size: u64, chunker: &Chunker, read_at: &ReadAt<'_>, tick: &mut Tick<'_>) -> io::Result<Vec<Chunk>> {
     let count = usize::try_from(size.div_ceil(SEGMENT)).unwrap_or(usize::MAX);
     let cut = |number: usize, tick: &mut Tick<'_>| {
@@ -93,6 +96,7 @@ pub fn chunks_of(size: u64, chunker: &Chunker, read_at: &ReadAt<'_>, tick: &mut 
     // The offset of the last true cut.
     let mut end = 0;
     for (number, segment) in segments.into_iter().enumerate() {
+        // `cuts` holds the chunks of the segment that are not dropped yet, and `at` is the offset of the first of them.
         let mut cuts = segment.into_iter();
         let mut at = number as u64 * SEGMENT;
 

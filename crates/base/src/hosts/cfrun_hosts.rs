@@ -50,7 +50,8 @@ pub struct CfrunHost {
     pub file: PathBuf,
     /// Counted from 1.
     pub line: usize,
-    /// Only for a master that has no line: the address to call, because its name may resolve to a loopback address.
+    /// Set only in an entry that is made up for a master which the file does not list. It is the address at which to call that master,
+    /// whose name may resolve to a loopback address.
     pub own_address: Option<IpAddr>,
 }
 
@@ -111,12 +112,14 @@ fn qualify(name: &str, domain: Option<&str>) -> String {
     }
 }
 
+/// Parses a `cfrun.hosts` and the files that it includes into one list.
 struct Reader<'a> {
     list: CfrunHosts,
     /// The file and line that set `domain=`.
     domain_at: Option<(PathBuf, usize)>,
     /// The files that are being read, outermost first.
     open: Vec<PathBuf>,
+    /// The `include=` lines so far, counted against [`MAX_INCLUDES`].
     includes: usize,
     load: &'a mut LoadInclude<'a>,
 }
@@ -137,6 +140,7 @@ impl Reader<'_> {
                     )));
                 }
                 ParsedLine::Host { name, port, options } => self.list.hosts.push(CfrunHost {
+                    // `CfrunHosts::parse` fills this in at the end, because `domain=` may follow the host.
                     name: String::new(),
                     written: name,
                     port,
@@ -339,6 +343,7 @@ fn parse_host(text: &[u8]) -> Result<(String, Option<u16>), String> {
             None => (utf8, None),
         }
     };
+    // A name with a colon is an IPv6 address from brackets, which has been checked above.
     if !name.contains(':') && !is_name(name) {
         return Err(bad());
     }
@@ -405,7 +410,7 @@ impl CfrunHostsFile {
         Ok(true)
     }
 
-    /// Adds each of these hosts that is not listed. The names count as complete; see [`CfrunHostsFile::spelling`].
+    /// Adds each of these hosts that is not listed. The domain of the file does not apply to the names; see [`CfrunHostsFile::spelling`].
     pub fn add_all(&mut self, names: &[String]) -> Result<(), super::ListError> {
         let domain = self.domain().map(String::from);
         let mut listed: HashSet<String> = self.identities().into_iter().flatten().collect();
@@ -439,8 +444,8 @@ impl CfrunHostsFile {
         self.lines.len() != before
     }
 
-    /// Gives every line of a host another name, and keeps the rest of it; returns whether there was one. With `keeps_alias`, the
-    /// old name is declared as an alias.
+    /// Replaces the host name `old` with `new` in every line of that host, and keeps the rest of the line. Returns whether there was such a
+    /// line. With `keeps_alias`, the old name is declared as an alias.
     pub fn rename(&mut self, old: &str, new: &str, keeps_alias: bool) -> bool {
         let wanted = Some(identity(&self.spelling(old), self.domain()));
         let new = self.spelling(new);
@@ -481,7 +486,7 @@ impl CfrunHostsFile {
         })
     }
 
-    /// The [`identity`] of the host of each line.
+    /// For each line, the [`identity`] of its host, or `None` if it is not a host line.
     fn identities(&self) -> Vec<Option<String>> {
         let domain = self.domain();
         let of_line = |text: &BString| match parse_line(&text::blanks(text)) {

@@ -36,6 +36,7 @@ impl FoldStyle {
 
     /// Whether to fold the number at `place`, counted from 0, in names with `places` numbers.
     pub(super) fn folds(&self, place: usize, places: usize) -> bool {
+        // Axis 1 is the first place, and axis -1 the last.
         let names_place = |&axis: &i32| match axis {
             1.. => place == axis as usize - 1,
             _ => Some(place) == places.checked_sub(axis.unsigned_abs() as usize),
@@ -44,7 +45,8 @@ impl FoldStyle {
     }
 }
 
-/// How many numbers it takes to write them with a step: at least two, or three if the threshold is a share.
+/// How many evenly spaced numbers it takes to write them with a step, `0-4/2` instead of `0,2,4`. A count below two is raised to two, and a
+/// share to at least three numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StepThreshold {
     Count(usize),
@@ -107,40 +109,42 @@ pub(super) fn write_products(
 
 /// Writes one product: as one list, or with [`FoldStyle::contiguous`] as a list for each combination of runs.
 fn write_product(host: &Host, texts: &[&str], product: &[Set], style: &FoldStyle) -> Vec<String> {
+    // The lists are built from left to right, all at the same time.
     let mut lists = vec![String::new()];
     if let Some(user) = &host.user {
         lists[0] = format!("{user}@");
     }
     let is_ipv6_with_port = host.port.is_some() && texts[0].contains(':');
     if is_ipv6_with_port {
-        push(&mut lists, "[");
+        append_to_all(&mut lists, "[");
     }
 
     for (index, piece) in texts.iter().enumerate() {
-        push(&mut lists, piece);
+        append_to_all(&mut lists, piece);
         let Some(set) = product.get(index) else { continue };
         let parts = write_set(set, style);
         if style.contiguous {
+            // Each list so far is continued once for each run at this place.
             let mut longer = Vec::new();
             for list in &lists {
                 longer.extend(parts.iter().map(|part| format!("{list}{}", bracket(part))));
             }
             lists = longer;
         } else {
-            push(&mut lists, &bracket(&parts.join(",")))
+            append_to_all(&mut lists, &bracket(&parts.join(",")))
         }
     }
 
     if is_ipv6_with_port {
-        push(&mut lists, "]");
+        append_to_all(&mut lists, "]");
     }
     if let Some(port) = host.port {
-        push(&mut lists, &format!(":{port}"));
+        append_to_all(&mut lists, &format!(":{port}"));
     }
     lists
 }
 
-fn push(lists: &mut [String], text: &str) {
+fn append_to_all(lists: &mut [String], text: &str) {
     for list in lists {
         list.push_str(text);
     }
@@ -173,7 +177,7 @@ fn group_by_template<'a>(hosts: &mut dyn Iterator<Item = &'a Host>) -> Vec<Templ
             }
         });
 
-        // 0xff separates the parts: it is not in a name, and 0 is not in a user name.
+        // No name contains 0xff, so that byte can begin the user. The port begins with 0xff and 0, because no user name contains 0.
         if let Some(user) = &host.user {
             key.push(0xff);
             key.extend_from_slice(user.as_bytes());
@@ -209,6 +213,7 @@ fn group_by_template<'a>(hosts: &mut dyn Iterator<Item = &'a Host>) -> Vec<Templ
 /// places are merged into one.
 fn merge_products(numbers: &[Number], places: usize, style: &FoldStyle) -> Vec<Vec<Set>> {
     if places == 0 {
+        // A name without numbers is one product without sets.
         return vec![Vec::new()];
     }
 
@@ -268,6 +273,7 @@ fn write_set(set: &[Number], style: &FoldStyle) -> Vec<String> {
     let steps = style.steps;
     let padded = |&(value, digits): &Number| digits > count_digits(value);
     let width = set.first().map_or(0, |&(_, digits)| digits);
+    // Two simple cases: all numbers have the same width, or none is padded with zeros.
     if set.iter().all(|&(_, digits)| digits == width) {
         return runs(set, usize::from(width), steps);
     }
@@ -275,37 +281,53 @@ fn write_set(set: &[Number], style: &FoldStyle) -> Vec<String> {
         return runs(set, 0, steps);
     }
 
-    // Padded and plain numbers of several widths are mixed.
+    // Padded and plain numbers of several widths are mixed, as in `7,08-11,001`. They are written as ranges without steps.
     let mut remaining: BTreeSet<Number> = set.iter().copied().collect();
     let mut parts = Vec::new();
-    // Removes the consecutive numbers from `first` on that are written with at least `width` digits. Returns the first value and the
-    // width, by which the runs are sorted, and the text of the run.
-    let take_run = |remaining: &mut BTreeSet<Number>, (first, digits): Number, width: u8| {
-        remaining.remove(&(first, digits));
-        let mut last = first;
-        while remaining.remove(&(last + 1, width.max(count_digits(last + 1)))) {
-            last += 1;
-        }
-        let width = usize::from(width);
-        (first, width, write_run(first, last, 1, width))
-    };
-    // Padded numbers first, because a padded range must begin with one.
+    // Padded numbers first, because a padded range must begin with one. An earlier range may have taken the number already.
     for number in set.iter().filter(|number| padded(number)) {
         if remaining.contains(number) {
             let (_, digits) = *number;
             parts.push(take_run(&mut remaining, *number, digits));
         }
     }
-    // The numbers that remain have no padding.
+    // The numbers that remain have no padding, so their minimum width is one digit.
     while let Some(&number) = remaining.first() {
         parts.push(take_run(&mut remaining, number, 1));
     }
+
     if style.largest_first {
-        parts.sort_by_key(|(first, width, _)| (count_digits(*first).max(*width as u8), *first))
+        // As nodeset does: by the digits of the first number as it is written, then by its value.
+        parts.sort_by_key(|run| (count_digits(run.first).max(run.width), run.first))
     } else {
-        parts.sort()
+        parts.sort_by_key(|run| (run.first, run.width))
     }
-    parts.into_iter().map(|(_, _, text)| text).collect()
+    parts.into_iter().map(|run| run.text).collect()
+}
+
+/// Consecutive numbers that are written as one range, such as `08-11`.
+struct WrittenRun {
+    first: u64,
+    /// Numbers with fewer digits are padded with zeros to this width.
+    width: u8,
+    text: String,
+}
+
+/// Removes a number and its successors from `remaining`, up to the first gap. A successor counts only if it is padded to `width`: with
+/// a width of 2, `08` is followed by `09` and `10`, but not by `9` or `009`.
+fn take_run(remaining: &mut BTreeSet<Number>, (first, digits): Number, width: u8) -> WrittenRun {
+    remaining.remove(&(first, digits));
+    let mut last = first;
+    loop {
+        let next = last + 1;
+        let next_digits = width.max(count_digits(next));
+        if !remaining.remove(&(next, next_digits)) {
+            break;
+        }
+        last = next;
+    }
+    let text = write_run(first, last, 1, usize::from(width));
+    WrittenRun { first, width, text }
 }
 
 /// Writes numbers as ranges. They all have `width` digits, or `width` is 0 and none has leading zeros. A *run* is a sequence of numbers

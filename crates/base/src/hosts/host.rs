@@ -53,7 +53,8 @@ impl Host {
         }
     }
 
-    /// Whether this host has no user and port, or those of `other`.
+    /// Whether the login (user and port) of this host includes that of `other`. A host without a login stands for all logins: `web1` covers
+    /// `root@web1:22`. Otherwise both must be equal. The names are not compared.
     pub(super) fn covers_login(&self, other: &Host) -> bool {
         (self.user.is_none() && self.port.is_none()) || (self.user == other.user && self.port == other.port)
     }
@@ -87,7 +88,8 @@ impl Eq for Host {}
 
 impl Hash for Host {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        // Without an allocation: lists have up to a million hosts. No name is longer than 253 characters.
+        // Equal hosts must have equal hashes, so the name is hashed in lower case and without a final dot. It is copied to the stack,
+        // because an allocation for each of up to a million hosts would be slow. No name is longer than 253 characters.
         let mut key = [0; 256];
         let length = self.name.len().min(key.len());
         let name = &mut key[..length];
@@ -178,6 +180,7 @@ fn is_user(text: &str) -> bool {
 
 /// An IPv6 address, perhaps with a zone: `fe80::1%eth0` (RFC 4007).
 fn is_ipv6(text: &str) -> bool {
+    // An address without a zone gets the valid zone `0`, so that one check serves both forms.
     let (address, zone) = text.split_once('%').unwrap_or((text, "0"));
     let is_zone = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_');
     address.parse::<Ipv6Addr>().is_ok() && !zone.is_empty() && zone.len() <= 15 && zone.bytes().all(is_zone)

@@ -30,7 +30,8 @@ pub(super) fn tokens<'a>(text: &'a str, is_file: &dyn Fn(&str) -> bool) -> Resul
             continue;
         }
 
-        // Before a word, `!` excludes it and `^` makes it a file name. They are operators here only if they stand alone.
+        // `!web1` excludes a host and `^hosts` names a file. So at the start of a word, `!` and `^` are operators only if a blank or the
+        // end of the line follows.
         let stands_alone = bytes.get(at + 1).is_none_or(u8::is_ascii_whitespace);
         let is_operator = c == b'&' || (matches!(c, b'!' | b'^') && stands_alone);
         if is_operator && pending_operator.is_none() {
@@ -58,7 +59,7 @@ pub(super) fn tokens<'a>(text: &'a str, is_file: &dyn Fn(&str) -> bool) -> Resul
             _ => (false, token),
         };
 
-        // `a - b` looks like a difference, but would add the hosts of standard input.
+        // Refuse `a - b`: it looks like a difference, but would add the hosts of standard input.
         let rest = text[end..].trim_start();
         let has_blank_before = text[..at].ends_with(|c: char| c.is_ascii_whitespace());
         let has_blank_after = rest.len() < text[end..].len();
@@ -77,6 +78,7 @@ pub(super) fn tokens<'a>(text: &'a str, is_file: &dyn Fn(&str) -> bool) -> Resul
             word,
         });
         at = end;
+        // Directly after a word, as in `a!b`, these characters are always operators.
         if matches!(bytes.get(at), Some(b'!' | b'&' | b'^')) {
             pending_operator = Some(at);
             at += 1;
@@ -94,6 +96,7 @@ pub(super) fn tokens<'a>(text: &'a str, is_file: &dyn Fn(&str) -> bool) -> Resul
 
 /// The end of a word `^FILE` that begins at `start`: the shortest text before a blank, comma or operator that names a file.
 fn file_end(text: &str, start: usize, is_file: &dyn Fn(&str) -> bool) -> Option<usize> {
+    // A file name may itself contain blanks, commas and operators. At most this many possible ends are tried.
     const MAX_PARTS: usize = 32;
     let word = &text[start..];
     let name = word.strip_prefix(['!', '-']).unwrap_or(word).strip_prefix('^')?;

@@ -28,7 +28,8 @@ use super::spelling::{merge_spellings, symmetric_difference};
 use crate::text;
 use filter::{HostFilter, Operand};
 
-/// A word for at least this many hosts is kept as ranges (see `product`) until its hosts are needed one by one.
+/// A word that names at least this many hosts, such as `n[1-5000]`, is kept as ranges (see `product`) until its hosts are needed one by
+/// one.
 pub(super) const MIN_PRODUCT: u128 = 256;
 
 /// How deep files and groups may be nested.
@@ -40,8 +41,10 @@ const MAX_FILTERS: usize = 256;
 /// The limit for wildcard words in one list after expansion of their ranges.
 const MAX_GLOBS: usize = 10_000;
 
-/// The minimum work counted for a file, and for a group, whose text is in memory.
+/// *Work* is a rough count of the hosts and bytes that an expansion processes. It is limited, because a short list can name the same large
+/// files and groups again and again. This is the work for opening a file.
 const WORK_PER_SOURCE: usize = 1000;
+/// The work for opening a group, which is less because its text is in memory.
 const WORK_PER_GROUP: usize = 100;
 
 /// Expands a list that refers to no files, groups or standard input.
@@ -125,7 +128,7 @@ impl Selection {
         self.set
     }
 
-    /// As [`Selection::finish`], for a whole list: each host stays in one spelling.
+    /// As [`Selection::finish`], for a whole list. If the list names a host in several spellings, only one of them stays.
     fn finish_list(self, sources: &mut dyn ListSources) -> HostSet {
         let mut set = self.finish(sources);
         merge_spellings(&mut set, sources);
@@ -139,6 +142,7 @@ impl Selection {
     }
 
     fn check_size(&self) -> Result<(), ListError> {
+        // The exact count is costly, so it is taken only if the cheap upper bound exceeds the limit.
         for set in [&self.set, self.excluded.hosts()] {
             if set.len_at_most() > HOST_LIMIT {
                 check_count(set.len() as u128)?;
@@ -172,12 +176,12 @@ struct Expander<'a> {
     sources: &'a mut dyn ListSources,
     /// A cache of the groups that have been expanded.
     groups: HashMap<String, HostSet>,
-    /// The hosts of all groups so far. Above [`HOST_LIMIT`], no further group is cached.
+    /// The number of hosts in all groups that were expanded so far. Above [`HOST_LIMIT`], no further group is cached.
     group_hosts: usize,
     /// The files and groups being read, outermost first.
     open: Vec<String>,
-    /// The source of the group being read.
-    within: Option<String>,
+    /// The source of the group being read. Groups that it names without a source belong to the same source.
+    current_source: Option<String>,
     /// This and the next two fields count towards [`MAX_FILTERS`], [`MAX_GLOBS`] and [`ListSources::max_work`].
     filters: usize,
     globs: usize,
@@ -196,7 +200,7 @@ impl<'a> Expander<'a> {
             groups: HashMap::new(),
             group_hosts: 0,
             open: Vec::new(),
-            within: None,
+            current_source: None,
             filters: 0,
             globs: 0,
             work: 0,
@@ -223,7 +227,8 @@ impl<'a> Expander<'a> {
     fn text(&mut self, text: &str, selection: &mut Selection) -> Result<(), ListError> {
         let text = &*without_look_alikes(text)?;
         let tokens = self.tokens(text)?;
-        // The left operand of an operator is only what stands on the same line.
+        // An operator applies only to what stands before it on the same line. So a line with operators is evaluated in a selection of its
+        // own, which is merged afterwards. Any other line goes straight into `selection`.
         let has_operator = tokens.iter().any(|token| token.operator != b',');
         let mut line = if has_operator { Some(Selection::default()) } else { None };
         for token in tokens {
@@ -237,19 +242,20 @@ impl<'a> Expander<'a> {
         Ok(())
     }
 
-    /// Reads one of several entries. If it cannot be read, `sources` decides whether to skip it or to fail.
+    /// Runs `read` for an *entry*: one of several words or groups, which can be left out without affecting the others. If the entry is
+    /// invalid, `sources` decides whether to skip it or to fail. It is never skipped among hosts to remove, or if a limit is exceeded.
     fn entry(&mut self, read: impl FnOnce(&mut Self) -> Result<(), ListError>) -> Result<(), ListError> {
         let depth = self.open.len();
-        let within = self.within.clone();
+        let within = self.current_source.clone();
         let adding = self.adding;
         let Err(error) = read(self) else { return Ok(()) };
         if !adding || error.is_limit() {
             return Err(error);
         }
 
-        // The failed entry may have stopped in the middle of a file or group.
+        // The failed entry may have stopped in the middle of a file or group, so restore the state from before it.
         self.open.truncate(depth);
-        self.within = within;
+        self.current_source = within;
         self.adding = adding;
         self.skipped += 1;
         self.sources.skip(error)
@@ -343,7 +349,7 @@ impl<'a> Expander<'a> {
         Ok(matcher)
     }
 
-    /// A word that other hosts are compared with. All its entries must be valid.
+    /// Reads a word that is excluded or follows an operator. None of its entries may be skipped; see `adding`.
     fn operand(&mut self, word: &str) -> Result<Operand, ListError> {
         if let Some(matcher) = self.pattern(word)? {
             return Ok(Operand::Pattern(matcher));
@@ -359,6 +365,7 @@ impl<'a> Expander<'a> {
 
     /// The hosts of the default source that match a word with wildcards, such as `web*`.
     fn matching(&mut self, matcher: &Matcher) -> Result<HostSet, ListError> {
+        // A regular expression gets here only as the right side of `^`, which needs hosts that it can add.
         if let Matcher::Regex(_) = matcher {
             return Err(ListError::new("a regular expression cannot follow '^'"));
         }
@@ -469,7 +476,7 @@ impl<'a> Expander<'a> {
             return Err(ListError::new("a group needs a name after the '@'"));
         }
         if name == "*" {
-            let within = source.map(str::to_string).or_else(|| self.within.clone());
+            let within = source.map(str::to_string).or_else(|| self.current_source.clone());
             return self.all(within.as_deref(), selection);
         }
 
@@ -490,7 +497,7 @@ impl<'a> Expander<'a> {
 
     /// Adds the hosts of one group.
     fn group(&mut self, source: Option<&str>, name: &str, selection: &mut Selection) -> Result<(), ListError> {
-        let within = self.within.clone();
+        let within = self.current_source.clone();
         let word = match source.or(within.as_deref()) {
             Some(source) => format!("@{source}:{name}"),
             None => format!("@{name}"),
@@ -526,7 +533,7 @@ impl<'a> Expander<'a> {
     /// Expands the content of a group. Group names without a source in it belong to the same source.
     fn group_text(&mut self, found: GroupText) -> Result<HostSet, ListError> {
         self.count_work(found.text.len() / 4 + WORK_PER_GROUP)?;
-        let outer = self.within.replace(found.source);
+        let outer = self.current_source.replace(found.source);
         let mut selection = Selection::default();
         let origin = if found.text.trim_ascii().contains(&b'\n') {
             Origin::Lines
@@ -534,7 +541,7 @@ impl<'a> Expander<'a> {
             Origin::SingleLine
         };
         self.lines(&found.text, &found.place, origin, &mut selection)?;
-        self.within = outer;
+        self.current_source = outer;
         Ok(selection.finish(self.sources))
     }
 

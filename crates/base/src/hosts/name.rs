@@ -40,7 +40,8 @@ impl<'a> HostName<'a> {
         HostName(name)
     }
 
-    /// Host lists take every name that ends in a number or a range of numbers for an address, so that `n1` never selects `n1.[1-4]`.
+    /// The kind of the name in a host list. A name whose last label is a number or a range of numbers counts as an address there. It thus
+    /// has no short name, and `n1` never selects `n1.[1-4]`.
     pub(super) fn kind(self) -> NameKind {
         let is_numeric = |label: &str| label.bytes().all(|b| b.is_ascii_digit() || b"[],-/".contains(&b));
         match self.0.trim_end_matches('.').rsplit_once('.') {
@@ -51,7 +52,7 @@ impl<'a> HostName<'a> {
         }
     }
 
-    /// The shortest spelling that selects it in a host list.
+    /// The shortest spelling that selects this host in a host list.
     pub(super) fn short_in_list(self) -> &'a str {
         if self.kind() == NameKind::Address {
             self.0
@@ -102,7 +103,8 @@ impl<'a> HostName<'a> {
         let Some(machine) = machine_called(full.short()) else {
             return true;
         };
-        // A full name that does not resolve may be that of a retired machine with the same short name.
+        // A full name that does not resolve may be that of a retired machine with the same short name. So the full name must be the name of
+        // `machine`, or have addresses.
         let is_known = same_host(full.0, &machine.name) || !addresses_of(full.0).is_empty();
         is_known && full.is_this_machine(&machine)
     }
@@ -117,7 +119,7 @@ impl<'a> HostName<'a> {
         is_abbreviation || self.is_same_host(listed)
     }
 
-    /// Whether its short name is that of this machine.
+    /// Whether this name, without its domain, is the short name of this machine.
     pub fn has_own_label(self) -> bool {
         same_host(self.short(), HostName(&kernel_host_name()).short())
     }
@@ -151,8 +153,8 @@ impl<'a> HostName<'a> {
 
     /// Whether this is an address, the full name or the short name of this machine.
     ///
-    /// Its short name in another domain may be a second name of this machine, or a namesake in another data centre. Only then are the
-    /// resolver and the keys asked, so a long list of hosts causes few look-ups.
+    /// A name with the short name of this machine but another domain may be a second name of this machine, or a namesake in another data
+    /// centre. The resolver and the keys are asked only about such a name, so a long list of hosts causes few look-ups.
     pub fn is_this_machine(self, machine: &ThisMachine) -> bool {
         self.is_machine(machine, &addresses_of)
     }
@@ -183,7 +185,8 @@ impl<'a> HostName<'a> {
         if let Some(has_own_key) = machine.has_own_key.and_then(|test| test(self.0, &addresses)) {
             return has_own_key;
         }
-        // A name that does not resolve counts only if this machine knows no domain. Installers then write `localdomain`.
+        // No key is pinned. The name is still taken for this machine if it does not resolve, and this machine has no domain to compare it
+        // with. `localdomain` is what installers write when there is no domain.
         addresses.is_empty() && own.domain().is_none_or(|domain| domain == "localdomain")
     }
 }
@@ -206,7 +209,8 @@ fn machine_called(short: &str) -> Option<ThisMachine> {
             .unwrap_or(name);
     }
 
-    // The addresses alone do not identify another machine: a short name in /etc/hosts often has that of a second network.
+    // Another machine without a known domain counts as unknown. Its addresses alone do not identify it, because /etc/hosts often gives a
+    // short name the address in a second network.
     if HostName(&name).domain().is_none() && !HostName(short).has_own_label() {
         return None;
     }

@@ -83,6 +83,7 @@ pub fn expand_nodeset(text: &str, sources: &mut dyn ListSources) -> Result<HostS
 pub fn exact_set(set: HostSet) -> HostSet {
     // The folded form shows whether any name needs an escape, without expanding large ranges.
     let folded = set.fold_parts(&FoldStyle::default());
+    // `exact` returns a name borrowed if it needs no escape.
     if folded.iter().all(|part| matches!(exact(part), Cow::Borrowed(_))) {
         set
     } else {
@@ -211,7 +212,8 @@ fn without_blanks(word: &str) -> String {
     kept
 }
 
-/// Checks what is a mistake in a node set only: `01-3` and `5/2`.
+/// Refuses the ranges that a host list accepts but a node set does not: a padded start with an end of another length (`01-3`), and a step
+/// without an end (`5/2`).
 fn check_range(range: &str) -> Result<(), ListError> {
     let (span, step) = range.split_once('/').unwrap_or((range, "1"));
     match span.split_once('-') {

@@ -56,6 +56,7 @@ impl Combination<'_> {
     /// The products of the numbers from `place` on, for names whose earlier numbers are in exactly these members.
     fn products_from(&self, place: usize, members: &[usize]) -> Vec<Vec<Spans>> {
         if place == self.places {
+            // No place is left. One empty product means that the name is in the result, and no product that it is not.
             return if self.selects(members) {
                 vec![Vec::new()]
             } else {
@@ -65,8 +66,8 @@ impl Combination<'_> {
 
         // Numbers that are followed by the same product at the later places are merged into one set.
         let mut merged: HashMap<Vec<Spans>, Spans> = HashMap::new();
-        for (within, spans) in self.segments(place, members) {
-            for rest in self.products_from(place + 1, &within) {
+        for (containing, spans) in self.segments(place, members) {
+            for rest in self.products_from(place + 1, &containing) {
                 merged.entry(rest).or_default().extend(&spans);
             }
         }
@@ -116,14 +117,14 @@ impl Combination<'_> {
                 && !open.is_empty()
                 && next > value
             {
-                let within = open.keys().copied().collect();
-                found.entry(within).or_default().push((digits, value, next - 1));
+                let containing = open.keys().copied().collect();
+                found.entry(containing).or_default().push((digits, value, next - 1));
             }
         }
         found
     }
 
-    /// Whether the result has a name that is in exactly these members.
+    /// Whether a name belongs to the result, given that exactly these members contain it. The steps are replayed for that one name.
     fn selects(&self, members: &[usize]) -> bool {
         let mut present = vec![false; self.steps.len()];
         for &member in members {

@@ -140,7 +140,7 @@ impl<'a> Pattern<'a> {
     pub(super) fn parse(name: &'a str) -> Result<Self, String> {
         let mut pieces = Vec::new();
         let mut rest = name;
-        // A short text can expand to a million names, so the length of each is limited before that.
+        // A short text can expand to a million names, so the length of the longest name is checked here, before any name is built.
         let mut longest = 0;
         let mut count = 0;
         let mut add_length = |by: usize| {
@@ -246,6 +246,7 @@ impl<'a> Pattern<'a> {
         }
 
         let spans: usize = numbers.iter().map(Vec::len).sum();
+        // With only dots between the numbers, as in `10.1.0.[1-9]`, the names may be IPv4 addresses.
         let may_be_address = texts.iter().all(|text| text.bytes().all(|b| b == b'.'));
         (numbers.len() <= MAX_NUMBERS && spans <= MAX_SPANS && !may_be_address).then_some((texts, numbers))
     }

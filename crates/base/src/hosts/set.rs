@@ -38,7 +38,7 @@ pub(super) struct Step {
     pub words: Vec<HostPattern>,
 }
 
-/// A host, or many whose name has ranges.
+/// A *word*: one host, or many hosts that are written as one name with ranges.
 #[derive(Clone, Debug)]
 pub(super) struct HostPattern {
     /// The host; with `ranged`, its name contains ranges.
@@ -73,6 +73,7 @@ impl HostPattern {
 
     /// Whether both may name the same host in two spellings: `N1` and `n1.`.
     fn is_other_spelling_of(&self, other: &HostPattern) -> bool {
+        // The texts differ, but give the same host if the same number, here 0, is put at each place.
         self.texts != other.texts
             && self.numbers.len() == other.numbers.len()
             && same_host(&self.texts.join("0"), &other.texts.join("0"))
@@ -156,6 +157,7 @@ fn has_other_spellings(steps: &[Step]) -> bool {
     last.words.iter().any(differs)
 }
 
+/// Carries out the steps on single hosts.
 fn write_out(steps: &[Step]) -> IndexSet<Host> {
     let mut set = IndexSet::new();
     for step in steps {
@@ -173,8 +175,8 @@ impl HostSet {
         HostSet::default()
     }
 
-    /// Whether the hosts have not been written out.
-    fn is_product(&self) -> bool {
+    /// Whether the set exists only as steps, and its hosts have not been written out.
+    fn is_unexpanded(&self) -> bool {
         !self.steps.is_empty() && self.hosts.get().is_none()
     }
 
@@ -192,7 +194,7 @@ impl HostSet {
 
     /// A host that is already in the set keeps its place.
     pub fn insert(&mut self, host: Host) {
-        if self.is_product() {
+        if self.is_unexpanded() {
             self.add(&HostSet::from_iter([host]))
         } else {
             self.change(|hosts| {
@@ -217,7 +219,7 @@ impl HostSet {
     }
 
     pub fn contains_all(&self, other: &HostSet) -> bool {
-        if !self.is_product() && !other.is_product() {
+        if !self.is_unexpanded() && !other.is_unexpanded() {
             return other.hosts().is_subset(self.hosts());
         }
         let mut rest = other.clone();
@@ -226,7 +228,7 @@ impl HostSet {
     }
 
     pub fn len(&self) -> usize {
-        if self.is_product() {
+        if self.is_unexpanded() {
             let size = |sets: &Vec<Spans>| sets.iter().map(product::count).product::<u128>();
             let names = combined(&self.steps, &FoldStyle::default());
             let count: u128 = names.iter().flat_map(|(_, products)| products).map(size).sum();
@@ -238,7 +240,7 @@ impl HostSet {
 
     /// An upper bound of [`HostSet::len`] that costs nothing.
     pub(super) fn len_at_most(&self) -> usize {
-        if !self.is_product() {
+        if !self.is_unexpanded() {
             return self.hosts().len();
         }
         let adds = |step: &&Step| matches!(step.operator, Operator::Union | Operator::SymmetricDifference);
@@ -262,7 +264,7 @@ impl HostSet {
 
     /// As [`fold_parts`] of the hosts.
     pub fn fold_parts(&self, style: &FoldStyle) -> Vec<String> {
-        if self.is_product() {
+        if self.is_unexpanded() {
             let mut written = Vec::new();
             for (word, products) in combined(&self.steps, style) {
                 let texts: Vec<&str> = word.texts.iter().map(String::as_str).collect();
@@ -283,7 +285,7 @@ impl HostSet {
     ///
     /// `None` if this shortcut does not apply, and the caller has to use [`HostSet::iter`].
     pub fn texts(&self, fold_order: bool) -> Option<Vec<String>> {
-        if !self.is_product() {
+        if !self.is_unexpanded() {
             return None;
         }
 
@@ -301,13 +303,14 @@ impl HostSet {
             }
             texts.extend(Pattern::parse(&list).ok()?.names());
         }
-        // Ranges such as 1-3,2 name a host twice.
+        // Ranges such as `[1-3,2]` name a host twice. The shortcut does not remove duplicates, so it does not apply then.
         (texts.len() == self.len()).then_some(texts)
     }
 
-    /// The words of the set, if it is a plain union and has at most [`MAX_WORDS`] hosts or is still unexpanded.
+    /// Words whose union is this set. `None` if the set is unexpanded and has a step other than a union, or if it is written out and has
+    /// more than [`MAX_WORDS`] hosts.
     fn words(&self) -> Option<Vec<HostPattern>> {
-        if self.is_product() {
+        if self.is_unexpanded() {
             let plain = self.steps.iter().all(|step| step.operator == Operator::Union);
             return plain.then(|| self.steps.iter().flat_map(|step| step.words.clone()).collect());
         }
@@ -318,10 +321,10 @@ impl HostSet {
     /// Applies an operator to this set and `other`. If one of them has unexpanded ranges, and both can be described by a few words,
     /// the operation is only recorded as a further step. Otherwise it is carried out on the hosts.
     fn combine(&mut self, operator: Operator, other: &HostSet) {
-        if (self.is_product() || other.is_product())
+        if (self.is_unexpanded() || other.is_unexpanded())
             && let Some(words) = other.words()
         {
-            let mut steps = if self.is_product() {
+            let mut steps = if self.is_unexpanded() {
                 std::mem::take(&mut self.steps)
             } else {
                 // The hosts of this set become the first step, unless they are too many.
@@ -349,7 +352,7 @@ impl HostSet {
         }
 
         // A union with an empty set is a copy, which keeps the ranges of `other` unexpanded.
-        if operator == Operator::Union && !self.is_product() && self.hosts().is_empty() {
+        if operator == Operator::Union && !self.is_unexpanded() && self.hosts().is_empty() {
             *self = other.clone();
             return;
         }
@@ -363,14 +366,14 @@ impl HostSet {
 
     /// Difference.
     pub fn minus(&mut self, other: &HostSet) {
-        if other.is_product() || !other.hosts().is_empty() {
+        if other.is_unexpanded() || !other.hosts().is_empty() {
             self.combine(Operator::Difference, other);
         }
     }
 
     /// Whether the predicate holds for a host, or for a word that is not expanded yet.
     fn any_word(&self, holds: impl Fn(&Host) -> bool) -> bool {
-        if self.is_product() {
+        if self.is_unexpanded() {
             self.steps
                 .iter()
                 .flat_map(|step| &step.words)

@@ -16,7 +16,7 @@ pub(super) enum RcLine {
     Setting(Assignment),
 }
 
-/// An assignment; `word` is the range of the quoted value in `raw`.
+/// A line that assigns a value. `raw` is the whole line as written, and `value` the value without its quotes.
 #[derive(Clone, Debug)]
 pub(super) struct Assignment {
     pub raw: BString,
@@ -26,6 +26,7 @@ pub(super) struct Assignment {
     pub spaced: bool,
     /// The range of the name in `raw`.
     name: Range<usize>,
+    /// The range of the value in `raw`, with its quotes.
     word: Range<usize>,
 }
 
@@ -116,8 +117,8 @@ pub(super) fn parse(raw: &[u8], unknown_lines: UnknownLines) -> Result<RcLine, S
     let rest = skip_blanks(raw, end);
     let comment_follows = raw.get(rest) == Some(&b'#') && rest > end;
     if !comment_follows && !raw[rest..].trim_ascii().is_empty() {
-        // More words follow the value. In an rc file that is shell code: `A=1 command` or `A=1; B=2`. In a file that no shell
-        // reads they are part of the value, unless they have quotes or backslashes.
+        // More words follow the value. In an rc file (`UnknownLines::Keep`) that is shell code: `A=1 command` or `A=1; B=2`. In an answer
+        // file, which no shell reads, the words up to a comment are part of the value, unless they have quotes or backslashes.
         let text = raw[start..]
             .find(" #")
             .map_or(&raw[start..], |at| &raw[start..start + at]);
@@ -140,7 +141,8 @@ pub(super) fn parse(raw: &[u8], unknown_lines: UnknownLines) -> Result<RcLine, S
     }))
 }
 
-/// Whether a line begins with `NAME=` and a value. A spreadsheet puts quotes around the whole line.
+/// Whether a line begins with `NAME=` and a value. A leading double quote is ignored, because a spreadsheet puts quotes around the whole
+/// line.
 pub(super) fn begins_as_setting(raw: &[u8]) -> bool {
     let line = raw.trim_ascii_start();
     let line = line.strip_prefix(b"\"").unwrap_or(line);
@@ -231,7 +233,7 @@ fn look_alike_error(found: Option<LookAlike>) -> String {
     format!("the value contains {what}; if this is intended, enclose the value in plain quotes: \"...\"")
 }
 
-/// Quotes a value for the shell if needed, or always.
+/// Quotes a value for the shell. Without `always`, a value that has no special characters stays unquoted.
 fn quote(value: &[u8], always: bool) -> Vec<u8> {
     let plain = |b: &u8| b.is_ascii_alphanumeric() || b"_-./:@%+,*".contains(b);
     if !always && value.iter().all(plain) {

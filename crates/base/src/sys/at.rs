@@ -1,5 +1,6 @@
-//! Calls relative to a directory descriptor. A directory is opened once, and everything in it is named from its descriptor,
-//! one component at a time; no link is followed. Root changes trees that users can write only through this.
+//! System calls relative to a directory descriptor. A directory is opened once, and everything in it is named from that descriptor, one
+//! component at a time. Links are not followed unless a function says so. When root changes a tree that users can write to, it must use
+//! this module, so that a user cannot redirect the change with a link.
 
 mod meta;
 
@@ -93,6 +94,7 @@ fn follow(from: OwnedFd, path: &[u8], links: &mut usize) -> io::Result<Dir> {
         // The link is read through its descriptor, because its name may have been given to another link meanwhile.
         let target = fcntl::readlinkat(&link.0, "")?;
         let inner = follow(here.0, target.as_bytes(), links)?;
+        // A link of root or of this user may lead anywhere. Any other link must lead to a directory of its own owner.
         let own_uid = unistd::geteuid().as_raw();
         let is_trusted = link_meta.uid() == 0 || link_meta.uid() == own_uid;
         if !is_trusted && link_meta.uid() != inner.self_meta()?.uid() {
@@ -315,6 +317,7 @@ impl Dir {
 
     /// Makes a directory; the mode is set exactly, whatever the umask.
     pub fn mkdir(&self, name: &BStr, mode: u32) -> io::Result<()> {
+        // The directory stays private until its mode is set.
         stat::mkdirat(&self.0, component(name)?, Mode::from_bits_truncate(mode & 0o700))?;
         self.object(name)?.chmod(mode)
     }

@@ -38,7 +38,7 @@ pub fn wait_while(child: &mut Child, limit: Duration, holds: impl Fn() -> bool) 
         if status.is_some() || start.elapsed() >= limit || !holds() {
             return Ok(status);
         }
-        // Most programs end within milliseconds.
+        // Most programs end within milliseconds, so the pauses start short and grow with the time that has passed.
         std::thread::sleep((start.elapsed() / 8).clamp(Duration::from_micros(200), Duration::from_millis(50)));
     }
 }
@@ -120,6 +120,7 @@ fn exchange(child: &mut Child, mut input: &[u8], limit: Duration, max_output: us
             _ => writer = None,
         }
 
+        // Read what has arrived on each stream. A stream that has ended becomes `None`.
         for (reader, kept) in readers.iter_mut().zip(&mut output) {
             match reader.as_mut().map(|pipe| pipe.read(&mut buffer)) {
                 None | Some(Ok(0)) => *reader = None,
@@ -132,6 +133,7 @@ fn exchange(child: &mut Child, mut input: &[u8], limit: Duration, max_output: us
         if input.is_empty() {
             writer = None;
         }
+        // Wait until one of the pipes that are still open is ready.
         let mut pipes: Vec<PollFd<'_>> = writer
             .iter()
             .map(|pipe| (pipe, PollFlags::POLLOUT))

@@ -94,18 +94,19 @@ impl RulesetAttr {
     fn all(version: libc::c_long) -> (Self, usize) {
         // Each right is a bit; see landlock(7). Version 4 adds TCP bind and connect, and version 6 the scopes of abstract sockets and
         // signals.
-        let file_rights = match version {
+        let file_right_count = match version {
             1 => 13,
             2 => 14,
             3 | 4 => 15,
             _ => 16,
         };
         let handled = RulesetAttr {
-            files: (1 << file_rights) - 1,
+            files: (1 << file_right_count) - 1,
             net: if version >= 4 { 0b11 } else { 0 },
             scoped: if version >= 6 { 0b11 } else { 0 },
         };
 
+        // The structure grows by one field of eight bytes in version 4, and by another in version 6.
         let size = match version {
             ..=3 => 8,
             4 | 5 => 16,
@@ -146,7 +147,7 @@ const CALLS: &[libc::c_long] = &[
     libc::SYS_clock_getres,
     libc::SYS_clock_gettime,
     libc::SYS_clock_nanosleep,
-    // Answered with ENOSYS, see [`filter`].
+    // Allowed here only so that a second filter can answer it with ENOSYS; see [`filter`].
     libc::SYS_clone3,
     libc::SYS_close,
     libc::SYS_epoll_create1,
@@ -211,6 +212,7 @@ pub fn filter() -> io::Result<()> {
     Ok(())
 }
 
+/// Builds a filter that answers the calls in `rules` with `action`, and all other calls with `otherwise`.
 fn compile(rules: Rules, otherwise: SeccompAction, action: SeccompAction) -> io::Result<BpfProgram> {
     let arch = std::env::consts::ARCH.try_into().map_err(io::Error::other)?;
     let filter = SeccompFilter::new(rules, otherwise, action, arch).map_err(io::Error::other)?;
@@ -237,7 +239,7 @@ fn rules() -> Result<Rules, seccompiler::BackendError> {
     let word = |value: libc::c_int| u64::from(value.unsigned_abs());
     let equal = |_| SeccompCmpOp::Eq;
 
-    // Threads, not processes: the flag is both mask and value, so it must be set.
+    // clone(2) may start threads, but not processes: CLONE_THREAD is both mask and value, so it must be set.
     let thread = word(libc::CLONE_THREAD);
     allow_if(libc::SYS_clone, 0, &SeccompCmpOp::MaskedEq, &[thread])?;
 

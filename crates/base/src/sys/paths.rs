@@ -66,6 +66,7 @@ impl Paths {
     /// The policy that the administrator edits. On a master it is in the tree that is served, and [`Paths::inputs`] is only a copy.
     pub fn edited_inputs(&self) -> PathBuf {
         let master = self.master().join("inputs");
+        // The master's tree counts only for the system's own policy: not in a user's work directory, and not if CFINPUTS is set.
         let is_system = self.work() == self.at("/var/opt/dsau/cfengine") && std::env::var_os("CFINPUTS").is_none();
         if is_system && master.join("cfagent.conf").is_file() {
             master

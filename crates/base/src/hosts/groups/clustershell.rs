@@ -86,8 +86,10 @@ pub(super) fn read(paths: &Paths, file: Option<&Path>) -> Result<Option<Conf>, F
     }))
 }
 
+/// The group sources that have been found in the files so far.
 #[derive(Default)]
 struct Sources {
+    /// The name of the default source, from the first file that sets one.
     default: Option<String>,
     /// The names of all sources so far. Of sources with the same name, the first counts.
     names: Vec<String>,
@@ -163,7 +165,7 @@ pub struct Section {
 }
 
 impl Section {
-    /// The value of a key, if it has one.
+    /// The value of a key. An empty value counts as missing.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.keys
             .iter()
@@ -226,6 +228,11 @@ fn dictionaries(path: &Path) -> Result<Vec<Dictionary>, FileError> {
     let bytes = read_file(path)?;
     let text = text::read_lines(&bytes).map_err(|e| FileError::new(path, e.line(), &e))?;
     let text = String::from_utf8_lossy(&text);
+    // A source stands at the margin, and its groups are indented below it:
+    //
+    // roles:
+    //   web: web[1-3]
+    //   db: [db1, db2]
     let mut found: Vec<Dictionary> = Vec::new();
 
     // The name and the indentation of the group that further lines may continue.

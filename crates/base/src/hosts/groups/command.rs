@@ -31,7 +31,8 @@ pub(super) enum Query<'a> {
     List,
 }
 
-/// Returns a cached answer, or runs the command `line`.
+/// Returns a cached answer, or runs the command `line`. `config` is the directory that the command gets as `$CFGDIR`, and `cache` the
+/// directory of the cached answers.
 pub(super) fn ask(
     source: &CommandSource,
     query: Query<'_>,
@@ -47,7 +48,7 @@ pub(super) fn ask(
     }
     let answer = run(source, query, line, config)?;
     if !source.cache.is_zero() {
-        // Without a cache the command just runs again.
+        // A failure is harmless: the command then runs again next time.
         let _ = write_cache(cache, &file, &answer);
     }
     Ok(answer)
@@ -61,7 +62,7 @@ fn run(source: &CommandSource, query: Query<'_>, line: &str, config: &Path) -> R
     };
     let mut line = line.to_string();
     if let Some(dir) = &source.variables_in {
-        // The name of a group has no character that is special to the shell; see `check_name`.
+        // The name of a group can be pasted in safely, because `check_name` allows no character that is special to the shell.
         if let Query::Map(group) = query {
             line = line.replace("$GROUP", group);
         }
@@ -219,6 +220,7 @@ fn triples(name: &str, text: &[u8]) -> Result<Vec<u8>, ListError> {
 
 /// The cache directory, beside the reports of this user.
 pub(super) fn cache_dir(paths: &crate::sys::Paths) -> PathBuf {
+    // `DSAU_ROOT` moves all paths below another directory. The cache moves with them, for any user.
     let is_relocated = paths.at("/") != Path::new("/");
     match std::env::var_os("HOME") {
         Some(home) if !is_relocated && !nix::unistd::geteuid().is_root() => PathBuf::from(home).join(".dsau/groups"),

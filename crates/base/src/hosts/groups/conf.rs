@@ -49,7 +49,7 @@ impl Conf {
     }
 }
 
-/// A source with the hosts of each group.
+/// A source from a YAML file of ClusterShell. `groups` maps the name of each group to its host list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Dictionary {
     pub name: String,
@@ -57,8 +57,8 @@ pub(super) struct Dictionary {
     pub groups: BTreeMap<String, String>,
 }
 
-/// A source whose groups come from commands. They run with `/bin/sh`; the group is in their environment, never in the
-/// command line.
+/// A source whose groups come from commands, which run with `/bin/sh`. The name of the group is passed in their environment. Only for a
+/// source of ClusterShell is it also put into the command line; see `variables_in`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct CommandSource {
     /// The name of the section.

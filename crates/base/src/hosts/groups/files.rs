@@ -12,6 +12,7 @@ use crate::text::{self, FileError, read_file};
 /// The limit for the number of group files.
 const MAX_FILES: usize = 1000;
 
+/// A group as a file defines it.
 pub(super) struct Group {
     /// The host list. Continuation lines stay separate lines, and comments between them become empty lines.
     text: String,
@@ -49,8 +50,9 @@ impl Group {
     /// numbers in errors are those of the file. Otherwise all lines are joined, because an operator, a bracket or a regular
     /// expression may continue on the next line.
     pub fn list(&self) -> (Vec<u8>, String) {
-        let closed = |line: &str| line.matches('[').count() == line.matches(']').count();
-        let lines_stand_alone = !self.text.contains(['!', '&', '^', '/']) && self.text.lines().all(closed);
+        let has_balanced_brackets = |line: &str| line.matches('[').count() == line.matches(']').count();
+        let lines_stand_alone =
+            !self.text.contains(['!', '&', '^', '/']) && self.text.lines().all(has_balanced_brackets);
         if self.text.contains('\n') && lines_stand_alone {
             let above = "\n".repeat(self.line - 1);
             ((above + &self.text).into_bytes(), self.file.display().to_string())
@@ -179,9 +181,10 @@ impl GroupFiles {
     }
 }
 
-/// What a line that begins with a blank continues.
+/// The kind of the last line that was neither empty nor a comment. It decides what a line that begins with a blank continues.
 enum LastLine {
     None,
     Group(String),
+    /// A line with an error.
     Bad,
 }

@@ -32,8 +32,10 @@ pub type Members = fn(&Paths, &str) -> Result<Vec<String>, ListError>;
 pub struct Groups {
     paths: Paths,
     members: Members,
+    /// groups.conf. This field and the next two are `None` until their files have been read.
     conf: Option<Conf>,
     files: Option<BTreeMap<String, files::Group>>,
+    /// The host names in cfrun.hosts, one per line.
     cfrun: Option<Vec<u8>>,
     /// The default source of this run; see [`Groups::prefer`].
     preferred: Option<String>,
@@ -99,7 +101,7 @@ impl Groups {
         Ok([vec![default], others].concat())
     }
 
-    /// The source of group names without one: that of [`Groups::prefer`], or the configured one.
+    /// The source for a group that is written without a source, such as `@web`: that of [`Groups::prefer`], or the configured one.
     pub fn default_source(&mut self) -> Result<String, ListError> {
         match &self.preferred {
             Some(source) => Ok(source.clone()),
@@ -168,7 +170,7 @@ impl Groups {
     /// The content of a group.
     pub fn group(&mut self, group: GroupName<'_>) -> Result<GroupText, ListError> {
         let name = group.name;
-        // This sets `uses_clustershell`.
+        // Reading the configuration sets `uses_clustershell`, which the match below needs.
         self.conf()?;
         let (source, name) = match (group.source, name) {
             (Some(source), _) => (self.known_source(Some(source))?, name),
@@ -226,7 +228,7 @@ impl Groups {
             Source::Command(conf) => {
                 let text = self.ask(&conf, Query::Map(name), &conf.map)?;
                 let place = format!("source {source}, group {name}");
-                // Commands print nothing for an unknown group. An empty group would look like success on no hosts.
+                // Commands print nothing for an unknown group. That is made an error, because a run on no hosts would look like a success.
                 if text.trim_ascii().is_empty() {
                     Err(missing())
                 } else {
@@ -239,7 +241,7 @@ impl Groups {
     /// All hosts of a source, if it has a command for them or a group `all`. If no source is named, and the default source is `files`
     /// but has no groups, the members of the cluster are returned instead.
     pub fn all(&mut self, source: Option<&str>) -> Result<Option<GroupText>, ListError> {
-        let named = source.is_some();
+        let is_source_given = source.is_some();
         let source = self.known_source(source)?;
         let group = |name| GroupName {
             source: Some(&source),
@@ -248,7 +250,7 @@ impl Groups {
         };
         match self.source(&source)? {
             Source::Files if self.files()?.contains_key("all") => self.group(group("all")).map(Some),
-            Source::Files if self.files()?.is_empty() && !named => {
+            Source::Files if self.files()?.is_empty() && !is_source_given => {
                 let members = (self.members)(&self.paths, "all")
                     .map_err(|_| ListError::new("no hosts are known: no group or cluster is configured"))?;
                 Ok(Some(GroupText {
@@ -294,6 +296,7 @@ impl Groups {
         if self.conf.is_none() {
             let mut conf = conf::read(&self.paths.at("/etc/dsau/groups.conf")).map_err(ListError::new)?;
             let file = self.clustershell_file.clone();
+            // The groups of ClusterShell are wanted if the caller names their file, or if dsau has neither sources nor groups.
             let prefers_clustershell = file.is_some() || (conf == Conf::default() && self.files()?.is_empty());
             if self.allows_clustershell
                 && prefers_clustershell

@@ -21,6 +21,7 @@ pub struct HostFilter {
     words: Vec<(String, Operand)>,
 }
 
+/// What one word selects.
 #[derive(Clone)]
 pub(super) enum Operand {
     Hosts(HostSet),
@@ -35,6 +36,8 @@ impl HostFilter {
         let mut filter = HostFilter::default();
         let text = &*without_look_alikes(text)?;
         let tokens = expander.tokens(text)?;
+        // In a plain union each word gets a note of its own. A list with operators or exclusions is evaluated first, and counts as one
+        // word.
         if tokens.iter().all(|token| token.operator == b',' && !token.excluded) {
             for token in tokens {
                 let operand = expander.operand(token.word).map_err(|e| e.at(text, token.word))?;
@@ -49,7 +52,7 @@ impl HostFilter {
         Ok(filter)
     }
 
-    /// Adds an operand; with `word` it is reported if it removes no host.
+    /// Adds an operand. If `word` is given and the operand removes no host, a note names that word.
     pub(super) fn push(&mut self, word: Option<String>, operand: Operand) {
         if let Some(word) = word {
             self.words.push((word, operand.clone()));
@@ -70,7 +73,8 @@ impl HostFilter {
         &self.set
     }
 
-    /// The hosts of `set` that the filter names as they are written there. A name without user and port covers all of them.
+    /// The hosts of `set` that the filter names in the same spelling. A name without user and port covers all logins: `web1` in the filter
+    /// selects `root@web1:22`.
     fn named_in(&self, set: &HostSet) -> HostSet {
         let mut named = set.clone();
         if set.has_logins() {

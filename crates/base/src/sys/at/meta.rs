@@ -44,6 +44,7 @@ impl Meta {
 
     /// A copy with the values that [`Meta::pack`] has written.
     pub fn unpacked(mut self, bytes: &[u8]) -> Meta {
+        // A number ends with the first byte whose high bit is clear. Each byte gives seven bits, the lowest first.
         let value = |groups: &[u8]| {
             groups
                 .iter()
@@ -63,8 +64,10 @@ impl Meta {
         Ok(Meta(nix::sys::stat::stat(path)?))
     }
 
-    /// Whether two names are hard links of one file. An overlay file system may show a name from its lower layer with another
-    /// inode after the file was copied up; then all times are the same, to the nanosecond.
+    /// Whether two names are hard links of one file. Usually they then have the same inode.
+    ///
+    /// On an overlay file system, two links may differ in device and inode after the file was copied to the upper layer. Such names are
+    /// recognized by the same number of links and the same attributes, with times that agree to the nanosecond.
     pub fn is_same_file(&self, other: &Meta) -> bool {
         let attributes = |meta: &Meta| {
             (
