@@ -25,8 +25,8 @@ use nix::unistd::{Gid, Pid, Uid};
 /// Bytes of one line that are kept; the rest of a longer line is dropped.
 pub const LINE_LIMIT: usize = 64 * 1024;
 
-/// This variable is set for an agent that cfrun started, and for no other process. With a value other than `1`, the agent prints the
-/// report of its run before it ends, and begins each line of it with that value.
+/// The environment variable that is set for an agent that cfrun started, and for no other process. If its value is not `1`, the agent
+/// prints the report of its run before it ends, with that value at the beginning of each line.
 pub const PUSHED: &str = "DSAU_PUSHED";
 
 /// Bytes of one environment variable. execve(2) allows 128 KiB for name, value and end.
@@ -179,10 +179,10 @@ pub fn run_until(command: &Command, line: &mut dyn FnMut(&[u8]) -> ControlFlow<(
 
     let mut child = builder.spawn()?;
     let pid = child.id();
-    // The builder holds a copy of the writing end, so the pipe would never end.
+    // The builder holds a copy of the writing end. It is dropped, because the pipe would otherwise never end.
     drop(builder);
     let Some(pipe) = pipe else {
-        // Reaps the child, so that no zombie stays.
+        // The command runs in the background. A thread waits for it, so that no zombie stays.
         #[expect(clippy::disallowed_methods, reason = "nobody waits for this thread")]
         std::thread::spawn(move || child.wait());
         return Ok(Outcome {
@@ -200,7 +200,7 @@ pub fn run_until(command: &Command, line: &mut dyn FnMut(&[u8]) -> ControlFlow<(
     }
     lines.finish();
 
-    // A command may close its output before it ends.
+    // A command may close its output before it ends, so the time limit can also pass during this wait.
     let left = deadline.map_or(Duration::MAX, |end| end.saturating_duration_since(Instant::now()));
     let ended = child::wait(&mut child, left)?;
     if ended.is_none() && !timed_out {
@@ -250,14 +250,16 @@ pub fn build(command: &Command) -> io::Result<std::process::Command> {
     }
     builder.envs(command.env.iter().map(|(name, value)| (name, value)));
     if command.timeout.is_some() || command.background {
-        // The time limit then reaches its children, too. Without a limit it stays in our group, so that Ctrl-C reaches it.
+        // In a process group of its own, the command can be ended together with its children. Any other command stays in our group, so that
+        // Ctrl-C reaches it.
         builder.process_group(0);
     }
     set_up_child(&mut builder, command)?;
     Ok(builder)
 }
 
-/// Sets mask, root, groups, user and directory in the order that works; std would change the user before the root.
+/// Has the child set its umask, root directory, groups, user and working directory, in this order. The methods of `std` would change the
+/// user first, and chroot(2) would then be denied.
 fn set_up_child(builder: &mut std::process::Command, command: &Command) -> io::Result<()> {
     let mask = command.umask.map(|bits| Mode::from_bits_truncate(bits & 0o777));
     let root = command.chroot.as_deref().map(c_path).transpose()?;
@@ -314,7 +316,7 @@ fn c_path(path: &Path) -> io::Result<CString> {
         .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "a path contains a NUL byte"))
 }
 
-/// Reads until the pipe ends or the callback breaks. False: the time limit was reached.
+/// Reads until the pipe ends or the callback breaks, and returns true then. Returns false if the time limit is reached first.
 fn read_output(
     child: &mut Child,
     mut pipe: PipeReader,
@@ -373,7 +375,7 @@ fn end_group(child: &mut Child) {
         return;
     }
     let _ = child::wait(child, GRACE);
-    // Children that survive their leader keep the group alive.
+    // The command may have ended and left children behind, so the group is killed in any case.
     let _ = killpg(group, Signal::SIGKILL);
 }
 

@@ -78,6 +78,7 @@ pub fn kill_group(leader: ProcessId) -> bool {
 }
 
 fn kill_members(leader: ProcessId, is_member: impl Fn(&Stat) -> bool) -> bool {
+    // If a later process has got the leader's number, the session or group with that number is a different one, and is left alone.
     let is_reused = |process: &Stat| process.pid == leader.pid && process.start != leader.start;
     kill_all(|table| {
         if table.iter().any(is_reused) {
@@ -134,15 +135,16 @@ fn kill_all(choose: impl Fn(&[Stat]) -> BTreeSet<i32>) -> bool {
     })
 }
 
-/// The living processes that `root` chooses, and all their descendants, without the process `except`. `su -c` gives its child a session
-/// of its own, so the number of the session or group alone would miss it.
-fn with_descendants(table: &[Stat], root: impl Fn(&Stat) -> bool, except: i32) -> BTreeSet<i32> {
+/// The living processes for which `is_root` holds, and all their descendants, without the process `except`. Descendants are included
+/// because they may have left the session or group: `su -c` gives its child a session of its own.
+fn with_descendants(table: &[Stat], is_root: impl Fn(&Stat) -> bool, except: i32) -> BTreeSet<i32> {
     let alive = || table.iter().filter(|process| !process.zombie && process.pid != except);
     let mut chosen: BTreeSet<i32> = alive()
-        .filter(|process| root(process))
+        .filter(|process| is_root(process))
         .map(|process| process.pid)
         .collect();
     loop {
+        // Each round adds one generation of children, until a round adds none.
         let before = chosen.len();
         let children: Vec<i32> = alive()
             .filter(|process| chosen.contains(&process.parent))

@@ -126,7 +126,7 @@ pub(super) fn in_loop_variable(name: &str, pos: &Pos) -> Option<Mistake> {
     (!is_known).then(|| mistake("unknown-name", pos, format!("@{name} is never set"), hint.into()))
 }
 
-/// What takes the place of a Jinja statement.
+/// A hint at what to write in handlebars instead of a Jinja statement. `None` if the keyword is not one of Jinja.
 fn handlebars_form(keyword: &str) -> Option<&'static str> {
     Some(match keyword {
         "if" => "write {{#if x}} or {{#if (eq a \"b\")}}",
@@ -168,7 +168,8 @@ static SYNTAX: LazyLock<Option<Regex>> = LazyLock::new(|| {
     .ok()
 });
 
-/// Whether a tag is a simple name. The tags of Go templates and the like are not; they are escaped on purpose.
+/// Whether the content of a tag is a simple name, such as `dir`. Tags of Go templates and the like (`.Name`, `end`) are not. A backslash
+/// before those is intended, so it is not reported.
 fn is_plain(tag: &str) -> bool {
     let is_path = tag.chars().all(|c| c.is_alphanumeric() || "@_./-".contains(c));
     is_path && !tag.trim_start_matches("../").starts_with('.') && !["else", "end"].contains(&tag)

@@ -1,9 +1,9 @@
 //! The data of a golden template, and the helpers that know its types. Handlebars itself would print a table as `[object]`, and take
 //! the text `false` for true.
 //!
-//! A golden template is that of a reference file, which is rendered with the values of each host. `golden` rewrites the template, so
-//! that each value passes through one of the hidden helpers here. What they need beyond the values is kept in the same JSON data, under
-//! keys that begin with NUL.
+//! A *golden template* is the template of a reference file, and is rendered with the values of each host. The module `golden` rewrites it,
+//! so that each value passes through one of the *hidden helpers* of this module. These helpers need more than the user's values, such as
+//! the key of the current element. That is kept in the same JSON data, under *hidden keys*, which begin with NUL.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -173,7 +173,7 @@ impl Data {
     }
 }
 
-/// What one rendering has used.
+/// What one rendering has used of [`MAX_STEPS`] and [`MAX_RESULTS`].
 #[derive(Clone, Default)]
 pub(super) struct Budget {
     steps: Arc<AtomicUsize>,
@@ -264,7 +264,7 @@ pub(super) fn register(engine: &mut Handlebars<'_>) -> Budget {
     budget
 }
 
-/// Replaces the helper of the library, whose error does not say what is missing.
+/// The helper `lookup`. It replaces that of the library, whose error does not say what is missing.
 struct Lookup;
 
 impl HelperDef for Lookup {
@@ -287,7 +287,7 @@ impl HelperDef for Lookup {
         };
         let missing = || match table.relative_path().map(|name| name.trim_start_matches("@root.")) {
             Some("members") => format!("members has no group {}", key.value()),
-            // Any other key may be a secret.
+            // The message does not show the key of any other table, because it may be a secret.
             name => format!(
                 "{} does not have the key that is looked up",
                 name.unwrap_or("the table")
@@ -309,7 +309,7 @@ impl HelperDef for TypedHelper {
         let root = context.data();
         let budget = &self.budget;
         let value = (self.work)(&Call { helper, root, budget }).and_then(|value| budget.charge(value));
-        // The result of a block is printed as it is.
+        // The engine prints the result of a block directly, so the mark of a decimal has to be removed here.
         let value = if helper.is_block() { value.map(unmarked) } else { value };
         match value {
             Ok(value) => Ok(ScopedJson::Derived(value)),
@@ -342,7 +342,8 @@ impl Call<'_, '_> {
         let parameter = self.helper.param(index)?;
         if !parameter.is_value_missing() {
             let value = parameter.value();
-            // A value with the hidden key is the whole data, as for `{{this}}`, and stands for the current element.
+            // Only the top of the data has the key `ELEMENT`. An argument that names the top, such as `{{this}}`, stands for the current
+            // element.
             return Some(value.get(ELEMENT).unwrap_or(value).clone());
         }
         let path = self.path(index)?;
@@ -357,8 +358,8 @@ impl Call<'_, '_> {
         is_unknown.then(|| format!("<{path}>").into())
     }
 
-    /// An argument that may have no value. But if the element of a loop lacks a name that is true for the host, the author probably
-    /// meant the host's value, and that is an error.
+    /// An argument that may have no value. One case is an error nevertheless: inside a loop, the element lacks the name, but the host has a
+    /// true value of that name. The author then probably meant the host's value, and the condition would silently be false.
     fn optional(&self, index: usize) -> Result<Option<Value>, Cause> {
         let value = self.get(index);
         let path = self.path(index).unwrap_or_default();
@@ -448,12 +449,14 @@ fn without_hidden(mut value: Value) -> Value {
     value
 }
 
+/// Whether a value counts as true. Besides what handlebars takes for false, the texts `false`, `off`, `no` and `0` are false.
 pub(super) fn is_true(value: &Value) -> bool {
     let is_false_word = |text: &str| ["false", "off", "no", "0"].contains(&text.trim().to_ascii_lowercase().as_str());
     value.is_truthy(false) && !value.as_str().is_some_and(is_false_word)
 }
 
-/// Single values are compared as they are printed: the variables of a policy are all text.
+/// Prepares a value for a comparison. Booleans and numbers become text, because the variables of a policy are all text and must compare
+/// equal to them. An element that has a key becomes that key.
 fn operand(value: Value) -> Value {
     match unmarked(value) {
         value @ (Value::Bool(_) | Value::Number(_)) => value.render().into(),
@@ -496,7 +499,7 @@ fn indent(call: &Call<'_, '_>) -> Result<Value, Cause> {
         .ok_or(format!("indent needs a text and a width of at most {MAX_INDENT}"))?;
     let mut out = String::new();
     for line in call.text(call.required(0)?)?.split_inclusive('\n') {
-        // Empty lines are not indented either.
+        // `out` is empty only for the first line. That line and empty lines are not indented.
         if !out.is_empty() && !line.trim_matches(['\r', '\n']).is_empty() {
             out.extend((0..width).map(|_| ' '));
         }
@@ -526,7 +529,8 @@ fn write_json(value: &Value, out: &mut String) -> Result<(), String> {
             out.push('}');
         }
         _ => match value.as_str().and_then(|text| text.strip_prefix(DECIMAL)) {
-            // JSON has no plus sign, no infinity and no NaN.
+            // A decimal is written as a number, without the plus sign that JSON forbids. Infinity and NaN are not numbers in JSON, and
+            // become strings.
             Some(text) if text.trim_start_matches('+').parse::<Number>().is_ok() => {
                 out.push_str(text.trim_start_matches('+'))
             }
@@ -543,7 +547,8 @@ fn compare_versions(call: &Call<'_, '_>, holds: fn(Ordering) -> bool) -> Result<
     let has_unknown = call.root.get(UNKNOWN).is_some_and(is_true);
     match versions::compare(&version, &other) {
         Some(order) => Ok(holds(order).into()),
-        // A placeholder of `Data::set_unknown` is not a version, but the host's real value may be one.
+        // A placeholder of `Data::set_unknown`, such as `<kernel>`, is not a version. The host's real value may be one, so the comparison
+        // is false instead of an error.
         None if has_unknown && (version.starts_with('<') || other.starts_with('<')) => Ok(false.into()),
         None => Err(format!("{} needs two versions, which begin with a number", call.helper.name()).into()),
     }

@@ -18,14 +18,14 @@ pub enum Step {
     Key(String),
     /// Any element of a list or table.
     Element,
-    /// The template says that a field is meant, by `this.` or by the name of the element.
+    /// Marks that the template asks explicitly for a field of the element, as in `this.uid`, or `user.uid` after `as |user|`.
     This,
 }
 
 /// What an argument may stand for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operand {
-    /// From the top of the data, also within a loop.
+    /// The name of a value, as a path from the top of the data. In `{{#each users}}`, `{{uid}}` is `users`, any element, `uid`.
     Name(Vec<Step>),
     Literal {
         text: String,
@@ -44,6 +44,7 @@ pub enum Access {
     Whole,
 }
 
+/// A call of a helper such as `eq`, with what each of its two arguments may stand for.
 #[derive(Debug)]
 pub struct Comparison {
     pub helper: String,
@@ -51,6 +52,7 @@ pub struct Comparison {
     pub pos: Pos,
 }
 
+/// What a template reads and compares, and the mistakes that were found on the way.
 #[derive(Debug, Default)]
 pub struct Usage {
     pub references: Vec<(Vec<Step>, Access, Pos)>,
@@ -67,6 +69,7 @@ struct Scope {
     names: Vec<String>,
 }
 
+/// The state of the walk through one part of a template.
 struct Walk<'u> {
     usage: &'u mut Usage,
     scopes: Vec<Scope>,
@@ -76,13 +79,14 @@ struct Walk<'u> {
 }
 
 impl Usage {
-    /// Adds a part of a template as it is written.
+    /// Adds a part of a template as its author wrote it. `lines` is the number of lines above the part.
     pub(super) fn add(&mut self, file: &str, lines: usize, part: &Template) {
         let pos = Pos {
             file: file.into(),
             line: 1,
             col: 1,
         };
+        // Outside all blocks, `this` is the top of the data, whose path is empty.
         let scopes = vec![Scope {
             this: vec![Operand::Name(Vec::new())],
             names: Vec::new(),

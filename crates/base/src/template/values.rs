@@ -69,7 +69,8 @@ impl Values {
         &self.data
     }
 
-    /// The text of a token: strings, numbers, booleans, or lists joined with commas. `Some(Err(type))` for other types.
+    /// The text of a token whose value is a string, a number, a Boolean, or a list of them, which is joined with commas. `None` if the
+    /// token has no value. For any other type, the error names that type.
     pub(super) fn text(&self, name: &str) -> Option<Result<String, &'static str>> {
         let found = self.find(name).or_else(|| {
             let (_, other) = SYNONYMS.iter().find(|(one, _)| *one == name)?;

@@ -122,6 +122,7 @@ fn look_alikes(text: &[u8]) -> impl Iterator<Item = (usize, LookAlike)> {
                     at += found.len;
                     return Some((at - found.len, found));
                 }
+                // Skip this character, or the bytes that are not UTF-8.
                 None => at += bstr::decode_utf8(&text[at..]).1.max(1),
             }
         }

@@ -176,8 +176,8 @@ fn without_returns(text: &[u8]) -> Vec<u8> {
     plain
 }
 
-/// As [`read`], for a format that has no quoted text with several lines. What ends a line in Unicode ends one here too: else a
-/// comment would swallow the lines after it.
+/// As [`read`], but the line breaks of Unicode (see [`line_break`]) also become `\n`. An editor may show them as line ends, and a comment
+/// would otherwise swallow the lines after it. Only for formats in which no quoted text spans several lines.
 pub fn read_lines(bytes: &[u8]) -> Result<Cow<'_, [u8]>, TextError> {
     let text = read(bytes)?;
     let Some(first) = text.find_non_ascii_byte() else {
@@ -213,6 +213,7 @@ fn encoding(bytes: &[u8]) -> Result<(Encoding, usize), TextError> {
         [0xff, 0xfe, ..] => Ok((Encoding::Utf16Le, 2)),
         [0xfe, 0xff, ..] => Ok((Encoding::Utf16Be, 2)),
         _ if bytes.starts_with(UTF8_MARK) => Ok((Encoding::Bytes, UTF8_MARK.len())),
+        // There is no mark. In UTF-16, an ASCII character at the beginning has one zero byte, whose position gives the byte order.
         [low, 0, ..] if *low != 0 && is_utf16(bytes, u16::from_le_bytes) => Ok((Encoding::Utf16Le, 0)),
         [0, low, ..] if *low != 0 && is_utf16(bytes, u16::from_be_bytes) => Ok((Encoding::Utf16Be, 0)),
         _ => Ok((Encoding::Bytes, 0)),

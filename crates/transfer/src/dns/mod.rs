@@ -71,14 +71,15 @@ fn lookup(address: IpAddr, timeout: Duration) -> Names {
     let start = std::time::Instant::now();
     // The C library is asked on another thread, while this one asks the name servers.
     let call = system::ask(address);
-    // Names from the servers are the result. If they give none, `is_denied` says whether that is their final answer, and is `None` if
-    // they could not be asked.
+    // If the servers confirm names, those are the result. Otherwise `is_denied` is `Some(true)` if they have answered that there is no
+    // name, `Some(false)` if a question stayed open, and `None` if they could not be asked.
     let is_denied = match servers::confirmed(address, timeout) {
         Some(names) if !names.confirmed.is_empty() => return names,
         names => names.map(|names| names.is_complete),
     };
     let answer = call.and_then(|call| call.wait(timeout.saturating_sub(start.elapsed())));
     let is_complete = match (&answer, is_denied) {
+        // The C library was not asked, or has not answered in time.
         (None, _) => false,
         (Some(_), Some(is_denied)) => is_denied,
         // An empty answer of the C library may mean that there is no name, or that no server has answered.
@@ -124,8 +125,8 @@ mod servers {
 
     /// `None` if no name server can be asked.
     pub fn confirmed(address: IpAddr, timeout: Duration) -> Option<Names> {
-        // A resolver for each question: changes of /etc/hosts and resolv.conf are seen at once, and no runtime stays
-        // behind.
+        // Each call makes its own runtime and resolver, so that changes of /etc/hosts and resolv.conf are seen at once, and no runtime
+        // stays behind.
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
@@ -172,7 +173,8 @@ mod system {
 
     use dsau_base::sys::time_limit::DetachedCall;
 
-    /// The limit of concurrent look-ups. Those of a silent server end when the C library gives up, after its own timeouts.
+    /// The limit of concurrent look-ups. It is needed because a look-up cannot be cancelled: with a silent server, its thread stays until
+    /// the C library gives up.
     const MAX_PENDING: usize = 64;
     static PENDING: AtomicUsize = AtomicUsize::new(0);
 

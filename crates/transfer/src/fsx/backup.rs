@@ -79,11 +79,11 @@ impl Backup {
 /// Where a backup is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Saved {
-    /// Its path beside the file, also where it was moved to the repository.
+    /// The path that the backup has beside the file, or would have there if it were not moved.
     pub beside: PathBuf,
     /// Its path in the repository, or its hidden name beside the file if the repository is full.
     pub moved: Option<PathBuf>,
-    /// It has a unique name, so later backups do not replace it.
+    /// This call has made the backup, under a name with a time stamp. No later backup replaces such a file; see [`Saved::take_back`].
     pub(super) is_extra: bool,
 }
 
@@ -93,7 +93,8 @@ impl Saved {
         self.moved.as_deref()?.parent()
     }
 
-    /// Removes a backup with a time stamp, because the file was not changed after all: each run would leave one more.
+    /// To be called if the file was not changed after all. Removes a new backup with a time stamp, because each failing run would otherwise
+    /// leave one more.
     pub fn take_back(&self) {
         let path = self.moved.as_ref().unwrap_or(&self.beside);
         if self.is_extra
@@ -115,7 +116,8 @@ pub fn canonical(path: &Path, rep_char: u8) -> BString {
     )
 }
 
-/// A name that is too long for a directory becomes its digest and its end, which has the suffix.
+/// Shortens a name that is too long for a directory. The result is a digest of the whole name, which keeps it unique, followed by the end
+/// of the name, which keeps its suffix.
 fn fit_name_max(name: BString) -> BString {
     const NAME_MAX: usize = 255;
     const KEPT: usize = 200;
@@ -232,7 +234,8 @@ fn save_at(dir: &Dir, name: &BStr, backup: &Backup, beside: PathBuf, moved: Opti
 fn link_or_copy(from: &Dir, name: &BStr, to: &Dir, second: &BStr) -> io::Result<()> {
     let meta = from.meta(name)?;
     if meta.is_file() && meta.mode() & SET_ID_BITS != 0 {
-        // A faulty program that was replaced must not stay runnable with the rights of its owner.
+        // A hard link would keep the set-ID bits, and a faulty program that was replaced would stay runnable with the rights of its owner.
+        // A copy drops these bits.
         return copy(from, name, to, second);
     }
     if from.hard_link(name, to, second).is_ok() {
@@ -244,7 +247,7 @@ fn link_or_copy(from: &Dir, name: &BStr, to: &Dir, second: &BStr) -> io::Result<
     match from.hard_link(name, to, temp.as_ref()) {
         Ok(()) => {
             let result = to.rename(temp.as_ref(), to, second);
-            // rename(2) does nothing when both names are links to one file.
+            // rename(2) does nothing when both names are links to one file, so the temporary name may still exist.
             let _ = to.unlink(temp.as_ref());
             result
         }
@@ -293,7 +296,8 @@ impl StagedFile<'_> {
             _ => None,
         };
         if let Err(error) = self.take_name(name) {
-            // Unless a mounted file was being overwritten, the old file stays and needs no backup.
+            // `ResourceBusy` means that overwriting a mounted file has failed, and only the backup may have the old content. After any
+            // other error the old file is intact, and needs no backup.
             if let Some(saved) = saved
                 && error.kind() != io::ErrorKind::ResourceBusy
             {

@@ -2,11 +2,13 @@
 //!
 //! The *stamp* of a file is its size, mtime and ctime. It is *settled* once any further change must give another stamp.
 //!
-//! A cached digest must never be returned for changed content. Every change gives a file a new ctime, which nobody can set,
-//! so an equal stamp means equal content, with two exceptions. Two changes within one tick of the kernel's clock have the
-//! same stamp: a digest is cached only if the stamp was older than a tick before the file was read. When the clock is set
-//! back, stamps repeat: the cache is emptied. A change through mmap(2) is seen when the kernel updates mtime, as with every
-//! tool that relies on stamps.
+//! A cached digest must never be returned for changed content. Every change gives a file a new ctime, which nobody can set, so an equal
+//! stamp means equal content. There are two exceptions.
+//!
+//! First, two changes within one tick of the kernel's clock have the same stamp. So a digest is cached only if the stamp was older than a
+//! tick before the file was read. Second, stamps repeat when the clock is set back. So the cache is emptied then.
+//!
+//! A change through mmap(2) is seen when the kernel updates mtime, as with every tool that relies on stamps.
 //!
 //! A file that this process has just installed need not be read again: see [`Digests::learn_installed`].
 
@@ -29,7 +31,7 @@ use dsau_base::sys::clock::{self, Moment};
 
 /// The limit of the cache. This many digests take 18 MB on disk.
 const MAX_DIGESTS: usize = 200_000;
-/// Digests of installed files go to a temporary file when this many are in memory.
+/// Digests of installed files are *spilled*, that is moved to a temporary file, when this many are in memory.
 const MAX_UNSPILLED: usize = 8192;
 /// How old a ctime must be, in nanoseconds, where the file system stores fractions of a millisecond. The kernel's clock for
 /// files ticks at least every 10 ms.
@@ -128,7 +130,7 @@ impl Cache {
         self.known.clear();
     }
 
-    /// The numbers of the digests in memory, sorted by device and inode.
+    /// The indices into `known` of the digests in memory, sorted by device and inode.
     fn sorted(&self) -> Vec<usize> {
         let known = self.known.all();
         let mut numbers = Vec::from_iter(0..known.len());
@@ -164,7 +166,7 @@ impl Cache {
 
 /// What is to be written for later runs. The cache is locked meanwhile.
 pub struct UnsavedDigests<'a> {
-    /// The output replaces both files of the cache; otherwise only the one with the recent digests.
+    /// Whether the output replaces both files of the cache. Otherwise it replaces only the file with the recent digests.
     pub is_whole: bool,
     cache: MutexGuard<'a, Cache>,
     /// New digests whose ctime is not before this are left out.
@@ -254,7 +256,7 @@ impl Digests {
         let cache = self.lock();
         let now = Moment::now();
         let has_nothing_new = cache.known.all().is_empty() && cache.spilled.is_empty();
-        // After the clock was set back these digests are worth nothing.
+        // After the clock was set back, stamps may repeat, so the digests of this run are not saved.
         if has_nothing_new || !now.follows(&cache.clock) {
             return None;
         }
@@ -358,10 +360,11 @@ impl Digests {
         self.lock().find(entry.inode, &Stamp::of_entry(entry))
     }
 
-    /// Caches the digest of a file that this process has written and given its name just before `meta` was read. The rename
-    /// gave it a ctime that is later than its mtime, so a change of the content shows in mtime even within the same tick of
-    /// the clock. Who can write to the file can also set mtime back: files that others than root and the effective user can
-    /// write to are not cached.
+    /// Caches the digest of a file that this process has written, and renamed into place just before `meta` was read.
+    ///
+    /// Such a stamp is not settled yet. But the rename gave the file a ctime that is later than its mtime, so a further write changes mtime
+    /// even within the same tick of the clock. Whoever can write to the file could set mtime back, so the digest is cached only if nobody
+    /// but root and the effective user can write to it.
     pub fn learn_installed(&self, meta: &Meta, digest: [u8; 32]) {
         let stamp = Stamp::of(meta);
         let only_ours = meta.mode() & 0o022 == 0 && (meta.uid() == 0 || meta.uid() == nix::unistd::geteuid().as_raw());

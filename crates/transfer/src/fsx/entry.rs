@@ -71,11 +71,11 @@ pub struct Entry<Text = BString> {
 /// An entry that borrows its path and target.
 pub type EntryRef<'a> = Entry<&'a BStr>;
 
-/// The device of an entry whose content is decrypted, or made from a secret. No file system has this number.
+/// No file system has this device number. In [`Entry::inode`] it marks an entry whose content is decrypted, or made from a secret.
 const SECRET_DEVICE: u64 = u64::MAX;
 
-/// The device of an entry of a download, a tree that the master has fetched from a URL or from git. The inode of such an entry is its
-/// depth below the top of the download.
+/// As [`SECRET_DEVICE`], for an entry of a *download*, a tree that the master has fetched from a URL or from git. In place of an inode
+/// number, such an entry has its depth below the top of the download.
 const DOWNLOAD_DEVICE: u64 = u64::MAX - 1;
 
 /// In a strict revision, the owner and group of an object that belongs to a person on the master. No account has this ID.

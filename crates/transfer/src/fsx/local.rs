@@ -129,6 +129,7 @@ impl Top {
 
     fn open_file(&self, path: &BStr) -> io::Result<File> {
         match self {
+            // The empty path is the root itself, which can be read only if it is not a directory.
             Top::One(place) if path.is_empty() => place.dir.read(place.name()),
             Top::Dir(top) if !path.is_empty() => {
                 let (dir, name) = top.parent_of(path.as_bytes().as_bstr())?;

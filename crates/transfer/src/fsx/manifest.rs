@@ -175,12 +175,13 @@ impl Manifest {
     /// Changes mode, owner and group of an entry.
     pub fn set_perms(&mut self, number: usize, mode: u32, uid: u32, gid: u32) {
         let Some(entry) = self.get(number) else { return };
-        let device = match entry.kind {
+        // The bytes of the device number, which only device files have.
+        let device_len = match entry.kind {
             Kind::Char(_) | Kind::Block(_) => 8,
             _ => 0,
         };
         // The three numbers follow the length of the path, the path, the kind and the device.
-        let at = self.span(number).start + 2 + entry.path.len() + 1 + device;
+        let at = self.span(number).start + 2 + entry.path.len() + 1 + device_len;
         self.bytes[at..at + 12].copy_from_slice([mode, uid, gid].map(u32::to_be_bytes).as_flattened());
     }
 

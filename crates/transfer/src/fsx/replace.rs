@@ -143,8 +143,9 @@ impl<'a> StagedFile<'a> {
             return Ok(total);
         }
 
-        // The source digests what it gives, to verify it. For the large rest, take its hasher over, so that the digest is computed on
-        // another thread. If this file has a hasher too, that one serves for both: they have digested the same bytes.
+        // The source verifies the content by digesting what it gives. For the large rest of the file, that digest is computed here instead,
+        // on another thread, with the hasher of the source. If this file has a hasher of its own, that one is used, because both have
+        // digested the same bytes so far.
         let source_hasher = content.take_hasher();
         let must_verify = source_hasher.is_some();
         let has_own_hasher = self.hasher.is_some();
@@ -277,13 +278,14 @@ impl<'a> StagedFile<'a> {
 
         let has_old_label =
             attributes.carry && old.is_some_and(|old| old.is_file()) && self.carry_over(name, attributes);
-        // Otherwise the file gets the SELinux label that is configured for its name, if it has a name. A label that differs from the
-        // inherited one was set by the caller, and stays.
+        // Without a label from the old file, the new one gets the SELinux label that is configured for `name`. There are two exceptions: an
+        // empty `name` has no configured label, and a label that differs from the inherited one was set by the caller and stays.
         if !has_old_label && !name.is_empty() && Label::of_file(&self.file) == self.inherited_label {
             selinux::label_file(&self.file, self.dir, name)?;
         }
 
-        // The mode is set after the owner, which clears set-id bits, and after an ACL, whose mask is the group part of the mode.
+        // The mode is set after the owner and the ACL, because both change it: chown(2) clears the set-ID bits, and the mask of an ACL is
+        // the group part of the mode.
         at::file_chmod(&self.file, attributes.mode)?;
         if let Some((name, value)) = &attributes.attribute {
             let named = |error: io::Error| io::Error::new(error.kind(), format!("{name}: {error}"));
@@ -308,9 +310,11 @@ impl<'a> StagedFile<'a> {
         }
     }
 
-    /// Copies extended attributes. What cannot be read or set is left out: the content matters more. Capabilities and
-    /// integrity signatures belong to the old content. Nothing is copied from a file of another user: an access list could
-    /// let them read the new one. Returns whether the SELinux label was copied.
+    /// Copies the extended attributes of the old file `name` to the new one, and returns whether the SELinux label was among them.
+    ///
+    /// Attributes that cannot be read or set are left out, because the content matters more. Capabilities and integrity signatures are left
+    /// out because they belong to the old content. Nothing is copied from a file of another user who will not own the new file, because its
+    /// access list could let that user read the new content.
     fn carry_over(&self, name: &BStr, attributes: &FileAttributes) -> bool {
         let Ok(old) = self.dir.read(name) else { return false };
         let Ok(owner) = at::file_meta(&old).map(|meta| meta.uid()) else {
@@ -445,6 +449,7 @@ pub fn sync_staged<'f>(files: impl IntoIterator<Item = (&'f Dir, &'f BStr)>) -> 
     let mut devices = Vec::new();
     let mut last: Option<&Dir> = None;
     for (dir, _) in files {
+        // Consecutive files in the same directory need no second look at its device.
         if last.is_some_and(|last| std::ptr::eq(last, dir)) {
             continue;
         }

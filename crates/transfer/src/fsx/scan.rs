@@ -84,6 +84,7 @@ pub fn scan_in(
         trouble,
     };
 
+    // The root has the empty path and the depth 0.
     match name {
         None => {
             let meta = dir.self_meta()?;
@@ -187,7 +188,7 @@ impl Walk<'_, '_, '_> {
         if may_enter && u32::try_from(depth).is_ok_and(|depth| depth < self.select.recurse) {
             match dir.dir(name) {
                 Ok(inner) => self.enter(&inner, path, depth),
-                // Reported, because the directory is in the list and would look empty.
+                // The error is reported even if the directory has vanished, because it is listed already and would look empty.
                 Err(error) => (self.trouble)(path, error),
             }
         }
@@ -208,6 +209,7 @@ impl Walk<'_, '_, '_> {
             Ok(names) => names,
             Err(error) => return (self.trouble)(path, error),
         };
+        // One buffer holds the path of each object in turn: the `prefix` stays, and the name after it is replaced.
         let mut below = path.to_vec();
         if !below.is_empty() {
             below.push(b'/');
@@ -245,6 +247,7 @@ impl Walk<'_, '_, '_> {
         if meta.is_dir() {
             return true;
         }
+        // `include` applies only to plain files, and `exclude` to links and special files too.
         let included = !meta.is_file() || self.select.include.is_empty() || any_matches(&self.select.include, path);
         included && !any_matches(&self.select.exclude, path)
     }

@@ -180,8 +180,8 @@ pub struct Revision {
 }
 
 impl Revision {
-    /// Generations in this range are microseconds since the epoch, so they tell the order of pushes. Those of version 0.4 are random,
-    /// and lie above it. JSON numbers represent all of them exactly.
+    /// A *generation* identifies a push. Generations in this range are microseconds since the epoch, so they tell the order of pushes.
+    /// Version 0.4 chose random generations, which lie above the range. Both kinds are small enough to be exact as JSON numbers.
     pub const ORDERED: Range<u64> = 1 << 50..1 << 52;
 
     /// Whether this revision was pushed before the one of that generation. False if that is not known.
@@ -233,8 +233,8 @@ pub trait Source {
         false
     }
 
-    /// What could not be read when [`Source::manifest`] was last called: path below the root and cause. Nothing is known of
-    /// what is there, so nothing may be purged there.
+    /// The objects that could not be read when [`Source::manifest`] was last called, each as its path below the root and the cause. The
+    /// manifest may be incomplete at these paths, so nothing may be purged there.
     fn unread(&self) -> &[(BString, String)] {
         &[]
     }
@@ -245,8 +245,8 @@ pub trait Source {
         Ok(OwnerNames::default())
     }
 
-    /// Whether the last error was the end of an open connection. The server was restarted, or its address has moved to another
-    /// node of a cluster: it can answer at once.
+    /// Whether the last error was the end of an open connection. That happens when the server is restarted, or its address moves to another
+    /// node of a cluster, so a new attempt may succeed at once.
     fn was_disconnected(&self) -> bool {
         false
     }

@@ -1,7 +1,8 @@
 //! Temporary files `.dsau-new.PID-RANDOM`, and what killed runs left of them.
 //!
-//! A large file from a server is written to `.dsau-part.PID-NAMERANDOM`, where NAME is a digest of its final name. After a
-//! broken transfer the next run continues with it. The part with most of the file is kept, for a day at most.
+//! A large file from a server is written to a *part*, `.dsau-part.PID-MARKRANDOM`, where the *mark* comes from a digest of the final name.
+//! After a broken transfer the next run continues with that part. Of several parts of one file, the one with most data is kept, for a day
+//! at most.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -63,7 +64,7 @@ pub(super) fn create_part(dir: &Dir, name: &BStr) -> io::Result<(BString, File)>
 /// As [`create`], under a name from [`temp_name`].
 pub(super) fn create_named(dir: &Dir, name: &BStr) -> io::Result<File> {
     let file = dir.create_new(name, 0o600)?;
-    // Without locks on the file system, process number and age decide.
+    // A failure is ignored: on a file system without locks, [`sweep`] judges by the process number and the age alone.
     let _ = lock::try_exclusive(&file);
     Ok(file)
 }
@@ -156,7 +157,7 @@ fn is_older(time: i128, than: Duration) -> bool {
     age > i128::try_from(than.as_nanos()).unwrap_or(i128::MAX)
 }
 
-/// Whether nobody writes to it. Only files have locks; for links age and process number decide.
+/// Whether no writer holds the lock of a temporary file. True also if there is no lock to test, as for a symbolic link.
 fn is_free(dir: &Dir, name: &BString, meta: &Meta) -> bool {
     let lock = || dir.read(name.as_ref()).and_then(|file| lock::try_exclusive(&file));
     !meta.is_file() || lock().unwrap_or(true)
@@ -219,6 +220,7 @@ pub(super) fn keep_best_part(dir: &Dir, temp: &BStr) {
         return;
     };
     for (_, part) in parts_of(dir, mark).into_iter().skip(1) {
+        // The caller still holds the lock of `temp`, so `remove_if_free` would leave that part.
         if part == temp {
             let _ = dir.unlink(temp);
         } else {

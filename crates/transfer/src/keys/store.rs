@@ -189,11 +189,12 @@ impl KeyStore {
             };
         }
 
-        // Creating the file needs room on the disk even if it exists.
+        // Return early if the key is stored already: `create_whole` writes a temporary file first, which would fail on a full disk.
         if load_public(&file).is_ok_and(|stored| stored == *key) {
             return Ok(file);
         }
         match create_whole(&file, key.pem().as_bytes(), 0o600) {
+            // Another process may have stored the same key meanwhile.
             Err(KeyError::Exists(_)) if load_public(&file)? == *key => Ok(file),
             Err(fault) => Err(fault),
             Ok(()) => Ok(file),

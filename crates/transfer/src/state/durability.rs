@@ -3,9 +3,10 @@
 //! **A record is synced if a change of the machine, its revert, or an action that must not be repeated depends on it.** All others
 //! are not: statistics, and what a run has only observed, which the next run observes again.
 //!
-//! An unsynced version never replaces a synced one. It is written beside it, as `NAME.unsynced`, with a checksum over both. So it is
-//! ignored without a message if it is torn, or if the synced file has been replaced or removed since, also by an earlier release.
-//! After a power cut a file thus has at least all that was synced. [`super::Store::checkpoint`] limits how old that can be.
+//! An unsynced version never replaces a synced one. It is written beside it, as `NAME.unsynced`, with a checksum over both versions. The
+//! checksum fails if the unsynced file is torn, or if the synced file has been replaced or removed since, even by an earlier release that
+//! knows no unsynced files. The unsynced version is then ignored without a message. After a power cut a file thus has at least all that was
+//! synced, and [`super::Store::checkpoint`] limits how old the synced version can be.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -40,7 +41,8 @@ struct Versions {
 impl Versions {
     fn read(dir: &Dir, path: &Path) -> io::Result<Versions> {
         let name = path.file_name().unwrap_or_default().as_encoded_bytes();
-        // In this order, a reader without the lock gets no older version than the one that was current when it began.
+        // The unsynced version is read first. If a writer replaces the synced version between the two reads, a reader without the lock gets
+        // that new version. In the other order it could get the old synced version and miss the unsynced one.
         let unsynced = bytes_of(dir.read([name, SUFFIX.as_bytes()].concat().as_bstr()))
             .ok()
             .flatten();
@@ -124,7 +126,7 @@ pub(super) fn write(dir: &Dir, dir_path: &Path, name: &str, content: &[u8], dura
     match durability {
         Durability::Synced => {
             install(dir, name.into(), &[content], Sync::Rename)?;
-            // The unsynced version would stay valid if the synced content is the same as before.
+            // If the synced content is the same as before, the checksum of an old unsynced version would still fit. So remove that version.
             remove_if_present(&unsynced_path(&path))?;
             dir.sync()
         }

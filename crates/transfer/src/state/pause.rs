@@ -17,7 +17,7 @@ use dsau_base::log::clean;
 
 const FILE: &str = "paused";
 
-/// Times are in seconds since the epoch, by the clock of the host.
+/// One pause, or with `others` the record of all pauses. Times are in seconds since the epoch, by the clock of the host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Pause {
@@ -66,7 +66,7 @@ impl Pause {
     pub fn read(state: &Path, now: i64) -> Option<Pause> {
         let mut pause = match Store::peek::<Pause>(&state.join(FILE)) {
             Ok(pause) => pause?,
-            // The directory itself may be what cannot be read.
+            // The error may concern the directory itself. The host counts as paused only if the record is known to exist.
             Err(_) if !state.join(FILE).exists() => return None,
             Err(_) => Pause {
                 reason: "the reason was not recorded".into(),

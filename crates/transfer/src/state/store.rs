@@ -23,7 +23,7 @@ pub struct Store {
     reads_only: bool,
 }
 
-/// The first line of a state file, which stands for its content.
+/// The first line of a state file. It has the checksum, and so changes whenever the content does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Version([u8; MAGIC.len() + 64]);
 
@@ -145,7 +145,8 @@ impl Store {
         self.write(&dir, name, &encode(value)?, Durability::Synced)
     }
 
-    /// The checksum of a file that is only ever written with a sync; `None` if it cannot be read.
+    /// The [`Version`] of a file; `None` if it cannot be read. An unsynced version is not looked at, so this is only for files that are
+    /// always written with a sync.
     pub fn version(&self, name: &str) -> Option<Version> {
         Version::of(File::open(self.dir.join(name)).ok()?)
     }

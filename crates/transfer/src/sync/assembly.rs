@@ -35,17 +35,17 @@ pub struct Assembly<'a, O, A> {
     piece: usize,
     piece_done: usize,
     /// Bytes of the last request that have not come yet.
-    due: u64,
-    /// Bytes from the server, used up to `taken`.
+    bytes_due: u64,
+    /// Bytes from the server, used up to `received_used`.
     received: Vec<u8>,
-    taken: usize,
+    received_used: usize,
     /// `None`: the caller digests the file.
     hasher: Option<Blake3>,
     /// Bytes of the file that are still to be made.
     left: u64,
-    /// The output of the last [`Assembly::advance`], which the reader has got up to `used`.
+    /// The output of the last [`Assembly::advance`], which the reader has got up to `output_used`.
     output: Vec<u8>,
-    used: usize,
+    output_used: usize,
 }
 
 impl<'a, O: BasisFile, A: RangeSource> Assembly<'a, O, A> {
@@ -59,12 +59,12 @@ impl<'a, O: BasisFile, A: RangeSource> Assembly<'a, O, A> {
             afar,
             piece: 0,
             piece_done: 0,
-            due: 0,
+            bytes_due: 0,
             received: Vec::new(),
-            taken: 0,
+            received_used: 0,
             hasher: Some(Blake3::new()),
             output: Vec::new(),
-            used: 0,
+            output_used: 0,
         }
     }
 
@@ -109,7 +109,7 @@ impl<'a, O: BasisFile, A: RangeSource> Assembly<'a, O, A> {
 
     /// Replaces `output` with the next bytes of the file: a whole chunk of a basis file, or a part of a chunk from the server.
     fn advance(&mut self) -> io::Result<()> {
-        self.used = 0;
+        self.output_used = 0;
         let Some(Piece { chunk, basis, .. }) = self.plan.pieces.get(self.piece) else {
             self.output.clear();
             return Err(RefetchWhole::error());
@@ -128,14 +128,14 @@ impl<'a, O: BasisFile, A: RangeSource> Assembly<'a, O, A> {
             }
             None => {
                 self.output.clear();
-                if self.taken == self.received.len() {
+                if self.received_used == self.received.len() {
                     self.receive()?;
                 }
                 // The received bytes may end before this chunk does, or go on into the next.
-                let unused = self.received.get(self.taken..).unwrap_or_default();
+                let unused = self.received.get(self.received_used..).unwrap_or_default();
                 let of_chunk = unused.get(..len - self.piece_done).unwrap_or(unused);
                 self.output.extend_from_slice(of_chunk);
-                self.taken += of_chunk.len();
+                self.received_used += of_chunk.len();
                 self.piece_done += of_chunk.len();
                 if self.piece_done == len {
                     self.piece += 1;
@@ -156,20 +156,20 @@ impl<'a, O: BasisFile, A: RangeSource> Assembly<'a, O, A> {
 
     /// Replaces `received` with the next bytes from the server. Requests more ranges first if none are due.
     fn receive(&mut self) -> io::Result<()> {
-        if self.due == 0 {
+        if self.bytes_due == 0 {
             let ranges = self.ranges();
             self.afar.ask(&ranges)?;
-            self.due = ranges.iter().map(|range| range.len).sum();
+            self.bytes_due = ranges.iter().map(|range| range.len).sum();
         }
         self.received = self.afar.next()?;
-        self.taken = 0;
+        self.received_used = 0;
 
         let count = self.received.len() as u64;
-        if count == 0 || count > self.due {
+        if count == 0 || count > self.bytes_due {
             self.received.clear();
             return Err(io::Error::new(ErrorKind::InvalidData, "unrequested parts of a file"));
         }
-        self.due -= count;
+        self.bytes_due -= count;
         Ok(())
     }
 
@@ -183,6 +183,7 @@ impl<'a, O: BasisFile, A: RangeSource> Assembly<'a, O, A> {
             let full = ranges.len() == MAX_RANGES;
             if basis.is_none() {
                 match ranges.last_mut() {
+                    // A missing chunk directly after the last range extends that range.
                     Some(last) if last.at + last.len == at => last.len += len,
                     _ if full => break,
                     _ => ranges.push(ByteRange { at, len }),
@@ -224,7 +225,7 @@ impl<O: BasisFile, A: RangeSource> ContentReader for Assembly<'_, O, A> {
 impl<O: BasisFile, A: RangeSource> Read for Assembly<'_, O, A> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.search(None)?;
-        while self.used == self.output.len() {
+        while self.output_used == self.output.len() {
             if buffer.is_empty() {
                 return Ok(0);
             }
@@ -237,7 +238,7 @@ impl<O: BasisFile, A: RangeSource> Read for Assembly<'_, O, A> {
             self.advance()?;
         }
 
-        let rest = self.output.get(self.used..).unwrap_or_default();
+        let rest = self.output.get(self.output_used..).unwrap_or_default();
         let count = rest.len().min(buffer.len());
         let (Some(to), Some(from)) = (buffer.get_mut(..count), rest.get(..count)) else {
             return Ok(0);
@@ -247,13 +248,13 @@ impl<O: BasisFile, A: RangeSource> Read for Assembly<'_, O, A> {
         if let Some(hasher) = &mut self.hasher {
             hasher.update(to);
         }
-        self.used += count;
+        self.output_used += count;
 
         // The last bytes of the file count as read only if the digest of the whole is right.
-        let is_at_end = self.left == 0 && self.used == self.output.len();
+        let is_at_end = self.left == 0 && self.output_used == self.output.len();
         if is_at_end && self.has_wrong_digest() {
             self.output.clear();
-            self.used = 0;
+            self.output_used = 0;
             return Err(RefetchWhole::error());
         }
         Ok(count)

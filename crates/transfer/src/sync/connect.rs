@@ -136,6 +136,7 @@ fn connect_once(server: &str, options: &Options) -> Result<Remote, SourceError> 
         }
 
         let credentials = options.credentials.load(&options.paths)?;
+        // The round trip to this address has not been measured yet.
         let is_near = false;
         match tcp::open(address, options, is_near) {
             Ok(tcp) => {
@@ -150,7 +151,7 @@ fn connect_once(server: &str, options: &Options) -> Result<Remote, SourceError> 
                     named: named.clone(),
                 };
                 match Remote::open(params, tcp) {
-                    // Another host may have taken over this address, so try the next.
+                    // The key is stored by name, and another host may have taken over this address. So the next address is tried.
                     Err(error @ SourceError::Authentication(_)) if named.is_some() => {
                         authentication_error = authentication_error.or(Some(error))
                     }

@@ -30,7 +30,7 @@ pub(super) struct Content<'a> {
     /// `None`: the caller digests the content.
     hasher: Option<Blake3>,
     end: Option<End>,
-    /// The connection is lost, for this reason.
+    /// Set once the connection is unusable, with the reason.
     lost: Option<ErrorKind>,
 }
 

@@ -27,6 +27,7 @@ impl Remote {
         basis_files: &mut BasisFiles<'_>,
         deliver: &mut Deliver<'_>,
     ) -> Result<(), SourceError> {
+        // Each round fetches the files `begin..end` whole, and then the file at `end`, which has basis files, as a delta.
         let mut begin = 0;
         while begin < wanted.len() {
             // All files before the next one with a basis file come in one stream.
@@ -65,7 +66,7 @@ impl Remote {
         basis_files: &[File],
         deliver: &mut Deliver<'_>,
     ) -> Result<bool, SourceError> {
-        // Reconnects where that is necessary; the server may be another version then.
+        // This reconnects if necessary. The server may then run another version, so its support for chunks is checked again.
         self.stream()?;
         if !self.supports_chunks() {
             return Ok(false);
@@ -168,6 +169,7 @@ impl RemoteRanges<'_> {
         })
     }
 
+    /// As [`RemoteRanges::keep_fault`], for a server that has violated the protocol by sending `what`.
     fn broken(&mut self, what: &str) -> io::Error {
         let error = self.remote.broken(what);
         let for_reader = io::Error::new(ErrorKind::InvalidData, error.to_string());

@@ -62,6 +62,7 @@ pub struct Plan {
     pub(super) searched: bool,
 }
 
+/// One chunk of the new file, and where it comes from.
 #[derive(Debug)]
 pub(super) struct Piece {
     pub chunk: Chunk,
@@ -118,7 +119,7 @@ fn find_in(
     };
     let hits = for_each(groups.len(), &in_place, &mut || Ok(()))?.concat();
 
-    // The gaps are the parts of the basis file that are in no chunk so far.
+    // Record the hits. The *gaps* are the parts of the basis file between them; `last` is the end of the previous hit.
     let mut found = Chunks::new();
     let mut gaps: Vec<Range<u64>> = Vec::new();
     let mut last = 0;
@@ -177,7 +178,7 @@ impl Plan {
         })
     }
 
-    /// Searches basis files for the chunks. `write_at` gets those that are in their own place in the first one.
+    /// Searches basis files for the chunks. `write_at` gets each chunk that the first basis file has at the same offset as the new file.
     pub(super) fn search(&mut self, basis_files: &[impl BasisFile], write_at: Option<&WriteAt<'_>>) -> io::Result<()> {
         self.searched = true;
         let size = self.size;

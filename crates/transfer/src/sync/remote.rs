@@ -48,7 +48,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 impl Remote {
     pub(super) fn open(params: ConnectParams, tcp: TcpStream) -> Result<Self, SourceError> {
         let mut session = params.greet(tcp)?;
-        // A preview reads its candidate instead of the revision that the server offers.
+        // A preview reads the *candidate*, the revision that is to be tried out, instead of the revision that the server offers.
         let revision = match &params.options.candidate {
             Some(id) if session.revision.is_some() => Some(Revision {
                 id: id.clone(),
@@ -427,6 +427,7 @@ impl Remote {
             return Err(self.broken("a file of the wrong size"));
         }
 
+        // The stream is taken out of `self`, and put back only after the whole file has arrived. Each early return thus closes it.
         let Some(mut stream) = self.stream.take() else {
             return Err(self.params.lost(ErrorKind::UnexpectedEof.into()));
         };
@@ -461,7 +462,8 @@ impl Remote {
     }
 }
 
-/// Makes a new connection serve the revision of the run. The request goes out with the next one.
+/// Makes a new connection serve `wanted`, the revision of the run, if the server offers another one. The request for that is only queued,
+/// and is sent together with the next request.
 fn pin(params: &ConnectParams, session: &mut Session, wanted: Option<&Revision>) -> Result<(), SourceError> {
     match (wanted, &session.revision) {
         (Some(wanted), Some(offered)) if wanted.id != offered.id => {
@@ -579,6 +581,7 @@ impl Source for Remote {
         })?;
         self.flush()?;
 
+        // The server answers with one name for each ID, in order. An empty name means that it knows none.
         let with_names = |ids: Vec<u32>, names: Vec<BString>| {
             ids.into_iter()
                 .zip(names)

@@ -156,7 +156,7 @@ impl ConnectParams {
                     stream.allow_packed();
                 }
 
-                // These have no reply, and are sent together with the first request.
+                // The next two requests have no reply. They are only queued, and are sent together with the first request that has one.
                 if let Some(policy) = &self.options.policy
                     && features & wire::FLEET != 0
                 {
@@ -185,6 +185,7 @@ impl ConnectParams {
     fn tls_error(&self, error: TlsError) -> SourceError {
         let server = &self.server;
         let address = self.address.ip();
+        // The file with the trusted key, for the message about a wrong key.
         let file = match &self.named {
             Some(named) if !named.addresses.contains(&address) => format!("host-key@{}.pub", named.name),
             _ => format!("root-{address}.pub"),

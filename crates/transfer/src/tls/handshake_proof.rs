@@ -1,9 +1,9 @@
 //! With privilege separation, one process makes the TLS handshake and another holds the private key. This is the part of the key holder:
 //! it signs for the server, then verifies what the client has signed.
 //!
-//! The other process is not trusted. A client signs all handshake messages before its own signature. They contain the
-//! random number that was made here for this handshake, our key and our signature. So a signature that a client gave to
-//! another server, or to this one at another time, does not pass.
+//! The other process is not trusted, so it must prove who the client is. The proof is the *transcript*, all handshake messages before the
+//! client's signature, together with that signature. The transcript contains the random number that was made here for this handshake, our
+//! key and our signature. So a signature that a client gave to another server, or to this one at another time, does not pass.
 
 use ring::digest::{Algorithm, SHA256, SHA384, digest};
 use ring::rand::{SecureRandom, SystemRandom};
@@ -69,8 +69,8 @@ impl HandshakeVerifier {
         self.nonce
     }
 
-    /// Signs the server's CertificateVerify, once for each handshake. Refuses any other message: with the same key this
-    /// host is a client of other servers.
+    /// Signs the server's CertificateVerify, once for each handshake. Any other message is refused: this host uses the same key as a client
+    /// of other servers, and the untrusted process must not get a signature with which to pose as that client.
     pub fn sign(&mut self, message: &[u8]) -> Result<Vec<u8>, TlsError> {
         let refused = |why: &str| TlsError::Protocol(format!("no signature: {why}"));
         let hash = message
@@ -136,6 +136,7 @@ impl HandshakeVerifier {
         }
         messages.take(HandshakeType::Finished)?;
 
+        // The client's key ends the transcript, and the client's signature is over all of it.
         let client_key = key_in_certificate(messages.take(HandshakeType::Certificate)?)?;
         let client_key = PublicKey::from_spki(client_key).ok_or("the client presented no Ed25519 key")?;
         if !messages.0.is_empty() {

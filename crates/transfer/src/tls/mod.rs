@@ -101,6 +101,7 @@ impl Identity {
         deadline: Deadline,
     ) -> Result<(ClientStream, PublicKey), TlsError> {
         let name = ServerName::IpAddress(tcp.peer_addr()?.ip().to_canonical().into());
+        // The verifier stores the server's key here, so that the error of a failed handshake can name it.
         let shown = Arc::new(Mutex::new(None));
         let verifier = verify::PinnedServer::new(&self.provider, known, shown.clone());
         let mut config = ClientConfig::builder_with_provider(self.provider.clone())
@@ -163,6 +164,7 @@ fn accept(
     Ok((stream, key))
 }
 
+/// Translates an error of rustls. The first two alerts are those that [`refuse`] sends.
 fn protocol(error: rustls::Error) -> TlsError {
     match error {
         rustls::Error::AlertReceived(AlertDescription::AccessDenied) => TlsError::Denied,

@@ -29,8 +29,8 @@ pub struct ClientProof {
     pub signature: Vec<u8>,
 }
 
-/// The handshake on this thread. rustls calls hash functions, random numbers and signers without saying for which
-/// connection.
+/// The state of the handshake that runs on this thread. It is thread-local, because rustls calls hash functions, random number generators
+/// and signers without saying for which connection.
 struct Handshake {
     nonce: Option<[u8; 32]>,
     sign: Option<SignFn>,
@@ -183,8 +183,9 @@ struct TranscriptRecorder {
 }
 
 impl TranscriptRecorder {
-    /// Saves the input so far as the transcript of the proof. This happens whenever a hash is taken, until the client's signature is
-    /// recorded. What remains is the input of the last hash before that, which is the one that the client has signed.
+    /// Saves the input so far as the transcript of the proof. It is called whenever rustls takes a hash, and each call overwrites the
+    /// previous transcript, until the client's signature has been recorded. The last hash before that signature is the one that the client
+    /// has signed, so its input remains.
     fn record(&self) {
         HANDSHAKE.with_borrow_mut(|handshake| {
             if let Some(handshake) = handshake

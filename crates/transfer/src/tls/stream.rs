@@ -20,7 +20,8 @@ use dsau_base::sys::{retransmission, round_trip};
 const GATHER: usize = 64 * 1024;
 /// Bytes that a client reads at once. rustls alone asks for 4 KiB at a time.
 const READ_AHEAD: usize = 128 * 1024;
-/// The same until a read has filled the buffer. Most connections carry only a few short replies.
+/// The initial size of the read buffer, which grows to [`READ_AHEAD`] once a read has filled it. Most connections carry only a few short
+/// replies.
 const FIRST_READ_AHEAD: usize = 4096;
 
 /// The end of an operation, and the longest single wait in it.
@@ -44,7 +45,8 @@ impl Deadline {
 struct TimedTcp {
     tcp: TcpStream,
     deadline: Deadline,
-    /// The timeouts of the socket. A server alternates between two deadlines, so each is set only when a call needs another one.
+    /// The timeouts that are set on the socket. A server alternates between two deadlines, so to save system calls, a timeout is set only
+    /// when a read or write needs a different value.
     read_timeout: Option<Duration>,
     write_timeout: Option<Duration>,
     /// Empty unless [`TlsStream::read_ahead`] was called.
@@ -217,9 +219,9 @@ where
         self.tcp.read_buffer = vec![0; FIRST_READ_AHEAD];
     }
 
-    /// Makes the kernel probe a silent peer every second, or resend what it has not acknowledged. For clients: while one waits
-    /// for a reply, nothing else shows that the server's address has moved to another node of a cluster. A working server is
-    /// silent for two seconds at most.
+    /// Makes the kernel send a silent peer something every second: a keepalive probe, or the data that it has not acknowledged. This is for
+    /// clients. If the server's address moves to another node of a cluster while a client waits for a reply, only the answer of that node
+    /// to such a packet reveals it. Probes begin after two seconds, because a working server is not silent for longer.
     pub(super) fn probe_often(&self) -> io::Result<()> {
         retransmission::limit_interval(self.tcp.tcp.as_fd(), Duration::from_secs(1));
         keepalive(&self.tcp.tcp, 2, 1, 28)
@@ -241,7 +243,7 @@ where
         self.put(bytes)
     }
 
-    /// Packs everything that is written from now on. Only whole frames may be written then.
+    /// Compresses everything that is written from now on, see [`Packer`]. Only whole frames may be written then.
     pub fn pack(&mut self) -> io::Result<()> {
         self.flush()?;
         self.packer = Some(Box::default());

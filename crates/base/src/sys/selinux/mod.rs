@@ -23,7 +23,8 @@ pub use access::may_read;
 pub const ATTRIBUTE: &str = "security.selinux";
 const SELINUXFS: &str = "/sys/fs/selinux";
 
-/// Whether the kernel has a policy and this system has its configuration. A container may see the first without the second.
+/// Whether the kernel has a policy and this system has the configuration of SELinux. Both are checked, because a container may see the
+/// policy of its host without having a configuration.
 pub fn is_enabled() -> bool {
     static IS_ENABLED: LazyLock<bool> =
         LazyLock::new(|| Path::new(SELINUXFS).join("class/file").exists() && Path::new("/etc/selinux/config").exists());
@@ -100,7 +101,7 @@ impl Label {
     fn check_result(&self, result: io::Result<()>) -> io::Result<()> {
         match result {
             Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => Ok(()),
-            // Confined users may not choose labels.
+            // Users other than root may be forbidden to choose labels, so the object keeps the label that it has.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied && !nix::unistd::geteuid().is_root() => {
                 Ok(())
             }
@@ -136,7 +137,7 @@ impl Kind {
     }
 }
 
-/// File contexts apply to paths without links.
+/// The path of `name` in `dir` without symbolic links, which is the form that file contexts apply to.
 fn real_path(dir: &Dir, name: &BStr) -> io::Result<PathBuf> {
     Ok(fs::read_link(dir.as_object()?.proc_name())?.join(std::ffi::OsStr::from_bytes(name)))
 }
@@ -167,7 +168,7 @@ pub fn create_labeled<T>(dir: &Dir, name: &BStr, kind: Kind, create: impl FnOnce
         return create();
     };
 
-    // See proc_pid_attr(5). The setting is that of one thread, and a line feed clears it.
+    // `fscreate` holds the label for the objects that this thread creates, and a line feed clears it; see proc_pid_attr(5).
     let set = |value: &[u8]| {
         let mut file = File::options().write(true).open("/proc/thread-self/attr/fscreate")?;
         file.write_all(value)

@@ -33,12 +33,14 @@ pub(super) struct DigestFile {
     blocks: Vec<Block>,
 }
 
+/// What is known about one block of the file.
 #[derive(Clone, Default)]
 struct Block {
     /// The first key, once the block was read.
     first: Option<u128>,
     is_damaged: bool,
-    /// Freed when the last of its records is looked up for the first time. If it is needed again, it is read once more and stays.
+    /// The content of the block, if it is in memory. It is freed once all records have been looked up. If the block is needed after that,
+    /// it is read again and stays.
     bytes: Option<Box<[u8; BLOCK]>>,
     /// A bit for each record that was looked up.
     used: u64,
@@ -186,6 +188,7 @@ pub(super) fn merge(
 pub(super) fn write(records: impl Iterator<Item = Record>, clock: &Moment, out: &File) -> io::Result<()> {
     let mut records = records.peekable();
     let mut count = 0_u64;
+    // The first block is left for the header.
     let mut at = BLOCK;
     let mut bytes = Vec::new();
     while records.peek().is_some() {

@@ -74,7 +74,7 @@ fn make(new: &[u8], olds: &[Vec<u8>], piece: usize) -> (io::Result<Vec<u8>>, u64
     let result = assembly.read_to_end(&mut made);
     if result.is_ok() {
         assert_eq!(assembly.plan.local_bytes + assembly.afar.sent, new.len() as u64);
-        assert_eq!(assembly.due, 0);
+        assert_eq!(assembly.bytes_due, 0);
     }
     assert_eq!(result.is_ok(), written(new, olds, piece, assembly.afar.sent));
     (result.map(|_| made), assembly.afar.sent)
