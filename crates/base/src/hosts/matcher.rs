@@ -36,6 +36,7 @@ impl Matcher {
             let regex = RegexBuilder::new(inside).size_limit(REGEX_LIMIT).build();
             return regex.map(|regex| Some(Matcher::Regex(regex))).map_err(|error| {
                 let text = error.to_string();
+                // The error of the library has several lines, of which the last gives the cause.
                 let why = text.lines().last().unwrap_or_default().trim_start_matches("error: ");
                 ListError::new(format!("'{word}' is not a valid regular expression: {why}"))
             });
@@ -54,7 +55,7 @@ impl Matcher {
         Ok(Some(Matcher::Globs(pattern.names())))
     }
 
-    /// The number of patterns in it.
+    /// The number of patterns that the word has expanded to: `n[1-3]*` has three.
     pub fn words(&self) -> usize {
         match self {
             Matcher::Regex(_) => 1,

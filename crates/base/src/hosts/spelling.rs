@@ -67,7 +67,8 @@ fn same_machine(one: &Host, other: &Host, sources: &mut dyn ListSources) -> bool
 pub(super) fn named_otherwise(set: &HostSet, other: &HostSet, sources: &mut dyn ListSources) -> HostSet {
     let mut found = HostSet::new();
     for (host, named) in pairs(set, other) {
-        // A name with another user or port does not mean this host, and a host that `other` has literally needs no other spelling.
+        // `named` is the name in `other`. With a different user or port it does not mean this host. A host that `other` has literally is
+        // skipped too, because the caller finds it anyway.
         if !named.covers_login(host) || other.contains(host) {
             continue;
         }
@@ -84,7 +85,8 @@ pub fn merge_spellings(set: &mut HostSet, sources: &mut dyn ListSources) {
     if sources.names_as_written() {
         return;
     }
-    // Each pair appears twice, once from each side. `first` has the spellings that stay, and `repeated` those that are dropped.
+    // Each pair appears twice, once from each side, in the order of the set. `first` has the spellings that stay, and `repeated` those that
+    // are dropped. `is_new` skips the second appearance of a pair, and a host that has been merged already.
     let mut first = HostSet::new();
     let mut repeated = HostSet::new();
     for (host, other) in pairs(set, set) {

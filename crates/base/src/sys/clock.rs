@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use nix::time::{ClockId, clock_gettime};
 
 const NANOS: i128 = 1_000_000_000;
-/// Nanoseconds; a smaller step back is ignored, because reading two clocks takes time.
+/// A step back of the clock by fewer nanoseconds than this is ignored, because reading two clocks takes time.
 const SLACK: i128 = 20_000_000;
 /// Bytes of the boot ID, see random(4).
 const BOOT: usize = 36;

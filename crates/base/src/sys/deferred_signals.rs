@@ -23,7 +23,8 @@ static PENDING: AtomicI32 = AtomicI32::new(0);
 pub struct DeferredSignals(());
 
 impl DeferredSignals {
-    /// Installs the handlers, which stay for the rest of the process. They do what is the default while nothing is deferred.
+    /// Begins to defer signals. The first call installs handlers, which stay for the rest of the process. While nothing is deferred, they
+    /// take the default action of each signal.
     pub fn new() -> io::Result<Self> {
         static HANDLERS: OnceLock<Result<(), i32>> = OnceLock::new();
         let handlers = HANDLERS.get_or_init(|| install().map_err(|e| e.raw_os_error().unwrap_or(0)));

@@ -76,7 +76,8 @@ impl Mounts {
             let kind = fields.next()?;
             let source = fields.next()?;
             let mut options = fields.next().unwrap_or_default().split_str(",");
-            // After an error, the kernel stops writing to the file system without changing the options of its mounts.
+            // After an error, the kernel stops writing to a file system, but its mounts still say `rw`. So the options of the file system
+            // itself are checked too.
             let is_stopped = |option: &[u8]| matches!(option, b"ro" | b"emergency_ro" | b"shutdown");
             let writable = writable && !options.clone().any(is_stopped);
             // FUSE records who has mounted the file system.

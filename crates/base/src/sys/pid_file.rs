@@ -54,12 +54,13 @@ impl PidFile {
                 if is_private || is_own_process(&pid) {
                     return Err(PidFileError::Running(pid));
                 }
-                // Older versions left the file open to other users. One of those holds the lock, so the file is replaced.
+                // Older versions created the file so that other users can open it. Such a user holds the lock, so the file is replaced.
                 remove_if_same(path, &opened)?;
                 continue;
             }
 
-            // The previous owner may have removed the file between open and lock.
+            // The previous owner may have removed the file between open and lock. The lock counts only if `path` still leads to the locked
+            // file; otherwise try again.
             if fs::metadata(path).is_ok_and(|current| is_same_file(&current, &opened)) {
                 file.set_permissions(Permissions::from_mode(0o600))?;
                 return Ok(PidFile {

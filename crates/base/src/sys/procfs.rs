@@ -61,7 +61,7 @@ pub fn processes() -> impl Iterator<Item = Stat> {
 
 /// Whether a process runs in a PID namespace below ours, as those of containers do.
 pub fn is_in_container(pid: i32) -> bool {
-    // Unlike the link ns/pid, every user may read this.
+    // The depth is read from `status`, which every user may read, unlike the link ns/pid.
     let depth = |process: &str| {
         let status = fs::read(format!("/proc/{process}/status")).ok()?;
         let ids = status.lines().find_map(|line| line.strip_prefix(b"NSpid:"))?;

@@ -39,7 +39,7 @@ pub fn for_each<T: Send>(
         }
     };
 
-    // Asking for the processors reads several files.
+    // Counting the processors reads several files, so it is skipped if there is nothing to spread.
     let processors = if count > 1 {
         thread::available_parallelism().map_or(1, usize::from)
     } else {

@@ -1,5 +1,5 @@
-//! Splits a handlebars template into parts that can be rendered one after the other. For each tag the engine counts the lines from
-//! the start of its template, so the time for one template grows with the square of its size.
+//! Splits a handlebars template into parts that can be rendered one after the other. This saves time: for each tag the engine counts the
+//! lines from the start of its template, so the time for a whole template grows with the square of its size.
 
 use bstr::ByteSlice;
 
@@ -57,6 +57,7 @@ pub(super) fn split(text: &str) -> Split {
         let inner = &bytes[tag_start + 2..];
         let word = inner.trim_start_with(|c| c == '~' || c.is_whitespace());
         let is_long_comment = word.starts_with(b"!--");
+        // `length` is that of the text between `{{` and `}}`.
         let length = if is_long_comment {
             inner
                 .find("--}}")

@@ -89,7 +89,8 @@ impl Examined {
         match parameter {
             Parameter::Literal(_) | Parameter::Path(Path::Local(_)) => {}
             Parameter::Path(Path::Relative((segments, _))) => {
-                // `web.ports.0` is recorded as `ports`. An alias or `this` may stand for any value.
+                // The last key that is not an index is recorded: `ports` for `web.ports.0`. An alias or `this` may stand for any value, so
+                // then all values count as examined.
                 let last_key = segments.iter().rev().find_map(|segment| match segment {
                     PathSeg::Named(name) if name.parse::<usize>().is_err() => Some(name),
                     _ => None,

@@ -24,6 +24,7 @@ pub struct GoldenTemplate {
     /// For each part, the number of lines above it. A part is registered in the engine under its index.
     lines_above_parts: Vec<usize>,
     format: TextFormat,
+    /// The names that rendering and callers need. `usage` and `examined` are more detailed analyses for checks.
     uses: Uses,
     usage: Usage,
     examined: Examined,
@@ -35,6 +36,7 @@ pub struct GoldenTemplate {
 struct Uses {
     names: BTreeSet<String>,
     /// The names that follow `@root`.
+    /// [`Data::to_json`] adds the host's values for them.
     rooted: BTreeSet<String>,
     /// The names in the arguments of helpers.
     arguments: BTreeSet<String>,
@@ -62,7 +64,7 @@ impl GoldenTemplate {
         let (format, decoded) = TextFormat::read(template).map_err(|error| text_error(file, &error))?;
         let (text, parts) = parts_of(file, if format.is_utf16() { &decoded } else { template })?;
         on_large_stack(file, || {
-            // If a part does not compile alone, the template may have been split wrongly.
+            // If a part does not compile alone, the template may have been split wrongly. So the whole is tried, if that is fast enough.
             Self::of_parts(file, &parts, format).or_else(|error| match parts.len() {
                 2.. if work(text) <= RETRY_WORK => Self::of_parts(file, &[text], format),
                 _ => Err(error),

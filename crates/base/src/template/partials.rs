@@ -83,7 +83,8 @@ fn stack_address() -> usize {
     std::ptr::from_ref(std::hint::black_box(&here)).addr()
 }
 
-/// The element that calls a helper. Its name cannot be parsed, so it is put into a compiled placeholder.
+/// The element that calls the helper `name`. The parser would refuse that name because of its blank, so `{{x}}` is compiled, and the name
+/// is put in afterwards.
 fn call(name: &str) -> Result<TemplateElement, TemplateError> {
     let mut elements = Template::compile("{{x}}")?.elements;
     for element in &mut elements {

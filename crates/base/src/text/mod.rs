@@ -8,7 +8,7 @@
 //! * A parser asks [`look_alike`] at each character outside quoted text. [`Kind::Blank`] counts as a blank, and
 //!   [`Kind::Invisible`] as nothing. For [`Kind::Quote`] and [`Kind::Dash`] it says in the message which character stands
 //!   there: `LookAlike` prints as `a typographic quote (U+201C)`. [`plain`] does this for a line without quoted text, and
-//!   [`blanks`] only the first part.
+//!   [`blanks`] handles only blanks and invisible characters.
 //! * [`read_file`] reads a file that may not be larger than [`FILE_LIMIT`]; its [`FileError`] names file and line. A parser
 //!   with columns and hints returns a [`Diagnostic`], which [`format_error`] renders.
 //! * [`hint`] finds the character that may have caused an error elsewhere; [`visible`] quotes text that may have some.

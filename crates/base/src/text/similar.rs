@@ -23,6 +23,7 @@ pub fn is_typo(word: &str, name: &str) -> bool {
     }
 
     let [word, name] = [word, name].map(|text| text.to_ascii_lowercase().replace('-', "_").into_bytes());
+    // What remains of a name without its numbers and the `s` of `https`. If that is equal for both, they are different names.
     let letters = |text: &[u8]| {
         String::from_utf8_lossy(text)
             .replace(char::is_numeric, "")

@@ -8,7 +8,7 @@ use bstr::{BStr, BString, ByteSlice};
 /// Pattern and name are read from the left, and a star at first matches nothing. After a mismatch the latest star takes one more
 /// character, and matching resumes behind it. Earlier stars are never revisited, so time is bounded by the product of the lengths.
 pub fn matches(pattern: &[u8], name: &[u8]) -> bool {
-    // Most patterns end in a literal, which rules out most names without a search.
+    // A shortcut: if the pattern ends in a literal byte, the name must end in the same byte. This rules out most names without a search.
     if pattern
         .last()
         .is_some_and(|last| !b"*?]\\".contains(last) && name.last() != Some(last))
@@ -45,6 +45,7 @@ pub fn matches(pattern: &[u8], name: &[u8]) -> bool {
             },
         }
     }
+    // The name is used up, so only stars may be left in the pattern.
     pattern[pattern_at..].iter().all(|byte| *byte == b'*')
 }
 

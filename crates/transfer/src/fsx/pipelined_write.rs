@@ -10,8 +10,8 @@ use dsau_base::digest::Blake3;
 
 /// Bytes of a piece. Waking a thread costs as much as writing 100 KiB.
 const PIECE: usize = 128 * 1024;
-/// Pieces that are in use at the same time. All of them fit into the cache of a processor: what is read from memory again and again takes
-/// a quarter longer.
+/// Pieces that are in use at the same time. They are few enough to fit into the cache of a processor together. With more, the threads would
+/// read them from main memory, which takes a quarter longer.
 const PIECES: usize = 8;
 
 /// Writes to `file` all that `next` gives. `next` works like [`io::Read::read`], and returns 0 at the end. `hasher` digests the same

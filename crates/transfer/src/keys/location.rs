@@ -9,7 +9,8 @@ use super::NamedKey;
 use super::named::file_name;
 use dsau_base::sys::{self, Paths};
 
-/// Seconds within which a return to the previous address suggests two machines: two runs of the slowest usual schedule.
+/// If a host returns to its previous address within this many seconds, two machines may be sharing its key. The time allows for two runs of
+/// the slowest usual schedule.
 const WINDOW: i64 = 2 * 3600;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,7 +109,7 @@ impl Location {
     }
 
     pub fn forget(paths: &Paths, host: &str) {
-        // A record that stays is only a further address to try, with the pinned key.
+        // A failure is ignored: a record that stays only adds an address to try, where the pinned key is still required.
         if let Some(file) = path(paths, host) {
             let _ = fs::remove_file(file);
         }

@@ -87,7 +87,7 @@ impl PrivateKey {
     pub fn from_pem(pem: &[u8]) -> Option<Self> {
         let der = PrivatePkcs8KeyDer::from_pem_slice(pem).ok()?;
         let der = der.secret_pkcs8_der();
-        // ring has checked the structure. In both versions the seed is at the same place.
+        // ring is called only to check the structure. The seed is then taken directly, because it has the same offset in both versions.
         Ed25519KeyPair::from_pkcs8_maybe_unchecked(der).ok()?;
         let seed = der.get(PKCS8.len()..PKCS8.len() + 32)?;
         PrivateKey::from_seed(seed.try_into().ok()?)

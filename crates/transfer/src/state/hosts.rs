@@ -81,6 +81,7 @@ impl Hosts {
     pub fn add(&mut self, seen: &Sighting) {
         let key = format!("{}{}", seen.direction.sign(), seen.address);
         let known = self.seen.contains_key(&key);
+        // The time 0 means that the host was only refused.
         if !known && seen.at == 0 {
             return;
         }

@@ -74,6 +74,8 @@ impl FrameStream {
         let end = || io::Error::from(ErrorKind::UnexpectedEof);
         if self.unread().is_empty() {
             let header = wire::read_header(&mut self.stream, wire::MAX_REPLY)?.ok_or_else(end)?;
+            // A plain frame is read straight from the connection. A compressed one is unpacked into `frames`, and the first frame in it is
+            // returned below.
             if !(self.packed && header.is_packed()) {
                 return Ok(header);
             }

@@ -16,9 +16,9 @@ use super::Options;
 /// The kernel needs longer than this to give up on an address in the local network: it sends three probes, one per second.
 const NEIGHBOUR_SEARCH: Duration = Duration::from_secs(1);
 
-/// How long one attempt to reach a near server lasts. The kernel repeats its first packet after a second, and then at growing
-/// intervals; with new attempts, the server is called every second. An attempt ends before the kernel's next packet, so that it
-/// does not succeed while it is being closed.
+/// How long one attempt to reach a near server lasts. The kernel sends its first packet again after a second, and then at growing
+/// intervals. Short attempts avoid those long intervals, so the server is called about every second. An attempt ends shortly before the
+/// kernel's next packet, so that it does not succeed while it is being closed.
 const NEAR_ATTEMPT: Duration = Duration::from_millis(1800);
 
 /// Connects to an address. While the address moves between the nodes of a cluster, no host has it, so attempts that fail for this reason

@@ -44,7 +44,7 @@ impl Default for Packer {
 impl Packer {
     /// Takes whole frames from the front of `rest`, and returns the bytes to send for them.
     pub fn take<'s, 'b: 's>(&'s mut self, rest: &mut &'b [u8]) -> &'s [u8] {
-        let count = match whole(rest, MAX_UNPACKED) {
+        let count = match whole_frames_len(rest, MAX_UNPACKED) {
             // Not a whole frame: send it unchanged.
             0 => rest.len(),
             count => count,
@@ -97,7 +97,7 @@ impl Packer {
 }
 
 /// The length of the whole frames at the front, in at most `max` bytes. It ends before a PACKED frame.
-fn whole(bytes: &[u8], max: usize) -> usize {
+fn whole_frames_len(bytes: &[u8], max: usize) -> usize {
     let mut end = 0;
     while let Some(head) = bytes.get(end..).and_then(|rest| rest.first_chunk())
         && let Ok(header) = Header::decode(head, MAX_REPLY)
@@ -126,7 +126,7 @@ pub fn unpack(header: Header, payload: &[u8], frames: &mut Vec<u8>) -> Result<()
     frames.resize(size, 0);
 
     let is_valid = decompress_into(block, frames).is_ok_and(|count| count == size && size > 0)
-        && whole(frames, MAX_UNPACKED) == size;
+        && whole_frames_len(frames, MAX_UNPACKED) == size;
     if !is_valid {
         frames.clear();
         return Err(WireError::Value("a packed piece"));

@@ -40,7 +40,8 @@ impl Known {
     }
 }
 
-/// A hash table whose slots hold only numbers. The free slots of a `HashMap` would be as large as its values.
+/// A hash table whose slots hold only indices into a list of the digests. It saves memory: each free slot of a `HashMap` would be as large
+/// as a digest with its stamp.
 pub(super) struct Learned {
     all: Vec<Known>,
     /// Indices of `all`, with linear probing. The number of slots is a power of two, and at least half of them are [`FREE`].
