@@ -111,6 +111,7 @@ pub(super) fn send(server: &SmtpServer, host: &str, mail: &Mail) -> Result<(), F
         return Ok(());
     }
 
+    // Some recipients were refused. Only those whose refusal is temporary are worth another attempt.
     let again: Vec<&str> = refused
         .iter()
         .filter(|(_, error)| !error.is_final)

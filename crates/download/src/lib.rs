@@ -81,12 +81,12 @@ impl Container {
 pub struct Fetched {
     /// Its SHA-256 digest or commit.
     pub pin: String,
-    /// The members that are taken, by their paths below the top one. The path of that one is empty.
+    /// The members that the site takes from the download, by their paths below the topmost taken member, whose own path is empty.
     pub members: BTreeMap<BString, Member>,
     container: Container,
     /// The contents that the first pass has kept in memory.
     held: HashMap<Content, Vec<u8>>,
-    /// For each content, the number of a header that has it.
+    /// For each content, the position in [`Container::walk`] of a member with that content, counted from 1.
     positions: HashMap<Content, usize>,
 }
 
@@ -104,6 +104,7 @@ pub fn fetch(
         (commit.id.clone(), Container::Git(commit))
     } else {
         let (digest, file) = url::fetch(download, pin, received)?;
+        // Without `take`, the download is one plain file. With it, the download is an archive.
         let container = match download.take {
             None => Container::Single(file),
             Some(_) if zip::is_zip(&beginning(&file)?) => Container::Zip(file),

@@ -26,7 +26,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct Account(pub Option<User>);
 
 impl Account {
-    /// The account of the user who has called sudo(8), who has the keys and tokens.
+    /// The account of the user who has called sudo(8), because that user has the keys and tokens. Without sudo, the account of this
+    /// process.
     pub fn for_fetching() -> Result<Account, DownloadError> {
         let name = std::env::var("SUDO_USER").unwrap_or_default();
         if name.is_empty() || !geteuid().is_root() {

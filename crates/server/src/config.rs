@@ -12,7 +12,7 @@ use dsau_base::sys::process::split;
 use dsau_policy::{self as policy, Body, Context, PolicyError, Pos, Program, Section};
 use dsau_transfer::sync::Compress;
 
-/// The default admits nobody.
+/// The settings of the server. The default admits nobody.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// `admit`, `grant` and `deny`.

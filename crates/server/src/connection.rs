@@ -96,7 +96,8 @@ pub(super) fn serve(context: &ServerContext, mut slot: ConnectionSlot, incoming:
 
     // Settle the names that the access rules see. `named` is set if the client's key is stored under a host name.
     if named.as_ref().is_some_and(|named| !named.addresses.contains(&address)) {
-        // The names of a new address may still be those of another host.
+        // The key is stored under a host name, but this address is new for it. DNS may still give the address the names of another host, so
+        // those names are not used.
         peer.names.clear();
     } else if !is_looked_up && config.names_needed() {
         let names = Arc::clone(&context.names);

@@ -86,7 +86,7 @@ fn is_force_undo(name: &[u8]) -> bool {
 /// Removes `K`, `A` and `f` from a cluster of short options. Also returns whether the next word is the value of `f`.
 fn strip_cluster(cluster: &[u8]) -> (Vec<u8>, bool) {
     let (switches, with_value) = split_at_value(cluster);
-    // `-K-file` must not become `-file`, nor `--file`.
+    // Dashes are removed too. Otherwise `-K-file` would become `--file`, which is forbidden.
     let mut rest = switches.to_vec();
     rest.retain(|option| !b"KA-".contains(option));
     if with_value.starts_with(b"f") {

@@ -225,7 +225,8 @@ impl Session {
                     self.state = SessionState::Fetching { id, root };
                     SessionAction::Wait
                 }
-                // WANT requests may follow already, and without a fetch there is no reply that fits them.
+                // The client may have sent WANT requests already. Without a FETCH under way no reply fits them, so the connection is
+                // closed.
                 None => SessionAction::Refuse(RequestRefusal {
                     close: true,
                     ..refuse_path(root.as_ref())
@@ -325,7 +326,8 @@ impl Session {
             line
         });
 
-        // A withdrawal reverts a revision, which takes more than the right to start the agent.
+        // A withdrawal reverts a revision. The right to start the agent is not enough for that, so these options are dropped unless the
+        // user speaks for the whole host.
         if is_agent_user(&self.user) {
             argv.extend(withdrawals);
         }

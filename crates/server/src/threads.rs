@@ -13,7 +13,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// There is an idle thread for each job, so no connection waits for the end of another.
+/// The jobs that idle threads are about to take. A job is queued only if an idle thread is left for it, so no connection waits for the end
+/// of another.
 struct Queue {
     idle_threads: usize,
     jobs: VecDeque<Job>,

@@ -269,7 +269,8 @@ fn new_path(dir: &Path, run: &RunReport) -> io::Result<PathBuf> {
     )))
 }
 
-/// Runs with reboots are counted apart, so that other commands cannot displace one that is unfinished.
+/// Removes all but the newest [`REPORTS_KEPT`] reports of the same kind as `run`. Runs with and without reboots are counted apart, so that
+/// ordinary commands cannot displace the report of an unfinished run with reboots.
 fn remove_old(dir: &Path, run: &RunReport) -> io::Result<()> {
     let mut reports = list(dir, &run.tool)?;
     reports.retain(|path| has_reboots(path) == run.rolling.reboot.is_some());

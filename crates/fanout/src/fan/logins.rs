@@ -74,7 +74,7 @@ impl Login {
 /// The search for the login of one host.
 struct Search<'a> {
     host: &'a Host,
-    /// What is tried first, and what is taken if that is refused.
+    /// `first` is the host with the user and port that are tried first. `fallback` has those that are taken if that login fails.
     first: Host,
     fallback: Host,
     login: Login,
@@ -180,7 +180,8 @@ impl Prober<'_> {
         }
 
         let mut cache = Cache::read(paths, self.ssh, self.gateways);
-        // Under sudo, the recorded user is tried before root.
+        // If the command runs under sudo and ssh would log in as root, the recorded user is tried first, with root as the fallback. Only a
+        // login that a probe has proved is chosen here.
         if self.sudo != SudoUse::No && self.ssh.login_name().is_some_and(|name| name == "root") {
             let searches: Vec<_> = candidates
                 .iter()
@@ -194,6 +195,7 @@ impl Prober<'_> {
                 })
                 .collect();
 
+            // A probe sends no password, so it can test sudo only if the command has none either.
             let command = if self.sudo == SudoUse::WithPassword {
                 LOGIN_PROBE
             } else {

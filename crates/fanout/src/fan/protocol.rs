@@ -29,7 +29,7 @@ pub trait HostProtocol {
     fn start(&mut self, reply: &mut Reply);
     /// The command has written these bytes; they may end anywhere in a message.
     fn receive(&mut self, bytes: &[u8], reply: &mut Reply);
-    /// The command has ended, `succeeded`: with status 0. Gives what went wrong on this side, a sentence each.
+    /// The command has ended; `succeeded` says that its status was 0. Returns one sentence for each thing that went wrong on this side.
     fn end(&mut self, succeeded: bool) -> Vec<String>;
 }
 

@@ -29,6 +29,7 @@ pub struct Transcripts {
     bytes_of_done: usize,
 }
 
+/// What one host has written to one stream.
 #[derive(Default)]
 struct HostText {
     /// The end of the text, which is not in the spool.
@@ -140,6 +141,7 @@ impl Transcripts {
         for stream in [Stream::Out, Stream::Err] {
             let text = &mut self.texts[job][stream as usize];
             let fits = self.bytes_of_done + text.recent.len() <= DONE_BUDGET;
+            // Compute the final digest if that frees the state of the hasher, or if `recent` is about to leave memory.
             if text.spooled.is_some() || !fits {
                 text.whole = Some(text.digest());
                 text.spooled = None;

@@ -192,7 +192,7 @@ impl Ssh {
         option(format!("ConnectTimeout={}", self.connect_seconds.max(1)));
         option("LogLevel=ERROR".into());
 
-        // ssh takes the first value of an option: those below are defaults.
+        // ssh takes the first value of an option. So the caller's options cannot override the three above, but do override those below.
         for more in &self.options {
             option(more.clone());
         }

@@ -36,6 +36,7 @@ impl InteractiveSettings {
             } else {
                 version(system)
             };
+            // Without a version, (0, 0) selects only the options that every ssh has.
             options(version.unwrap_or_default())
         })
     }

@@ -154,6 +154,7 @@ impl Connection<'_> {
     fn send_file(&mut self, id: u32, want: &FileRequest, file: &File, buffer: &mut [u8]) -> io::Result<()> {
         self.reply(id, &Reply::File { size: want.size })?;
         let digests = &self.context.digests;
+        // The network process, if there is one, reads and sends a large file itself. Any other file is read here.
         let sent = match self.channel.as_proxied() {
             Some(client) if want.size >= MIN_BY_DESCRIPTOR => check_sent(file, want, digests, &mut |with_digest| {
                 client.send_file(id, file, want.size, with_digest)

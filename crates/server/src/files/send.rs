@@ -69,6 +69,7 @@ pub fn check_sent(
 /// Whether a file still has the wanted size and time, and, if a cached digest was used, the stamp that belongs to it.
 fn unchanged(file: &File, want: &FileRequest, before: &Meta, known: bool) -> io::Result<bool> {
     let after = dsau_base::sys::at::file_meta(file)?;
+    // `known` says that the digest came from the cache. Such a digest is valid only while the stamp of the file stays the same.
     let kept = !known || Stamp::of(&after) == Stamp::of(before);
     Ok(kept && after.size() == want.size && after.mtime() == want.mtime)
 }

@@ -302,7 +302,8 @@ impl ClientProxy<'_> {
             };
             if let Err(error) = done {
                 let sent = monitor.send(MessageKind::ClientFailed, &encode_error(&error));
-                // After a malformed request the monitor still sends the client an error.
+                // An error ends the connection, except for a malformed request (`InvalidData`): the monitor answers that with an error for
+                // the client, so the loop goes on as long as the monitor can be reached.
                 if error.kind() != ErrorKind::InvalidData || sent.is_err() {
                     return;
                 }
@@ -381,6 +382,7 @@ impl ClientProxy<'_> {
             self.stream.send(frame.get(..wire::HEADER + read).unwrap_or_default())?;
             sent += read as u64;
 
+            // The monitor rejects a progress message that has advanced by less than `MAX_DATA` bytes.
             if reported_at.elapsed() >= PROGRESS_INTERVAL && sent >= reported + wire::MAX_DATA as u64 {
                 monitor.send(MessageKind::FileProgress, &sent.to_be_bytes())?;
                 reported = sent;

@@ -205,6 +205,7 @@ impl TarReader {
 
 /// Octal digits, or base 256 where the first bit is set. Negative times become 0.
 fn number(field: &[u8]) -> io::Result<u64> {
+    // A negative number in base 256 begins with this byte.
     if field[0] == 0xff {
         return Ok(0);
     }

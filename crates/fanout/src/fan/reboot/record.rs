@@ -85,7 +85,7 @@ pub struct Baseline {
     /// The active units of all types.
     pub running_services: Vec<String>,
     pub mounts: Vec<String>,
-    /// That boot had never finished, so the next one is not waited for.
+    /// The host had not finished booting when the baseline was taken, so the turn does not wait for the next boot to finish.
     pub was_booting: bool,
 }
 
@@ -113,9 +113,9 @@ pub struct Progress {
     /// Identifies the cluster of which the host is a node.
     pub cluster: Option<String>,
     pub is_quorum_server: bool,
-    /// A run has halted the node, and this one must start it again.
+    /// This run or an earlier one has halted the cluster node, so this run must start the node again.
     pub is_halted: bool,
-    /// A run has drained the host, and this one must undrain it.
+    /// This run or an earlier one has drained the host, so this run must undrain it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_drained: bool,
     /// Somebody else has halted the node, and it has not joined at its boot.

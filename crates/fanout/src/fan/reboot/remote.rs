@@ -222,7 +222,7 @@ pub(super) struct Remote<'a> {
     pub index: usize,
     pub events: &'a SyncSender<(usize, Event)>,
     pub began: Instant,
-    /// A step has worked, so the password of sudo is right.
+    /// A query of the state of the host has succeeded in this turn, so the password of sudo is known to be right.
     pub has_answered: bool,
 }
 
@@ -302,7 +302,7 @@ impl Machine for Remote<'_> {
         let is_refused = !self.has_answered && output.err.contains_str("dsau: sudo failed");
         match condition(&output) {
             Ok(condition) if !condition.is_root => Err(State::Failed(NOT_ROOT.into())),
-            // A host that is going down or coming up fails in many ways.
+            // A host that is going down or coming up fails in many ways, so the failure counts as a lost connection and is retried.
             Err(state @ State::Failed(_)) if !is_refused => Err(lost(state)),
             Err(state) => Err(state),
             Ok(condition) => {

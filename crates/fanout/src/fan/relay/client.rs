@@ -45,7 +45,8 @@ pub fn run(
             Input::SpoolHeld(Arc::clone(&request)),
         )
     });
-    // The hosts follow the gateways. They are held back as long as a gateway may serve them.
+    // The event loop gets the jobs of the gateways first, and then one job for each host. It starts the job of a host only if that job is
+    // *released*, which happens when the gateway ends without having served the host.
     let all: Vec<Job> = gateway_jobs.chain(jobs.iter().cloned()).collect();
     let mut listener = RelaySink {
         jobs,
@@ -98,6 +99,7 @@ impl GatewayState {
     }
 }
 
+/// Turns the output of the gateways into events of their hosts, and passes them to `sink`, the sink of the caller.
 struct RelaySink<'a> {
     jobs: &'a [Job],
     shares: Vec<GatewayState>,

@@ -185,7 +185,8 @@ impl Trust<'_> {
                 *word = "LogLevel=DEBUG2".into();
             }
         }
-        // Keeps the messages on standard error: they are the result here.
+        // The messages of ssh are the result here. So the launch is not marked as ssh, which would send them to a log file, and it shares
+        // no connection.
         launch.ssh = false;
         launch.mux = None;
         launch

@@ -107,7 +107,8 @@ pub fn key_location(effective: &HostConfig) -> KeyLocation {
         {
             KeyLocation::GroupFile(first.file_name().unwrap_or_default().to_string_lossy().into_owned())
         }
-        // With CheckHostIP, ssh also stores the key under the address, which a group file has no entries for.
+        // The two default files count as `Default` only without CheckHostIP. With it, ssh also stores the key under the address of the
+        // host, and a group file has no entries for addresses.
         [one, two]
             if is_default_file(one, "known_hosts")
                 && is_default_file(two, "known_hosts2")

@@ -56,7 +56,7 @@ pub struct Trust<'a> {
 pub struct Member {
     /// Its user's public key, with comment.
     pub key: String,
-    /// Its host keys in the usual files, which sshd may not use.
+    /// The host keys in the usual files of the member. Its sshd does not necessarily use them.
     pub host_keys: Vec<PublicKey>,
 }
 
@@ -139,6 +139,7 @@ impl Trust<'_> {
         known_hosts::make_dir(&dir)?;
         let kind = self.key_type.as_deref();
         let preferred = preferred_key(&dir, kind, identities);
+        // If the user has named a type, only the key of that type will do. Otherwise any key that ssh tries will.
         let others = if kind.is_none() { identities } else { &[] };
         let existing = std::iter::once(&preferred).chain(others).find(|file| file.exists());
         let file = match existing {

@@ -40,7 +40,7 @@ pub(super) struct ArchiveCache {
     size: u64,
     /// Where the packed entries are in the spool.
     packed: HashMap<(usize, Format), ArchivedEntry>,
-    /// The latest archives, each by a digest of the indices of its entries, and its format.
+    /// The latest archives, newest first. The key of each is the digest of the indices of its entries, together with its format.
     archives: VecDeque<(([u8; 32], Format), Arc<Archive>)>,
     users: HashMap<u32, String>,
     groups: HashMap<u32, String>,

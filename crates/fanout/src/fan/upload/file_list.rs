@@ -168,7 +168,7 @@ impl FileList {
         self.visit(&parent_dir, local_name, name, shown, &meta, 0);
         if self.entries.len() == before {
             self.sources.pop();
-            // The user named it, so leaving it out is a failure and not just a note.
+            // The source has yielded no entry. The user has named it, so leaving it out is a failure and not just a note.
             self.troubles.append(&mut self.notes);
         }
         Ok(())
@@ -230,6 +230,7 @@ impl FileList {
         let mut file = dir.read(local_name)?;
         let meta = at::file_meta(&file)?;
         let size = meta.size();
+        // Look for holes only if the file is large enough and may still be sent outside the archive.
         let pieces = match size {
             SPARSE_SIZE.. if self.large_files < MAX_LARGE_FILES => pieces(&file, size)?,
             _ => vec![(0, size)],

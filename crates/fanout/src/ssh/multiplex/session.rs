@@ -108,8 +108,9 @@ impl Session {
                 (Ok(Some(Message::Hello(VERSION))), _) => {}
                 (Ok(Some(Message::Opened(..))), Phase::Requested) => self.phase = Phase::Open,
                 (Ok(Some(Message::Exit(_, status))), _) => self.status = Some(status),
-                // The command was killed by a signal; ssh exits with 255 then.
+                // The master is alive, so the status is missing because a signal has killed the command. ssh exits with 255 in that case.
                 (Ok(Some(Message::Alive(..))), Phase::CheckingMaster) => return self.finish(SessionEnd::Exited(255)),
+                // The master speaks another version, has refused the request, or has sent a malformed packet.
                 (Ok(Some(Message::Hello(_) | Message::Refused(..))) | Err(_), phase) => {
                     return self.finish(match phase {
                         Phase::Requested => SessionEnd::Refused,

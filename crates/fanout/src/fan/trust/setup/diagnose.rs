@@ -158,7 +158,8 @@ impl Setup<'_> {
             for (other, is_post_quantum) in CHEAP {
                 let is_in = |list: &[String]| list.iter().any(|found| found == other);
                 let is_supported = is_in(&self.effective[first].exchanges) && is_in(&diagnoses[first].offers);
-                // curve25519-sha256 has two names.
+                // curve25519-sha256 is also named curve25519-sha256@libssh.org. Neither name is suggested while the other is in use or
+                // already suggested.
                 let is_in_use = other == name || (name.starts_with("curve25519") && other.starts_with("curve25519"));
                 let is_listed =
                     other.ends_with("@libssh.org") && cheaper.iter().any(|(name, ..)| name == "curve25519-sha256");

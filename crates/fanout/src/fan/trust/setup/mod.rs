@@ -42,7 +42,7 @@ pub trait SetupDialog {
     fn say(&mut self, host: Option<&Host>, text: &str) -> io::Result<()>;
     /// What went wrong, or what the user should know.
     fn warn(&mut self, host: Option<&Host>, text: &str) -> io::Result<()>;
-    /// Whether the host keys that were just shown are trusted. If not, gives the reason.
+    /// Asks whether the host keys that were just shown are trusted. Returns `None` if they are, and otherwise the reason why not.
     fn confirm_host_keys(&mut self, stop: Option<&StopSignals>) -> io::Result<Option<String>>;
     /// Asks for a password without echo. None: the user has cancelled.
     fn ask_password(&mut self, question: &str) -> io::Result<Option<Vec<u8>>>;

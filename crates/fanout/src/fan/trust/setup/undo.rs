@@ -12,6 +12,7 @@ impl Setup<'_> {
     /// Removes this user's key on the hosts, and their host keys here. With `round`, also removes all keys that the hosts have of each
     /// other. With `forget`, removes the host keys here even for hosts on which undoing has failed.
     pub fn undo(&mut self, round: bool, forget: bool) -> io::Result<()> {
+        // Undo on the hosts first. The marker makes the script skip a host that shares this home directory.
         let identities: BTreeSet<_> = self
             .effective
             .iter()
@@ -27,6 +28,7 @@ impl Setup<'_> {
         let reports = self.trust.there(&self.hosts, Verb::Undo, &marker.token, &text)?;
         drop(marker);
 
+        // Report on each host, and collect in `local_input` what is to be removed on this machine.
         let pinned = self.pinned_keys();
         let mut local_input = String::new();
         let mut shares_home = false;
@@ -75,7 +77,8 @@ impl Setup<'_> {
     /// Runs the script on this machine, once for each group.
     fn undo_here(&mut self, input: &str) -> io::Result<()> {
         for group in self.groups() {
-            // Only the group of this run is removed as a whole.
+            // Only the group of this run may be removed as a whole. Any other group gets just the `host` lines, and so loses only those
+            // hosts.
             let text = if group == self.trust.group {
                 input.to_string()
             } else {
