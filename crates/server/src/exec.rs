@@ -51,8 +51,8 @@ pub fn strip_forbidden(args: &[BString]) -> Vec<BString> {
     kept
 }
 
-/// Whether an option names another policy, undoes a run, or begins or ends a pause. [`strip_forbidden`] removes it, and the agent would then do
-/// something else than was asked.
+/// Whether an option names another policy, undoes a run, or begins or ends a pause. [`strip_forbidden`] removes it, and the agent
+/// would then do something else than was asked.
 pub fn changes_task(option: &BString) -> bool {
     if let Some(long) = option.strip_prefix(b"--") {
         let name = long.split(|byte| *byte == b'=').next().unwrap_or_default();

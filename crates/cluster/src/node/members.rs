@@ -52,7 +52,8 @@ impl ClusterNodes {
         self.members.iter().find(|member| member.name == name)
     }
 
-    /// A node on which Pacemaker answers, and what it says. This is for waiting and for showing; decisions use a [`crate::control::Survey`].
+    /// A node on which Pacemaker answers, and what it says. This is for waiting and for showing; decisions use a
+    /// [`crate::control::Survey`].
     pub fn running(&self) -> Option<(&Member, EngineState)> {
         let states = std::thread::scope(|scope| {
             let asked: Vec<_> = self

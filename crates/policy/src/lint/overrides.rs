@@ -286,7 +286,8 @@ fn reach(rule: &Rule, is_survey: bool) -> BString {
     for attr in &rule.attrs.0 {
         match attr.name {
             "recurse" => recurse = attr.value != "0",
-            // For a single object, `fixall`, `fixplain` and `fixdirs` count as the same action.
+            // Without any `recurse=`, `fixall`, `fixplain` and `fixdirs` count as the same action. This holds only in a survey, which
+            // reads the policy of all hosts at once. The lint of one host's policy compares the actions as they are written.
             "action" if is_survey && rule.attrs.get("recurse").is_none() && attr.value.starts_with(b"fix") => {
                 reach.extend(b"action=fix ")
             }
@@ -297,7 +298,8 @@ fn reach(rule: &Rule, is_survey: bool) -> BString {
         }
     }
 
-    // Rules for a single object can match across sections. Recursive rules match only within their section.
+    // Rules for a single object can match across sections. The attributes of such a copy select nothing, so its text is empty, as is
+    // that of any other rule without selecting attributes. Recursive rules match only within their section.
     match recurse {
         false if rule.section == Section::Copy => BString::default(),
         false => reach,

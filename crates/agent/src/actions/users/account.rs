@@ -67,6 +67,8 @@ impl User<'_, '_> {
             return Ok(());
         }
 
+        // An expiry on `LOCKED_DAY` means that the account was locked before, so its present state is not one to return to. Day 0 also
+        // stands for a lock, one that another tool has set: the state is saved, but without that date.
         // If the old state cannot be saved, as on a full disk, the account is locked all the same.
         if self.makes_changes() && account.login()?.expiry != Some(LOCKED_DAY) {
             let login = account.login()?;
@@ -177,13 +179,14 @@ impl User<'_, '_> {
             edit.options.push("--system".into());
         }
 
-        // useradd(8) cannot create a home directory where SELinux expects none, so the agent does that afterwards.
+        // useradd(8) cannot create a home directory where SELinux expects none, so the agent itself makes it afterwards.
         let makes_home = wanted.home.is_some() && super::home::is_unexpected(&home).map_err(UserError::file(&home))?;
         let option = if makes_home {
             "--no-create-home"
         } else {
             "--create-home"
         };
+        // The value of `--password` follows: `!*` is a locked entry without a password.
         edit.options.extend([option.into(), "--password".into()]);
         if state == Some(State::Locked) {
             let options = ["!*", "--expiredate", LOCKED_EXPIRY];
@@ -234,6 +237,7 @@ impl User<'_, '_> {
             let before = BeforeLock::read(self.run, &account)?;
             let date = before.expiry.map(|days| days.to_string()).unwrap_or_default();
             edit.options.extend(["--expiredate".into(), date.into()]);
+            // `lock` sets `LOCKED_DAY`. If the account has expired on day 0 instead, a lock of its password is somebody else's, and stays.
             if !account.login()?.has_password() {
                 edit.options.extend(["--password".into(), NO_PASSWORD.into()]);
             } else if !before.is_password_locked && account.login()?.expiry == Some(LOCKED_DAY) {

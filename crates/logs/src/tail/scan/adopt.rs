@@ -60,6 +60,7 @@ impl Scan<'_> {
         let began = setting.and_then(|setting| self.known.get(&setting.path));
 
         // A log on a shared disk may have been followed by another node before this one got the setting. It does not count as new then.
+        // So `new_setting` is narrower than `began.is_none()`: only under it may lines that are already there be skipped.
         let continues = |file: &Followed| file.progress.disk.is_some() && file.progress.log == *log;
         let new_setting = if began.is_none() && !self.files.iter().any(continues) {
             setting
@@ -90,7 +91,7 @@ impl Scan<'_> {
             // If this scan has lost an unread file of the log, even an older file may hold its lines.
             Some(began) => modified < Some(*began) && !self.unread.contains(&log.path),
             None => {
-                // Under a new setting every file is old, except those that version 0.3.0 has left unread: the ones written after `since`.
+                // Under `new_setting` every file is old, except those that version 0.3.0 has left unread: the ones written after `since`.
                 // That version read rotations before their compression, so a compressed one must also be newer than the upgrade.
                 let since = match (since, self.upgraded) {
                     (Some(since), Some(upgraded)) if is_packed => Some(since.max(upgraded)),
@@ -181,13 +182,17 @@ impl Scan<'_> {
         Ok(None)
     }
 
-    /// Checks whether a file is so far a copy of an open file, as between the two steps of copytruncate. Returns `None` if it is not, and
-    /// otherwise whether the original is read to its end. An empty or unreadable file gives `Some(false)`, so that it waits.
+    /// Checks whether a file is so far a copy of an open file, as between the two steps of copytruncate.
+    ///
+    /// * `None`: the file is no copy, and can be adopted.
+    /// * `Some(true)`: the file is a copy, and all its lines have been read in the original.
+    /// * `Some(false)`: the file waits for a later scan. Its original has unread lines, or it is empty or unreadable and may yet be a copy.
     fn copy_of_open_file(&mut self, entry: &Entry, log: &TextLog) -> Result<Option<bool>, Changed> {
         let Some(mut content) = self.open(entry)? else {
             return Ok(Some(false));
         };
 
+        // Every view has the first bytes of the file, so an empty one at offset 0 is enough.
         let start = content.view(0, 0).map(|view| view.start).unwrap_or_default();
         let mut found = (start.is_empty() && !content.is_packed()).then_some(false);
         // The ends are compared too. For a compressed file that is costly, and is done only if its start says nothing: after copytruncate,
