@@ -3,10 +3,12 @@
 
 pub use crate::lint::audit::{Audit, Changes};
 pub use crate::program::element_set::ElementSet;
+pub use crate::substitution::derived::derive;
 pub use crate::substitution::rules::{Instances, instantiate};
 pub use crate::substitution::summary::{Likeness, ValueDigests};
 pub use crate::substitution::template::{Rendering, TEMPLATE_SUFFIX, TemplateInput};
 pub use crate::values::directory::{MEMBERS_FILE, ValueFile, ValueNames, files_below, values_beside};
+pub use crate::values::formula::DERIVE;
 pub use crate::values::layer::{Layer, MAX_VALUE_FILE, Secret};
 pub use crate::values::members::{Member, looks_up_members, member_groups, members_file};
 pub use crate::values::merge::Values;

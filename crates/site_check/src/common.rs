@@ -100,6 +100,7 @@ impl Site {
         let classes = survey.classes.iter().chain(&self.host_classes).map(ToString::to_string);
         let audit = Audit::new(layers.collect(), &self.outline, classes.collect(), &self.known_names);
         let mut found: Vec<_> = survey.main().flat_map(|main| audit.policy(main)).collect();
+        found.extend(audit.formulas());
 
         // Check the names and the syntax of each template.
         for (path, compiled) in &tree.templates {

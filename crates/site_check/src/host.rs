@@ -29,7 +29,9 @@ use dsau_base::template::GoldenTemplate;
 use dsau_policy::data::{self, Layer, Member, Precedence, Rank, Subgroups, Values};
 use dsau_policy::facts::VALUES_CLASS;
 use dsau_policy::role_paths::RolePath;
-use dsau_policy::{ClassExpr, Context, HostClasses, Membership, PolicyError, Pos, Program, Rule, SiteNames, canonify};
+use dsau_policy::{
+    ClassExpr, Context, HostClasses, Membership, Outline, PolicyError, Pos, Program, Rule, SiteNames, canonify,
+};
 
 pub(super) use sources::{Copied, Source};
 pub(super) use templates::Renderings;
@@ -96,8 +98,6 @@ pub(super) struct Prepared {
     pub rules: Vec<Rule>,
     pub context: Context,
     errors: Vec<PolicyError>,
-    /// A module may set any variable during a run.
-    has_modules: bool,
     /// The action sequence has `files`.
     pub has_files: bool,
     /// See [`Host::find_mistakes`].
@@ -157,11 +157,21 @@ impl Site {
 
     /// Whether a template may do more with the name of its host than print it, for example compare it. That is assumed if the success of
     /// its rendering may depend on that name, on the class of a host, or on any variable of the policy, which may contain the name.
+    /// A derived value that uses one of these always counts.
     pub(super) fn has_template_for_names(&self) -> bool {
-        self.tree.templates().flat_map(GoldenTemplate::arguments).any(|name| {
-            let is_variable = ["host", "fqhost", "domain"].contains(&name) || self.outline.assigns(name);
-            is_variable || self.host_classes.contains(name.as_bytes().as_bstr())
-        })
+        let formula_inputs = self
+            .tree
+            .valid_layers()
+            .flat_map(Layer::formula_inputs)
+            .map(|(_, name)| name);
+        self.tree
+            .templates()
+            .flat_map(GoldenTemplate::arguments)
+            .chain(formula_inputs)
+            .any(|name| {
+                let is_variable = ["host", "fqhost", "domain"].contains(&name) || self.outline.assigns(name);
+                is_variable || self.host_classes.contains(name.as_bytes().as_bstr())
+            })
     }
 }
 
@@ -437,9 +447,8 @@ impl<'s> Host<'s> {
         })
     }
 
-    pub fn prepare_with(&self, assumed: Assumed<'_>) -> Result<Prepared, Vec<PolicyError>> {
-        let policy = self.policy();
-        let program: &Program = policy.as_ref().as_ref().map_err(Clone::clone)?;
+    /// The variables and classes of this host, and its values with the derived ones evaluated.
+    fn context_with(&self, program: &Program, assumed: Assumed<'_>) -> Result<Context, Vec<PolicyError>> {
         let mut context = program.context.clone();
         if self.site.names_matter {
             self.personalize(&mut context);
@@ -449,17 +458,41 @@ impl<'s> Host<'s> {
         }
 
         context.set_values(self.values(assumed)?);
+        let mut unknown = context.values().foreign_inputs();
+        // A class that only the host can evaluate may choose the branch of a formula.
+        let is_possible_class = |name: &str| !context.is_set(name) && Outline::is_hard_class(name.into());
+        unknown.retain(|name| self.is_unknown(name, &context) || is_possible_class(name));
+        data::derive(&mut context, Some(&unknown))?;
+        Ok(context)
+    }
+
+    /// As [`Host::values`], with the derived values evaluated.
+    pub fn evaluated_values(&self, assumed: Assumed<'_>) -> Result<Values, Vec<PolicyError>> {
+        let values = self.values(assumed)?;
+        if !values.has_derived_values() {
+            return Ok(values);
+        }
+        match &*self.policy() {
+            Ok(program) => Ok(self.context_with(program, assumed)?.values().clone()),
+            Err(errors) => Err(errors.clone()),
+        }
+    }
+
+    pub fn prepare_with(&self, assumed: Assumed<'_>) -> Result<Prepared, Vec<PolicyError>> {
+        let policy = self.policy();
+        let program: &Program = policy.as_ref().as_ref().map_err(Clone::clone)?;
+        let context = self.context_with(program, assumed)?;
         let rules = program
             .rules
             .iter()
-            .filter(|rule| self.holds(&rule.class) != Membership::No);
-        let instances = data::instantiate(program, rules.cloned().collect(), &context);
-        let has_modules = self.site.outline.may_set_any_variable();
+            .filter(|rule| self.holds(&rule.class) != Membership::No)
+            .cloned()
+            .collect();
+        let instances = data::instantiate(program, rules, &context);
         Ok(Prepared {
             rules: instances.rules,
             context,
             errors: instances.errors,
-            has_modules,
             mistakes: OnceCell::new(),
             has_files: program.sequence.iter().any(|entry| entry.is_of("files")),
         })

@@ -227,7 +227,14 @@ impl Site {
         if name.starts_with('/') {
             return Host::exact(self, host).explain_path(Path::new(name));
         }
-        Ok(Host::exact(self, host).values(host::Assumed::None)?.explain(name))
+        let exact = Host::exact(self, host);
+        let values = match exact.evaluated_values(host::Assumed::None) {
+            Ok(values) => values,
+            // A formula needs the values of a class that only the host can evaluate.
+            Err(_) if exact.evaluated_values(host::Assumed::All).is_ok() => exact.values(host::Assumed::None)?,
+            Err(errors) => return Err(errors),
+        };
+        Ok(values.explain(name))
     }
 
     /// The place of the first rule or template of a host that agents without values would misread.

@@ -20,7 +20,7 @@ use dsau_policy::{
 
 /// The placeholder for what only a host knows, such as the output of a command or the content of a file. A rule that contains the
 /// placeholder is not checked any further.
-pub(super) const UNKNOWN: &str = "$(unknown)";
+pub(super) const UNKNOWN: &str = dsau_base::template::UNKNOWN_TEXT;
 /// Variables whose use is an error unless they are set. If the site has values of these names, they get placeholders here, because the
 /// values are added only after loading.
 const REQUIRED: [&str; 4] = ["site", "faculty", "sysadm", "timezone"];

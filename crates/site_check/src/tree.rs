@@ -210,6 +210,7 @@ impl Tree {
             let name = self.name(path);
             let text = self.text(path, MAX_VALUE_FILE as u64);
             let layer = text.and_then(|text| Layer::defaults(role, &name, &text));
+            self.note_formulas(path, &layer);
             self.add_layer(name, layer);
         } else if let Some(RolePath { role, .. }) = in_role.filter(|path| path.part == RolePart::Description) {
             let text = self.text(path, MAX_VALUE_FILE as u64);
@@ -284,7 +285,14 @@ impl Tree {
         let class = ValueFile::of(name)
             .map(|file| file.class().to_string())
             .unwrap_or_default();
+        self.note_formulas(path, &layer);
         self.add_layer(class, layer);
+    }
+
+    fn note_formulas(&mut self, path: &BStr, layer: &Result<Layer, PolicyError>) {
+        for text in layer.iter().flat_map(Layer::formula_texts) {
+            self.note_members(path, text.as_bytes(), true);
+        }
     }
 
     pub fn add_layer(&mut self, class: String, layer: Result<Layer, PolicyError>) {

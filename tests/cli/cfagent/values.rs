@@ -343,3 +343,28 @@ fn field_may_have_the_name_of_a_special_variable() {
     run(&client, 0);
     assert!(client.w().join("a-15").is_dir());
 }
+
+#[test]
+fn derived_values_reach_rules_and_templates() {
+    let all = r#"name = "a"
+        dir = { dsau_derive = "app-{{name}}" }
+        workers = { dsau_derive = "{{mul dsau_cpus 2}}" }
+        dsn = { dsau_derive = "{{name}}:{{password}}" }"#;
+    let rules = "directories: W/$(dir)\ncopy: W/t.cftemplate dest=W/out\n W/s.cftemplate dest=W/secret
+        shellcommands: \"/bin/echo $(dsn)\"";
+    let client = client(all, rules);
+    values(&client, "linux.toml", "name = 'b'");
+    values(&client, "all/password", "hunter22");
+    client.file("t.cftemplate", "{{div workers 2}} {{gt dsau_memory_mb 0}}", 0o644);
+    client.file("s.cftemplate", "{{dsn}}", 0o644);
+    let said = run(&client, 0);
+
+    let cpus = nix::unistd::sysconf(nix::unistd::SysconfVar::_NPROCESSORS_ONLN)
+        .unwrap()
+        .unwrap();
+    assert_eq!(client.read("out"), format!("{cpus} true"));
+    assert!(client.w().join("app-b").is_dir());
+    assert_eq!(client.read("secret"), "b:hunter22");
+    assert_eq!(client.w().join("secret").metadata().unwrap().mode() & 0o077, 0);
+    assert!(!said.contains("hunter22"), "{said}");
+}

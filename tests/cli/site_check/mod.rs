@@ -1,5 +1,6 @@
 //! `cfrun --check` on a git clone of a small site, without privileges.
 
+mod derived;
 mod example;
 mod findings;
 mod mutations;

@@ -465,6 +465,38 @@ mod tests {
     }
 
     #[test]
+    fn helpers_compute() {
+        for (call, expected) in [
+            ("add port n 1", "91"),
+            ("sub 1 port", "-79"),
+            ("div port 3", "26"),
+            ("div 7 -2", "-4"),
+            ("div 0.3 0.1", "3"),
+            ("mul port 0.25", "20"),
+            ("add 0.1 0.2", "0.3"),
+            ("floor (mul 7 ratios.0)", "7"),
+            ("max 2 (min port 16)", "16"),
+            ("mul 4294967297 1024", "4398046512128"),
+            ("mul ipv4.eth0 2", typed::UNKNOWN_TEXT),
+        ] {
+            assert_eq!(render(&format!("{{{{{call}}}}}")).unwrap(), expected, "{call}");
+        }
+
+        for (call, expected) in [
+            ("div port 0", "division by zero"),
+            ("add word 1", "add needs a number, but {{word}} is a string"),
+            ("add absent 1", "no value for {{absent}}"),
+            ("add 1", "needs another argument"),
+            ("mul 9223372036854775807 2", "out of range"),
+            // Without arguments, these words are names of values.
+            ("max", "no value for {{max}}"),
+        ] {
+            let error = render(&format!("{{{{{call}}}}}")).unwrap_err();
+            assert!(error.contains(expected), "{call}: {error}");
+        }
+    }
+
+    #[test]
     fn nested_helpers_are_limited() {
         let large = "(join many (indent text 1000))";
         let held = format!("{{{{#if {}}}}}{{{{/if}}}}", [large; 30].join(" "));

@@ -7,12 +7,14 @@
 //! | `blocks` | splits a handlebars template into parts, and counts how deep it is nested |
 //! | `handlebars` | renders handlebars |
 //! | `golden`, `typed` | the templates of golden files; their data and helpers |
+//! | `arithmetic` | the numbers of the helpers that compute |
 //! | `usage`, `mistakes` | for checks: the values that a golden template reads; the words that handlebars would ignore |
 //! | `examined` | for checks: the values whose text can make a golden template fail |
 //! | `partials` | counts how deep handlebars partials include each other |
 //! | `scan` | splits a template into text and tokens |
 //! | `values` | the values of tokens |
 
+mod arithmetic;
 mod blocks;
 mod examined;
 mod golden;
@@ -27,7 +29,7 @@ mod values;
 pub use examined::{Examined, MAX_TYPICAL_OUTPUT, is_typical};
 pub use golden::GoldenTemplate;
 pub use mistakes::{Mistake, is_helper, mistakes_in_text};
-pub use typed::{Data, decimal};
+pub use typed::{Data, UNKNOWN_TEXT, decimal};
 pub use usage::{Access, Comparison, Operand, Step, Usage};
 pub use values::{Values, parse_json};
 

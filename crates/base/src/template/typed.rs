@@ -17,6 +17,7 @@ use handlebars::{
 use serde_json::{Map, Number, Value};
 
 use super::Cause;
+use super::arithmetic::{self, Operator};
 use crate::text::versions;
 
 /// The hidden helpers that `golden` inserts. A template cannot use these names itself, because they have blanks.
@@ -41,6 +42,9 @@ const ELEMENT: &str = "\0element";
 const LISTS: &str = "\0lists";
 /// Holds the names of [`Data::set_unknown`].
 const UNKNOWN: &str = "\0unknown";
+
+/// In a check on the master, this stands for a text that only the host knows.
+pub const UNKNOWN_TEXT: &str = "$(unknown)";
 
 /// The prefix that marks a string as a [`decimal`].
 const DECIMAL: &str = "\0decimal ";
@@ -206,7 +210,7 @@ struct TypedHelper {
 /// Registers all helpers, and returns the budget that they share.
 pub(super) fn register(engine: &mut Handlebars<'_>) -> Budget {
     // The names in capitals are the hidden helpers. The numbers are indices of arguments.
-    let helpers: [(&str, Work); 20] = [
+    let helpers: [(&str, Work); 27] = [
         (TEXT, |call| call.text(call.required(0)?).map(Value::from)),
         (TRUTH, |call| {
             Ok(call.optional(0)?.is_some_and(|value| is_true(&unmarked(value))).into())
@@ -242,6 +246,16 @@ pub(super) fn register(engine: &mut Handlebars<'_>) -> Budget {
             let mut out = String::new();
             write_json(&call.required(0)?, &mut out)?;
             Ok(out.into())
+        }),
+        ("add", |call| compute(call, Operator::Add)),
+        ("sub", |call| compute(call, Operator::Subtract)),
+        ("mul", |call| compute(call, Operator::Multiply)),
+        ("div", |call| compute(call, Operator::Divide)),
+        ("min", |call| compute(call, Operator::Min)),
+        ("max", |call| compute(call, Operator::Max)),
+        ("floor", |call| match call.number(0)? {
+            Some(number) => Ok(number.floor()?.to_json()),
+            None => Ok(UNKNOWN_TEXT.into()),
         }),
         ("version_eq", |call| compare_versions(call, Ordering::is_eq)),
         ("version_gt", |call| compare_versions(call, Ordering::is_gt)),
@@ -400,6 +414,27 @@ impl Call<'_, '_> {
         }
     }
 
+    /// An argument that must be a number. `None` if it is a placeholder for something that only the host knows.
+    fn number(&self, index: usize) -> Result<Option<arithmetic::Number>, Cause> {
+        let value = unmarked(self.required(index)?);
+        let has_unknown = self.root.get(UNKNOWN).is_some_and(is_true);
+        let is_placeholder = |text: &str| text.contains(UNKNOWN_TEXT) || (has_unknown && text.starts_with('<'));
+        match arithmetic::Number::of(&value) {
+            Some(number) => Ok(Some(number)),
+            None if value.as_str().is_some_and(is_placeholder) => Ok(None),
+            // The message does not show the value, because it may be a secret.
+            None => {
+                let argument = self.path(index).map_or("its argument".into(), |_| self.name(index));
+                Err(format!(
+                    "{} needs a number, but {argument} is {}",
+                    self.helper.name(),
+                    kind(&value)
+                )
+                .into())
+            }
+        }
+    }
+
     /// The first argument as a list, if it is a variable of the policy.
     fn variable(&self) -> Option<&Value> {
         match self.helper.param(0)?.context_path()?.as_slice() {
@@ -480,6 +515,18 @@ fn elements(call: &Call<'_, '_>) -> Result<Value, Cause> {
         return Err(format!("the loops of this template visit more than {MAX_STEPS} elements").into());
     }
     Ok(collection)
+}
+
+/// Applies an operator to two or more numbers, from left to right.
+fn compute(call: &Call<'_, '_>, operator: Operator) -> Result<Value, Cause> {
+    let mut result = call.number(0)?;
+    for index in 1..call.helper.params().len().max(2) {
+        result = match (result, call.number(index)?) {
+            (Some(left), Some(right)) => Some(operator.apply(left, right)?),
+            _ => None,
+        };
+    }
+    Ok(result.map_or(UNKNOWN_TEXT.into(), arithmetic::Number::to_json))
 }
 
 fn join(call: &Call<'_, '_>) -> Result<Value, Cause> {

@@ -7,7 +7,7 @@ use bstr::{BStr, BString, ByteSlice};
 use super::content::Contents;
 use super::tree::{MAX_POLICY, ObjectKind, TreeState, WORLD_READ, WORLD_SEARCH, path_of};
 use dsau_policy::canonify;
-use dsau_policy::data::{Layer, MEMBERS_FILE};
+use dsau_policy::data::{DERIVE, Layer, MEMBERS_FILE};
 use dsau_policy::role_paths::{ROLES, RolePart, RolePath};
 
 /// The directory of the golden files in the tree. Its subdirectories may be private.
@@ -60,6 +60,15 @@ impl TreeState {
             Some(path) => Layer::defaults(path.role, key, &text).ok(),
             None => Layer::parse(key, &text).ok(),
         }
+    }
+
+    /// As [`TreeState::values_in`], but `None` unless the file has a derived value. Most files are ruled out without being parsed.
+    pub(crate) fn derived_values_in(&self, key: &str, contents: &Contents) -> Option<Layer> {
+        let text = contents.text(&self.objects.get(key)?.digest, MAX_POLICY)?;
+        if !dsau_base::text::read(&text).ok()?.contains_str(DERIVE) {
+            return None;
+        }
+        self.values_in(key, contents).filter(Layer::has_derived_values)
     }
 
     /// As [`class_of`]; a role is a class too.

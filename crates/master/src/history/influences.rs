@@ -227,11 +227,15 @@ impl Search<'_> {
 
             let mut values = match &file {
                 ValueFile::Secret { name, .. } => vec![(name[0].to_string(), object.digest.clone())],
-                _ => self
-                    .tree
-                    .values_in(key, self.contents)
-                    .map(|layer| layer.descriptions())
-                    .unwrap_or_default(),
+                _ => {
+                    let layer = self.tree.values_in(key, self.contents).unwrap_or_default();
+                    for (derived, input) in layer.formula_inputs() {
+                        if self.names.contains(derived) {
+                            self.names.insert(input.into());
+                        }
+                    }
+                    layer.descriptions()
+                }
             };
             values.retain(|(name, _)| self.uses_any_value || self.names.contains(name));
             if !values.is_empty() {

@@ -170,6 +170,10 @@ impl Context {
         self.values = Arc::new(values);
     }
 
+    pub(crate) fn values_mut(&mut self) -> &mut Values {
+        Arc::make_mut(&mut self.values)
+    }
+
     /// The keys and unexpanded values of the variables `name[key]`.
     pub(crate) fn array(&self, name: &str) -> impl Iterator<Item = (&BStr, &BStr)> {
         let prefix = format!("{name}[");

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bstr::ByteSlice;
 
 use super::roles::{Defaults, RoleFiles, refuse_unfit_roles};
+use crate::substitution::derived::derive;
 use crate::substitution::rules::instantiate;
 use crate::values::directory::{ValueFile, values_beside};
 use crate::values::layer::{Layer, MAX_VALUE_FILE};
@@ -39,6 +40,7 @@ pub(super) fn apply_values(
         return Ok(());
     }
     program.context.set_values(values);
+    derive(&mut program.context, None)?;
 
     let rules = std::mem::take(&mut program.rules);
     let mut instances = instantiate(program, rules, &program.context);

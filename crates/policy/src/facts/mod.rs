@@ -12,6 +12,7 @@
 //! | `world` | [`crate::World`]: the interface to the machine |
 //! | `machine` | [`Machine`]: files, commands, users and network for policies |
 
+pub(crate) mod capacity;
 mod clock;
 mod distribution;
 mod host;
@@ -24,6 +25,7 @@ pub(crate) mod world;
 pub use crate::classes::hard_classes::{
     HOLD_CLASS, RELEASES_CLASS, ROLES_CLASS, SCHEDULER_CLASS, SERVICES_CLASS, VALUES_CLASS,
 };
+pub use capacity::CAPACITY_NAMES;
 pub use clock::now;
 pub use host::{HostFacts, Interface};
 pub use identity::{IDENTITY_FILE, Identity};

@@ -202,6 +202,8 @@ impl ValueType {
 
     fn accepts(self, node: &Node) -> bool {
         match (self, &node.kind) {
+            // In a check: only the host can tell the result, and judges it then.
+            (_, Kind::Derived(_)) => true,
             (ValueType::List, Kind::List(_)) | (ValueType::Table, Kind::Table(_)) => true,
             (ValueType::List | ValueType::Table, _) | (_, Kind::List(_) | Kind::Table(_)) => false,
             (ValueType::String, _) | (_, Kind::Secret(_)) => true,

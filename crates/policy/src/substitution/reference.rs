@@ -12,7 +12,7 @@ use crate::role_paths::required_value;
 use crate::syntax::lexer::Cursor;
 use crate::values::layer::{Kind, Node, Secret};
 use crate::{ClassExpr, Context, Pos, Program};
-use dsau_base::template::Step;
+use dsau_base::template::{Step, UNKNOWN_TEXT};
 use dsau_base::text::did_you_mean;
 
 /// A list or table, and the element that it stands for.
@@ -198,6 +198,7 @@ impl<'v> Resolver<'v, '_> {
                 Kind::Single(Value::String(text)) | Kind::Decimal(text) => return Ok(Found::Text(text.clone())),
                 Kind::Single(value) => return Ok(Found::Text(value.to_string())),
                 Kind::Secret(text) => return Ok(Found::Secret(path, text.as_ref())),
+                Kind::Derived(_) => return Ok(Found::Text(UNKNOWN_TEXT.into())),
                 Kind::Table(_) | Kind::List(_) => {}
             }
 

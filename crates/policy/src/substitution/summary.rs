@@ -72,6 +72,7 @@ impl ValueDigests {
             Kind::Single(value) if likeness == Likeness::Shape && is_typical(value) => out.push(b'?'),
             Kind::Single(value) => write_text(b'v', &value.to_string(), out),
             Kind::Decimal(text) => write_text(b'd', text, out),
+            Kind::Derived(_) => out.push(b'u'),
             Kind::Secret(None) => out.push(b'e'),
             Kind::Secret(Some(secret)) => write_text(b's', &secret.0, out),
             Kind::List(list) => {

@@ -7,10 +7,11 @@ use super::reference::{Found, Resolver, Stop, pieces};
 use super::rules::{inline_variables, names_value};
 use super::summary::{Likeness, ValueDigests};
 use crate::Context;
+use crate::facts::capacity::capacity;
 use crate::role_paths::{local_name_in, role_of_file};
 use crate::values::layer::{Kind, Node, Secret};
 use crate::values::origin::Origin;
-use dsau_base::template::{Data, GoldenTemplate, TemplateError, decimal};
+use dsau_base::template::{Data, GoldenTemplate, TemplateError, UNKNOWN_TEXT, decimal};
 
 /// The end of the name of a template.
 pub const TEMPLATE_SUFFIX: &[u8] = b".cftemplate";
@@ -62,6 +63,14 @@ impl TemplateInput<'_> {
     /// The data that the template sees on this host. Hosts with equal data get equal files.
     pub fn data(&self, template: &GoldenTemplate) -> Result<Data, TemplateError> {
         let data = self.data_with(template, &|secret| secret.map_or("<secret>", |secret| &secret.0).into());
+        data.map_err(|why| template.error(why))
+    }
+
+    /// As [`TemplateInput::data`] for the formula of a derived value. A secret that is still encrypted counts as unknown.
+    pub(super) fn data_for_formula(&self, template: &GoldenTemplate) -> Result<Data, TemplateError> {
+        let data = self.data_with(template, &|secret| {
+            secret.map_or(UNKNOWN_TEXT, |secret| &secret.0).into()
+        });
         data.map_err(|why| template.error(why))
     }
 
@@ -149,6 +158,8 @@ impl TemplateInput<'_> {
                 );
             } else if context.has(name) {
                 data.set(written, true.into());
+            } else if let Some(number) = capacity(name) {
+                data.set(written, number.into());
             } else {
                 // The name may still be that of variables such as `name[key]`.
                 let array: serde_json::Map<String, Value> = context

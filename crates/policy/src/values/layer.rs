@@ -9,7 +9,9 @@ use serde_json::{Number, Value};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
+use super::formula::{DERIVE, Formula};
 use crate::{PolicyError, Pos};
+use dsau_base::template::UNKNOWN_TEXT;
 use dsau_base::text;
 
 /// The largest file of values, and the largest secret value, in bytes.
@@ -42,6 +44,8 @@ pub(crate) enum Kind {
     Secret(Option<Secret>),
     List(Arc<Vec<Node>>),
     Table(Arc<Table>),
+    /// A derived value that is not evaluated yet, or whose result only the host can tell.
+    Derived(Arc<Formula>),
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -53,8 +57,18 @@ pub(crate) struct Node {
 impl Node {
     /// `secret` gives the text that stands for a secret, `decimal` the value of a [`Kind::Decimal`].
     pub fn to_json(&self, secret: &dyn Fn(Option<&Secret>) -> String, decimal: fn(&str) -> Value) -> Value {
-        let json = |node: &Node| node.to_json(secret, decimal);
+        self.json_with(secret, decimal, |_| UNKNOWN_TEXT.into())
+    }
+
+    fn json_with(
+        &self,
+        secret: &dyn Fn(Option<&Secret>) -> String,
+        decimal: fn(&str) -> Value,
+        derived: fn(&Formula) -> Value,
+    ) -> Value {
+        let json = |node: &Node| node.json_with(secret, decimal, derived);
         match &self.kind {
+            Kind::Derived(formula) => derived(formula),
             Kind::Single(value) => value.clone(),
             Kind::Decimal(text) => decimal(text),
             Kind::Secret(text) => secret(text.as_ref()).into(),
@@ -65,23 +79,35 @@ impl Node {
 
     /// Without the texts of secrets.
     pub fn to_public_json(&self) -> Value {
-        self.to_json(&|_| "(secret)".into(), |text| text.into())
+        let derived = |formula: &Formula| serde_json::json!({ DERIVE: formula.text });
+        self.json_with(&|_| "(secret)".into(), |text| text.into(), derived)
     }
 
     pub fn secrets(&self) -> Vec<&Node> {
         match &self.kind {
             Kind::Secret(_) => vec![self],
             Kind::Table(table) => table.values().flat_map(Node::secrets).collect(),
-            Kind::Single(_) | Kind::Decimal(_) | Kind::List(_) => Vec::new(),
+            Kind::List(list) => list.iter().flat_map(Node::secrets).collect(),
+            Kind::Single(_) | Kind::Decimal(_) | Kind::Derived(_) => Vec::new(),
         }
     }
 
-    /// A single value as a template prints it. `None` for a secret, a list or a table.
+    /// The formulas at and below this node, each with the keys that lead from here to it. The key of an element is its index.
+    pub fn formulas(&self) -> Vec<(Vec<String>, Arc<Formula>)> {
+        match &self.kind {
+            Kind::Derived(formula) => vec![(Vec::new(), Arc::clone(formula))],
+            Kind::Table(table) => formulas_in(table.iter()),
+            Kind::List(list) => formulas_in(list.iter().enumerate()),
+            Kind::Single(_) | Kind::Decimal(_) | Kind::Secret(_) => Vec::new(),
+        }
+    }
+
+    /// A single value as a template prints it. `None` for a secret, a list, a table or a formula.
     pub fn text(&self) -> Option<String> {
         match &self.kind {
             Kind::Single(Value::String(text)) | Kind::Decimal(text) => Some(text.clone()),
             Kind::Single(value) => Some(value.to_string()),
-            Kind::Secret(_) | Kind::List(_) | Kind::Table(_) => None,
+            Kind::Secret(_) | Kind::List(_) | Kind::Table(_) | Kind::Derived(_) => None,
         }
     }
 
@@ -98,6 +124,20 @@ impl Node {
     }
 }
 
+/// See [`Node::formulas`].
+pub(crate) fn formulas_in<'n>(
+    entries: impl Iterator<Item = (impl ToString, &'n Node)>,
+) -> Vec<(Vec<String>, Arc<Formula>)> {
+    let mut all = Vec::new();
+    for (key, node) in entries {
+        for (mut keys, formula) in node.formulas() {
+            keys.insert(0, key.to_string());
+            all.push((keys, formula));
+        }
+    }
+    all
+}
+
 /// The values of one file.
 #[derive(Debug, Default)]
 pub struct Layer {
@@ -106,6 +146,8 @@ pub struct Layer {
     pub(crate) unset: Vec<(String, Pos)>,
     /// The dotted names of the tables without keys.
     pub(crate) empty_tables: Vec<(String, Pos)>,
+    /// The derived values; see [`Node::formulas`].
+    pub(crate) formulas: Vec<(Vec<String>, Arc<Formula>)>,
 }
 
 fn start_of(file: &str) -> Pos {
@@ -165,6 +207,7 @@ impl Layer {
         let unset = table.remove(UNSET).map_or(Ok(Vec::new()), |list| unset_names(&list))?;
         Ok(Layer {
             empty_tables: empty_tables(&table, ""),
+            formulas: formulas_in(table.iter()),
             table,
             unset,
         })
@@ -198,6 +241,7 @@ impl Layer {
             let pos = start_of(file);
             layer.table.insert(role.into(), Node { kind, pos });
         }
+        layer.formulas = formulas_in(layer.table.iter());
         Ok(layer)
     }
 
@@ -244,6 +288,24 @@ impl Layer {
             .iter()
             .map(|(name, _)| (top_key(name).to_string(), format!("{UNSET} {name}")));
         set.chain(unset).collect()
+    }
+
+    pub fn has_derived_values(&self) -> bool {
+        !self.formulas.is_empty()
+    }
+
+    /// The texts of the formulas.
+    pub fn formula_texts(&self) -> impl Iterator<Item = &str> {
+        self.formulas.iter().map(|(_, formula)| formula.text.as_str())
+    }
+
+    /// Each word that a formula uses, after the top-level name of the value that is derived from it.
+    pub fn formula_inputs(&self) -> Vec<(&str, &str)> {
+        let mut inputs = Vec::new();
+        for (keys, formula) in &self.formulas {
+            inputs.extend(formula.names().into_iter().map(|name| (keys[0].as_str(), name)));
+        }
+        inputs
     }
 
     pub fn unsets(&self, name: &str) -> bool {
@@ -314,6 +376,11 @@ impl Parser {
                     PolicyError::new(&pos, format!("{UNSET} cannot be in a table")).with_hint(Some(hint.into()))
                 );
             }
+            if key.get_ref() == DERIVE {
+                let hint = format!("write name = {{ {DERIVE} = \"{{{{other}}}}/path\" }}");
+                let message = format!("{DERIVE} must be the only key of a table, and must be a string");
+                return Err(PolicyError::new(&pos, message).with_hint(Some(hint)));
+            }
             nodes.insert(key.get_ref().to_string(), self.node(value, pos, depth)?);
         }
         Ok(nodes)
@@ -355,9 +422,21 @@ impl Parser {
                     .map(|one| self.node(one, self.pos(one.span().start), depth + 1))
                     .collect::<Result<_, _>>()?,
             )),
-            DeValue::Table(table) => Kind::Table(Arc::new(self.table(table, depth + 1)?)),
+            DeValue::Table(table) => match formula_text(table) {
+                Some(text) => Kind::Derived(Arc::new(Formula::new(text.into(), pos.clone()))),
+                None => Kind::Table(Arc::new(self.table(table, depth + 1)?)),
+            },
         };
         Ok(Node { kind, pos })
+    }
+}
+
+/// The formula, if the table stands for a derived value.
+fn formula_text<'t>(table: &'t DeTable<'_>) -> Option<&'t str> {
+    let (key, value) = table.iter().next()?;
+    match value.get_ref() {
+        DeValue::String(text) if table.len() == 1 && key.get_ref() == DERIVE && !text.contains('\0') => Some(text),
+        _ => None,
     }
 }
 

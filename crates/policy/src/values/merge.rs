@@ -5,7 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::layer::{Kind, Layer, Node, Table, UNSET, find};
+use super::formula::Formula;
+use super::layer::{Kind, Layer, Node, Table, UNSET, find, formulas_in};
 use super::precedence::{Precedence, Rank};
 use super::unset;
 use crate::{Finding, PolicyError, Pos};
@@ -72,8 +73,36 @@ impl Values {
         Some(match &node.kind {
             Kind::List(list) => list.iter().map(text).collect(),
             Kind::Table(table) => table.keys().cloned().collect(),
-            Kind::Single(_) | Kind::Decimal(_) | Kind::Secret(_) => vec![text(node)],
+            Kind::Single(_) | Kind::Decimal(_) | Kind::Secret(_) | Kind::Derived(_) => vec![text(node)],
         })
+    }
+
+    /// The derived values that are not evaluated; see [`Node::formulas`].
+    pub(crate) fn formulas(&self) -> Vec<(Vec<String>, Arc<Formula>)> {
+        if !self.has_derived_values() {
+            return Vec::new();
+        }
+        formulas_in(self.root.iter())
+    }
+
+    /// Whether a file of the host has a derived value, even if another file overrides it.
+    pub fn has_derived_values(&self) -> bool {
+        self.layers.iter().any(|(.., layer)| layer.has_derived_values())
+    }
+
+    /// The words in formulas that name no value. They may be variables or classes.
+    pub fn foreign_inputs(&self) -> BTreeSet<String> {
+        self.layers
+            .iter()
+            .flat_map(|(.., layer)| layer.formula_inputs())
+            .filter(|(_, name)| !self.has(name))
+            .map(|(_, name)| name.to_string())
+            .collect()
+    }
+
+    /// In a check: whether the value with this top-level name has a part whose formula only the host can evaluate.
+    pub fn is_undecided(&self, name: &str) -> bool {
+        self.has_derived_values() && self.root.get(name).is_some_and(|node| !node.formulas().is_empty())
     }
 
     /// The names that the classes of the host unset.
@@ -105,11 +134,12 @@ impl Values {
         found
     }
 
-    /// The texts of all secrets.
+    /// The texts of all secrets, including the derived and the overridden ones.
     pub fn secrets(&self) -> BTreeSet<&str> {
         self.layers
             .iter()
             .flat_map(|(_, _, layer)| layer.table.values())
+            .chain(self.root.values())
             .flat_map(Node::secrets)
             .filter_map(|node| match &node.kind {
                 Kind::Secret(text) => Some(text.as_ref()?.0.as_str()),
@@ -154,7 +184,22 @@ impl Values {
             .filter(|other| other.pos != node.pos)
             .map(|other| format!(", over {} in {}", other.shown(), other.place()))
             .collect();
-        lines.push((path.join("."), node.shown(), node.place() + &replaced));
+        let formula = self
+            .layers
+            .iter()
+            .find_map(|(_, _, layer)| match at_path(&layer.table, &path)? {
+                Node {
+                    kind: Kind::Derived(formula),
+                    pos,
+                } if *pos == node.pos => Some(format!(", derived from {:?}", formula.text)),
+                _ => None,
+            })
+            .unwrap_or_default();
+        let text = match node.kind {
+            Kind::Derived(_) => "(known only on the host)".into(),
+            _ => node.shown(),
+        };
+        lines.push((path.join("."), text, node.place() + &formula + &replaced));
     }
 }
 

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `directory` | what the names of the files mean |
 //! | `layer` | one file as a tree of nodes with their places |
+//! | `formula` | the template of a derived value |
 //! | `precedence` | which class wins, for values and golden files |
 //! | `merge` | the values of one host |
 //! | `unset` | dropping inherited values |
@@ -11,6 +12,7 @@
 //! | `origin` | the values that a rule was made from |
 
 pub(crate) mod directory;
+pub(crate) mod formula;
 pub(crate) mod layer;
 pub(crate) mod members;
 pub(crate) mod merge;

@@ -14,11 +14,13 @@ impl Host<'_> {
             return Vec::new();
         }
 
-        let certain = self.values(Assumed::None).unwrap_or_default();
+        // A formula may need the values of a class that is not assumed here. It then stays open.
+        let values_with = |assumed| self.evaluated_values(assumed).or_else(|_| self.values(assumed));
+        let certain = values_with(Assumed::None).unwrap_or_default();
         let possible = self.possible_value_classes();
         let by_class: Vec<_> = possible
             .iter()
-            .filter_map(|class| Some((class, self.values(Assumed::Class(class.as_bstr())).ok()?)))
+            .filter_map(|class| Some((class, values_with(Assumed::Class(class.as_bstr())).ok()?)))
             .collect();
 
         let mut errors = Vec::new();

@@ -115,7 +115,7 @@ impl Host<'_> {
 
     /// Whether the host may know a name that the check does not.
     fn may_know(&self, name: &str, prepared: &Prepared) -> bool {
-        self.is_undecided(name, prepared)
+        self.is_undecided(name, &prepared.context)
             || ["main", "global"].contains(&name)
             || MEASUREMENTS.iter().any(|start| name.starts_with(start))
     }

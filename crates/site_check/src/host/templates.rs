@@ -31,7 +31,7 @@ impl<'s> Host<'s> {
         prepared: &Prepared,
         work: impl FnOnce(TemplateInput<'_>) -> T,
     ) -> T {
-        let is_unknown = |name: &str| self.is_unknown(name, prepared);
+        let is_unknown = |name: &str| self.is_unknown(name, &prepared.context);
         work(TemplateInput {
             context: &prepared.context,
             origin,
@@ -97,9 +97,10 @@ impl<'s> Host<'s> {
                 return Ok(None);
             }
 
+            let is_unknown = |name: &str| data.is_unknown(name) || prepared.context.values().is_undecided(name);
             let error = rendered
                 .err()
-                .and_then(|error| self.certain_error(path, template, source, &data, error));
+                .and_then(|error| self.certain_error(path, template, source, &is_unknown, error));
             results.by_exact_values.insert(exact, error.clone());
             Ok(error)
         });
@@ -112,7 +113,7 @@ impl<'s> Host<'s> {
         path: &BStr,
         template: &GoldenTemplate,
         source: &Source<'_>,
-        data: &Data,
+        is_unknown: &dyn Fn(&str) -> bool,
         error: TemplateError,
     ) -> Option<PolicyError> {
         let unset_name = match &error {
@@ -129,7 +130,7 @@ impl<'s> Host<'s> {
             let top = name.split('.').next().unwrap_or(name);
             !(top.starts_with('@') || self.site.has_value(top) || self.site.outline.assigns(top))
         };
-        let depends_on_host = template.arguments().any(|name| data.is_unknown(name));
+        let depends_on_host = template.arguments().any(is_unknown);
         if depends_on_host && !unset_name.is_some_and(is_nowhere) {
             return None;
         }

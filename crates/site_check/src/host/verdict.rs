@@ -7,8 +7,9 @@ use crate::problem::{possible_error, site_error};
 use crate::tree::{ENCRYPTED, Tree};
 use dsau_base::template::GoldenTemplate;
 use dsau_base::text::did_you_mean;
+use dsau_policy::facts::CAPACITY_NAMES;
 use dsau_policy::role_paths::required_value;
-use dsau_policy::{Finding, Membership, PolicyError, Pos, Rule, Severity, SiteNames, UnknownReference};
+use dsau_policy::{Context, Finding, Membership, PolicyError, Pos, Rule, Severity, SiteNames, UnknownReference};
 
 use super::{Assumed, FACTS, Host, Prepared, Source};
 
@@ -161,7 +162,7 @@ impl Host<'_> {
                     || self.site.has_value(&unknown.name)
                     || self.site.tree.similar_value(&unknown.name).is_some();
                 let host_may_know =
-                    || self.is_unknown(&unknown.name, prepared) || unknown.written.contains_str(UNKNOWN);
+                    || self.is_unknown(&unknown.name, &prepared.context) || unknown.written.contains_str(UNKNOWN);
                 unknown.is_direct && means_value && !host_may_know()
             })?;
         let hint = self.hint_in_rule(&unknown).or(Some(unknown.hint()));
@@ -215,21 +216,23 @@ impl Host<'_> {
 
     /// Whether the check cannot know the value of a name: [`Host::is_undecided`] holds, or the name is unset and has no lower case
     /// letter, so that it may come from the environment of the host.
-    pub(super) fn is_unknown(&self, name: &str, prepared: &Prepared) -> bool {
+    pub(super) fn is_unknown(&self, name: &str, context: &Context) -> bool {
         let is_environment = !name.is_empty() && !name.contains(|c: char| c.is_ascii_lowercase());
-        self.is_undecided(name, prepared)
-            || (is_environment && prepared.context.get(name).is_none() && !prepared.context.has(name))
+        self.is_undecided(name, context) || (is_environment && context.get(name).is_none() && !context.has(name))
     }
 
     /// Whether only the host knows a variable. That is so for a fact of the machine, for a value that was made from the output of a
     /// command or a file, and for an unset name that a module, or a line under an unknown class, may set.
-    pub(super) fn is_undecided(&self, name: &str, prepared: &Prepared) -> bool {
-        let has_placeholder = |text: BString| prepared.context.expand(text.as_bstr()).contains_str(UNKNOWN);
+    pub(super) fn is_undecided(&self, name: &str, context: &Context) -> bool {
+        let has_placeholder = |text: BString| context.expand(text.as_bstr()).contains_str(UNKNOWN);
         let may_be_set = || {
-            (prepared.has_modules && !self.site.has_value(name) && !prepared.context.has(name))
+            // A module may set any variable during a run.
+            (self.site.outline.may_set_any_variable() && !self.site.has_value(name) && !context.has(name))
                 || self.site.outline.may_set(name, &self.classes)
         };
-        FACTS.contains(&name) || prepared.context.get(name).map_or_else(may_be_set, has_placeholder)
+        FACTS.contains(&name)
+            || CAPACITY_NAMES.contains(&name)
+            || context.get(name).map_or_else(may_be_set, has_placeholder)
     }
 
     /// See [`crate::Site::first_use_of_values`].

@@ -43,6 +43,18 @@ impl Staging<'_> {
             }
         }
 
+        for layer in value_files
+            .iter()
+            .filter_map(|key| tree.derived_values_in(key, &contents))
+        {
+            let is_template = true;
+            named.extend(
+                layer
+                    .formula_texts()
+                    .flat_map(|text| member_groups(text.as_bytes(), is_template)),
+            );
+        }
+
         // A role may look up members by a value instead of by a fixed name. Any text among the values of that role may then be a group.
         if !roles_with_groups.is_empty() {
             for layer in value_files.into_iter().filter_map(|key| tree.values_in(key, &contents)) {

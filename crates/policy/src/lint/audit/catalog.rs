@@ -136,6 +136,11 @@ fn resolve_with<'k, 'l>(
 
                 let found: Vec<_> = keys.iter().filter_map(|key| key.child(word)).collect();
                 // `keys` is empty within an empty list, whose elements may have any field. Only a misspelled `this` is reported there.
+                // The same holds for a derived value, which may be any table.
+                let is_derived = |key: &&Key<'_>| key.nodes.iter().any(|node| matches!(node.kind, Kind::Derived(_)));
+                if found.is_empty() && keys.iter().any(is_derived) {
+                    return Ok(Vec::new());
+                }
                 if found.is_empty() && (!keys.is_empty() || is_typo(word, "this")) {
                     return Err(Missing {
                         word: word.clone(),

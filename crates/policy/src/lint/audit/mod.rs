@@ -16,10 +16,12 @@ use serde_json::Value;
 
 use super::references::template_tags;
 use crate::classes::hard_classes;
+use crate::facts::CAPACITY_NAMES;
 use crate::program::uses::{self, Reader};
 use crate::role_description::{ALLOW_SYSTEM_VALUE, ANY_ELEMENT, RoleDescription, TAKEOVER_VALUE};
 use crate::role_paths::{RolePath, local_name, local_name_in};
 use crate::substitution::reference::{all_references, steps, top_name};
+use crate::values::formula::DERIVE;
 use crate::values::layer::{Kind, Layer, top_key};
 use crate::{Finding, Outline, Pos, Program};
 use catalog::{ELEMENT, Key, Missing, resolve, resolve_in_role};
@@ -128,6 +130,39 @@ impl<'l> Audit<'l> {
         found
     }
 
+    /// Marks the values that formulas use, and checks the names and helpers in these formulas.
+    pub fn formulas(&self) -> Vec<Finding> {
+        let mut found = Vec::new();
+        for (_, formula) in self.layers.iter().flat_map(|layer| &layer.formulas) {
+            // The check of each host reports a formula that does not compile.
+            let Ok(compiled) = formula.compiled() else { continue };
+            let usage = compiled.template.usage();
+            let mut findings = self.template(usage, &BTreeSet::new());
+            for (check, mistake) in &usage.mistakes {
+                findings.push(Finding::warning(
+                    check,
+                    &formula.pos,
+                    mistake.message.clone(),
+                    mistake.hint.clone(),
+                ));
+            }
+            for finding in &mut findings {
+                finding.what.pos = formula.pos.clone();
+            }
+            found.extend(findings);
+
+            // A single tag may pass on a whole table, whose keys are then read under another name.
+            if compiled.typed.is_some() {
+                for (path, ..) in &usage.references {
+                    for key in resolve(&[&self.root], path).unwrap_or_default() {
+                        key.is_wholly_used.set(true);
+                    }
+                }
+            }
+        }
+        found
+    }
+
     /// Marks the values that a role declares as used. Call it after all policies and templates.
     pub fn description(&self, role: &str, description: &RoleDescription) {
         let names: Vec<_> = description
@@ -227,7 +262,10 @@ impl<'l> Audit<'l> {
 
     /// Whether the word is something other than a value: a class or a variable, of the site or built in.
     fn is_other_name(&self, word: &str) -> bool {
-        self.other_names.contains(word) || uses::is_special(word.as_bytes()) || Outline::is_hard_class(word.into())
+        self.other_names.contains(word)
+            || uses::is_special(word.as_bytes())
+            || Outline::is_hard_class(word.into())
+            || CAPACITY_NAMES.contains(&word)
     }
 
     /// Whether the first part of a dotted name is a value, a variable or the name of the host.
@@ -251,8 +289,8 @@ impl<'l> Audit<'l> {
             .map(|table| format!("{}.{word}", table.name).trim_start_matches('.').to_string());
         self.missing.borrow_mut().extend(names);
 
-        // `default` and `json` are helpers, but also common names of optional fields.
-        if is_helper(word) && !["default", "json"].contains(&word) {
+        // These are helpers, but also common names of optional fields.
+        if is_helper(word) && !["default", "json", "min", "max", "add", "sub", "floor"].contains(&word) {
             let message = format!("the helper '{word}' is taken for the name of a value");
             return Some(Finding::warning("helper-arguments", pos, message, None));
         }
@@ -360,13 +398,9 @@ impl<'l> Audit<'l> {
                     && let Some(reference) = self.reference_in(text.as_bytes())
                 {
                     let message = format!("{reference} in {} is not expanded: a value is text", key.name);
-                    let hint = "write it out, or combine the values in the template or rule";
-                    found.push(Finding::warning(
-                        "unexpanded-reference",
-                        &node.pos,
-                        message,
-                        Some(hint.into()),
-                    ));
+                    let hint =
+                        format!("to derive it from other values, write {{ {DERIVE} = \"...\" }} with a template");
+                    found.push(Finding::warning("unexpanded-reference", &node.pos, message, Some(hint)));
                 }
             }
         }
