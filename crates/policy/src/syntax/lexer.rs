@@ -142,17 +142,24 @@ impl<'a> Cursor<'a> {
 
     /// Reads the value of an attribute. A quoted value such as `"a b"` may have blanks, and is returned without its quotes. The closing
     /// quote must be on the same line, and end the word. Any other value is taken as it is, up to the next blank.
+    ///
+    /// A backslash escapes the quote that encloses the value, and nothing else. If the value would have no end then, the backslash is
+    /// its last character.
     pub fn option_value(&mut self) -> BString {
         let run = self.run();
         if run.first().is_some_and(|byte| *byte == b'"' || *byte == b'\'') {
             let near = &self.rest()[..self.rest().len().min(MAX_VALUE_LEN)];
             let line = &near[..near.find_byte(b'\n').unwrap_or(near.len())];
-            // `len` is the length of the text between the two quotes.
-            if let Some(len) = line[1..].find_byte(run[0])
-                && line.get(len + 2).is_none_or(|byte| is_blank(*byte))
-            {
-                self.at += len + 2;
-                return line[1..=len].into();
+            let quote = run[0];
+            let ends_word = |end: &usize| line.get(end + 1).is_none_or(|byte| is_blank(*byte));
+            let first_unescaped = (1..line.len()).find(|at| line[*at] == quote && line[at - 1] != b'\\');
+            if let Some(end) = first_unescaped.filter(ends_word) {
+                self.at += end + 1;
+                return line[1..end].replace([b'\\', quote], [quote]).into();
+            }
+            if let Some(end) = (1..line.len()).find(|at| line[*at] == quote).filter(ends_word) {
+                self.at += end + 1;
+                return line[1..end].into();
             }
         }
         self.at += run.len();

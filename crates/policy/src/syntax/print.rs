@@ -173,7 +173,7 @@ fn quoted(text: &[u8]) -> Vec<u8> {
     out
 }
 
-/// An attribute value. It has no escapes, so this picks a form that the scanner reads back unchanged.
+/// An attribute value. This picks the first form that the scanner reads back unchanged.
 fn attribute(value: &[u8]) -> Option<Vec<u8>> {
     if value.is_empty() {
         return None;
@@ -181,6 +181,10 @@ fn attribute(value: &[u8]) -> Option<Vec<u8>> {
     ["", "\"", "'"]
         .iter()
         .map(|quote| [quote.as_bytes(), value, quote.as_bytes()].concat())
+        .chain(["\"", "'"].map(|quote| {
+            let escaped = bstr::ByteSlice::replace(value, quote, format!("\\{quote}"));
+            [quote.as_bytes(), &escaped, quote.as_bytes()].concat()
+        }))
         .find(|form| {
             let source = Source::new("".into(), [form.as_slice(), b"\n"].concat());
             let mut cursor = Cursor::new(&source);
