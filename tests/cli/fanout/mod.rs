@@ -5,6 +5,7 @@ mod ccp;
 mod cexec;
 mod chosts;
 mod csshsetup;
+mod pause;
 mod pipelines;
 mod spellings;
 mod system_tools;

@@ -69,6 +69,9 @@ pub struct RunReport {
     /// Whether `%h` and the like in the command stood for the host.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub subst: bool,
+    /// The reason for which the agents were paused during the command.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause: Option<String>,
     /// How the hosts took turns.
     #[serde(default, flatten)]
     pub rolling: Rolling,
@@ -404,6 +407,7 @@ mod tests {
             ssh_options: vec!["Port=2222".into()],
             gateway: None,
             subst: true,
+            pause: None,
             rolling: Rolling::default(),
             started: format!("2026-11-21T23:21:{:02}.{:03}Z", number / 1000, number % 1000),
             ended: "2026-11-21T23:22:00Z".into(),

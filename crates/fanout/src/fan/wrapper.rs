@@ -1,4 +1,4 @@
-//! Runs a command on a host with a script of this machine, a directory, variables or sudo.
+//! Runs a command on a host with a script of this machine, a directory, variables, sudo or a pause of the agent.
 //!
 //! Everything is sent over standard input and kept there in files without a name. So nothing is visible in a process
 //! list, and there is no limit of length.
@@ -35,6 +35,8 @@ pub struct CommandWrapper {
     pub sudo: Option<Vec<u8>>,
     /// The user that root becomes to run the command; only with sudo.
     pub user: Option<OsString>,
+    /// Pause the agent for this reason, until the command has succeeded. That needs root.
+    pub pause: Option<String>,
     /// Set `DSAU_HOME` to the home directory of the login; only with sudo.
     pub needs_home: bool,
     /// What the host logs; only with sudo.
@@ -80,7 +82,11 @@ exit $s
 impl CommandWrapper {
     /// Whether the command needs no wrapper.
     pub fn is_empty(&self) -> bool {
-        self.script.is_none() && self.env.is_empty() && self.dir.is_none() && self.sudo.is_none()
+        self.script.is_none()
+            && self.env.is_empty()
+            && self.dir.is_none()
+            && self.sudo.is_none()
+            && self.pause.is_none()
     }
 
     /// The first part of the payload after the password: the shell text that runs the command or the script.
@@ -91,9 +97,16 @@ impl CommandWrapper {
             text.extend(LOGIN_HOME.as_bytes());
         }
 
+        if let Some(reason) = &self.pause {
+            text.extend([b"pause_reason=", &quote(reason.as_bytes())[..], b"\n"].concat());
+            text.extend(ssh::without_comments(include_str!("wrapper/pause.sh")).into_bytes());
+        }
+
         let setting = self.setting();
         let command = self.command(words);
         match &self.user {
+            // The subshell keeps the variables of the command from the agent, and lets a missing directory count as a failure.
+            None if self.pause.is_some() => text.extend([b"(\n", &setting[..], &command, b"\n)"].concat()),
             None => text.extend([setting, command].concat()),
             // sudo gives the user a fresh environment, so the directory and the variables must be set below it. They are handed over in a
             // file (see `HAND_OVER`), and `as_user.sh` applies them before it runs the command.
@@ -112,6 +125,9 @@ impl CommandWrapper {
                     text.extend(b" script <&9");
                 }
             }
+        }
+        if self.pause.is_some() {
+            text.extend(b"\nend_pause $?");
         }
         text.extend(END.as_bytes());
         text

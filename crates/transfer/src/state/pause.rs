@@ -1,6 +1,6 @@
 //! The pauses of a host: while one lasts, runs change nothing. Their record stays until the first whole run after the last pause.
 //!
-//! Each person has at most one pause. The record is the pause that lasts longest, with the others nested in it, so that version 0.5.0,
+//! Each person has at most one pause for each label. The record is the pause that lasts longest, with the others nested in it, so that version 0.5.0,
 //! which knows only one pause, sees the host paused for the right time.
 
 use std::fmt;
@@ -16,6 +16,12 @@ use crate::fsx::Dir;
 use dsau_base::log::clean;
 
 const FILE: &str = "paused";
+/// The most characters of a reason or a label. The report to the master has room for no more.
+const MAX_TEXT: usize = 200;
+
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("a reason has 1 to {MAX_TEXT} characters")]
+pub struct PauseTextError;
 
 /// One pause, or with `others` the record of all pauses. Times are in seconds since the epoch, by the clock of the host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +30,9 @@ pub struct Pause {
     pub reason: String,
     /// Empty if it is not known; `since` is then 0.
     pub user: String,
+    /// Tells the pauses of one person apart; empty for the usual one.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub label: String,
     pub since: i64,
     pub until: Option<i64>,
     /// The host was resumed, or the time is up.
@@ -34,6 +43,14 @@ pub struct Pause {
 }
 
 impl Pause {
+    /// Checks a reason or a label from a command line.
+    pub fn valid_text(text: &str) -> Result<String, PauseTextError> {
+        match text.trim().chars().count() {
+            1..=MAX_TEXT => Ok(text.trim().into()),
+            _ => Err(PauseTextError),
+        }
+    }
+
     /// The record of these pauses; `None` if there are none.
     pub fn of_all(mut pauses: Vec<Pause>) -> Option<Pause> {
         // From the shortest to the longest: pauses that are over, then those with an end by that end, and then those without one.

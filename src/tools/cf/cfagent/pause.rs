@@ -1,8 +1,8 @@
 //! `cfagent --pause` and `--resume`.
 //!
-//! While a host is paused, no run changes it. Each user has at most one pause, and the host is paused until all have ended. All pauses are
-//! stored in one *record*: a [`Pause`] that describes one of them, and holds the rest in its field `others`. A pause with `is_over` has
-//! ended, and is kept only so that the next run learns of it.
+//! While a host is paused, no run changes it. Each user has at most one pause for each label, and the host is paused until all have ended.
+//! All pauses are stored in one *record*: a [`Pause`] that describes one of them, and holds the rest in its field `others`. A pause with
+//! `is_over` has ended, and is kept only so that the next run learns of it.
 
 use std::io;
 use std::time::Duration;
@@ -16,8 +16,6 @@ use dsau_base::text::parse_duration;
 use dsau_policy::facts::HostFacts;
 use dsau_transfer::state::{AgentLock, Pause};
 
-/// The most characters that the reason of a pause may have. The report to the master has room for no more.
-const MAX_REASON: usize = 200;
 /// How long `--pause` waits for a run that has begun.
 const RUN_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -25,21 +23,17 @@ const RUN_TIMEOUT: Duration = Duration::from_secs(300);
 #[group(conflicts_with_all = ["dry_run", "parse_only", "file", "json", "PendingOptions", "UndoOptions"])]
 pub struct PauseOptions {
     /// Keep all runs from changing this host until --resume, and exit
-    #[arg(long, value_name = "REASON", value_parser = reason)]
+    #[arg(long, value_name = "REASON", value_parser = Pause::valid_text)]
     pause: Option<String>,
     /// With --pause: end the pause after this time, such as 90min or 2h
     #[arg(long = "for", value_name = "DURATION", requires = "pause", value_parser = seconds)]
     duration: Option<i64>,
-    /// End your pause, or all pauses if you have none, and exit
+    /// With --pause or --resume: act on the pause with this label, and leave your others alone
+    #[arg(long, value_name = "LABEL", value_parser = Pause::valid_text)]
+    label: Option<String>,
+    /// End your pauses, or all pauses if you have none, and exit
     #[arg(long, conflicts_with = "pause")]
     resume: bool,
-}
-
-fn reason(text: &str) -> Result<String, String> {
-    match text.trim().chars().count() {
-        1..=MAX_REASON => Ok(text.trim().into()),
-        _ => Err(format!("a reason has 1 to {MAX_REASON} characters")),
-    }
 }
 
 /// A bare number is refused, because its unit would be a guess.
@@ -54,7 +48,10 @@ fn seconds(text: &str) -> Result<i64, &'static str> {
 /// Handles these options; `None` if none of them is given.
 pub fn answer(options: &PauseOptions) -> Option<Result<Exit, Fail>> {
     if options.pause.is_none() && !options.resume {
-        return None;
+        return options
+            .label
+            .as_ref()
+            .map(|_| Err(Fail::usage("--label needs --pause or --resume")));
     }
 
     let paths = Paths::from_env();
@@ -68,8 +65,8 @@ pub fn answer(options: &PauseOptions) -> Option<Result<Exit, Fail>> {
     }
 
     Some(match &options.pause {
-        Some(reason) => pause(&paths, reason, options.duration),
-        None => resume(&paths),
+        Some(reason) => pause(&paths, reason, options),
+        None => resume(&paths, options.label.as_deref()),
     })
 }
 
@@ -81,22 +78,23 @@ fn cannot_write(paths: &Paths, error: io::Error) -> Fail {
     Fail::new(Exit::Failed, format!("cannot update {}", paths.state().display())).because(error)
 }
 
-fn pause(paths: &Paths, reason: &str, seconds: Option<i64>) -> Result<Exit, Fail> {
+fn pause(paths: &Paths, reason: &str, options: &PauseOptions) -> Result<Exit, Fail> {
     let state = paths.state();
     let now = clock::seconds();
     let pause = Pause {
         reason: reason.into(),
         user: accounts::caller(),
         since: now,
-        until: seconds.map(|seconds| now + seconds),
+        label: options.label.clone().unwrap_or_default(),
+        until: options.duration.map(|seconds| now + seconds),
         ..Pause::default()
     };
 
-    // The new pause replaces an earlier pause of the same user. If that was still in effect, it is kept in `earlier` for a message.
+    // The new pause replaces an earlier pause with the same user and label. If that was in effect, `earlier` keeps it for a message.
     let mut earlier = None;
     let replace = |pauses: &mut Vec<Pause>| {
         earlier = pauses
-            .extract_if(.., |other| other.user == pause.user)
+            .extract_if(.., |other| other.user == pause.user && other.label == pause.label)
             .find(|replaced| !replaced.is_over);
         pauses.push(pause.clone());
     };
@@ -139,7 +137,7 @@ fn pause(paths: &Paths, reason: &str, seconds: Option<i64>) -> Result<Exit, Fail
     Ok(Exit::Done)
 }
 
-fn resume(paths: &Paths) -> Result<Exit, Fail> {
+fn resume(paths: &Paths, label: Option<&str>) -> Result<Exit, Fail> {
     let state = paths.state();
     let now = clock::seconds();
     let Some(record) = Pause::current(&state, now) else {
@@ -148,11 +146,19 @@ fn resume(paths: &Paths) -> Result<Exit, Fail> {
     };
 
     let user = accounts::caller();
-    // A user who has a pause ends only that pause. A user who has none ends all pauses, because their owners may be away.
+    // A user who has pauses ends only those. A user who has none ends all pauses, because their owners may be away.
     let has_own = record.all().iter().any(|pause| pause.user == user);
-    let is_to_end = |pause: &Pause| !has_own || pause.user == user;
+    let is_to_end = |pause: &Pause| match label {
+        Some(label) => pause.user == user && pause.label == label,
+        None => !has_own || pause.user == user,
+    };
     let (ended, kept): (Vec<_>, Vec<_>) = record.all().into_iter().partition(is_to_end);
-    let ended = Pause::of_all(ended).unwrap_or_default();
+    let Some(ended) = Pause::of_all(ended) else {
+        say(format_args!(
+            "you have no pause with this label, and this host is still {record}"
+        ));
+        return Ok(Exit::Done);
+    };
 
     // When the last pause ends, it is replaced by a record with `is_over`. That makes the next run check every rule, including those
     // that it would skip because they were checked recently (their "locks").
@@ -187,7 +193,9 @@ fn resume(paths: &Paths) -> Result<Exit, Fail> {
             &format!("the pause of {user} has ended; this host is still {record}"),
         );
         say(format_args!("your pause has ended, but this host is still {record}"));
-        stderr_line("  hint: a second --resume would end the pauses of the others too");
+        if label.is_none() {
+            stderr_line("  hint: a second --resume would end the pauses of the others too");
+        }
     }
     report(paths, record);
     Ok(Exit::Done)

@@ -90,6 +90,7 @@ impl CopyReport {
             ssh_options: targets.ssh.options.clone(),
             gateway: None,
             subst: false,
+            pause: None,
             rolling: Default::default(),
             started: jiff::Timestamp::now().to_string(),
             ended: String::new(),

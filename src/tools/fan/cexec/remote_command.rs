@@ -1,4 +1,4 @@
-//! The command that `cexec` starts on each host: `--script`, `--env`, `--chdir`, `--sudo`, `--stdin` and `--subst`.
+//! The command that `cexec` starts on each host: `--script`, `--env`, `--chdir`, `--sudo`, `--pause`, `--stdin` and `--subst`.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -15,6 +15,7 @@ use dsau_base::text;
 use dsau_fanout::fan::history::RunReport;
 use dsau_fanout::fan::{Audit, CommandWrapper, Input, Job, OnDisconnect, SCRIPT_LIMIT, Spool};
 use dsau_fanout::ssh;
+use dsau_transfer::state::Pause;
 
 #[derive(clap::Args)]
 pub struct CommandOptions {
@@ -39,6 +40,10 @@ pub struct CommandOptions {
     /// As --sudo, but run the command as this user, whom root becomes
     #[arg(long, value_name = "USER", conflicts_with = "stdin")]
     sudo_user: Option<OsString>,
+    /// Pause the agent during the command; after a failure the pause stays. Needs root on the hosts
+    #[arg(long, value_name = "REASON", value_parser = Pause::valid_text)]
+    #[arg(conflicts_with_all = ["subst", "local", "interactive", "reboot", "upgrade"])]
+    pause: Option<String>,
     /// Replace %h, %H, %u, %n and %% in the command by host, all hosts, user, number and %
     #[arg(long, conflicts_with_all = ["script", "env", "chdir", "sudo", "sudo_user"])]
     pub subst: bool,
@@ -82,6 +87,7 @@ pub fn wrap(
         env,
         dir: dir.or_else(|| retried?.chdir.as_ref().map(OsString::from)),
         sudo: password,
+        pause: options.pause.clone().or_else(|| retried?.pause.clone()),
         user,
     };
     Ok((wrap, path))

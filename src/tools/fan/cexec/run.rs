@@ -177,6 +177,7 @@ impl Invocation<'_> {
             ssh_options: targets.ssh.options.clone(),
             gateway: self.gateway_list.clone(),
             subst: self.subst,
+            pause: wrap.pause.clone(),
             rolling: history::Rolling {
                 delay: self.options.delay,
                 max_failures: self.options.max_failures.clone(),

@@ -10,7 +10,9 @@ find_manager() {
     manager='' refresh='' install=''
     if [ -s /var/lib/dpkg/status ] && has_program apt-get; then
         manager=apt refresh='apt-get -o APT::Update::Error-Mode=any update'
-        install='apt-get -y --no-remove -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold dist-upgrade'
+        # Ubuntu gives a phased update only to some machines, so a later host could get a version that the first has not tested.
+        install='apt-get -y --no-remove -o APT::Get::Never-Include-Phased-Updates=true'
+        install="$install -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold dist-upgrade"
     elif has_program zypper; then
         manager=zypper refresh='zypper -n refresh' install='zypper -n --no-refresh update --with-interactive'
     elif has_program dnf5 || has_program dnf; then
@@ -98,6 +100,8 @@ warn_of_kept_packages() {
 # upgrade SECONDS: waits that long for other package managers, and prints what has changed, also after a failure.
 upgrade() {
     export LC_ALL=C DEBIAN_FRONTEND=noninteractive APT_LISTCHANGES_FRONTEND=none UCF_FORCE_CONFFOLD=1
+    # needrestart would restart services in the middle of the upgrade. The summary names those that still run old code.
+    export NEEDRESTART_SUSPEND=1
     deadline=$(($(date +%s) + $1))
     umask 022
     find_manager
