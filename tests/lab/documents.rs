@@ -96,10 +96,15 @@ fn cookbook(lab: &Lab) {
         "cp -r /var/opt/dsau/cfengine_master /tmp/clone && chown -R nobody /tmp/clone && runuser -u nobody -- env PATH=/usr/bin:/bin cfrun --check /tmp/clone",
         "ssh admin@client3 grep Sunday /etc/motd && cfshow --fleet --exit-status",
         "ssh admin@client1 grep repair /etc/motd && ssh admin@client2 grep repair /etc/motd && cfshow --fleet --exit-status",
+        "cexec --sudo -w client2 cfagent -Q site_root,workers | grep -c -e =/srv/shop/client2 -e =$((2 * $(grep -c '^cpu[0-9]' /proc/stat) + 1)) | grep -x 2",
     ];
     let text = std::fs::read_to_string(support::project().join("share/doc/cookbook.md")).unwrap();
-    // tests/scenarios/releases and patch-day type these sections.
-    let needs_systemd = |text: &str| text.starts_with("Deploy") || text.starts_with("Patch");
+    // tests/scenarios/releases, procedures and patch-day type these sections.
+    let needs_systemd = |text: &str| {
+        ["Deploy", "Write a procedure", "Patch"]
+            .iter()
+            .any(|title| text.starts_with(title))
+    };
     let sections = Vec::from_iter(text.split("\n## ").skip(1).filter(|text| !needs_systemd(text)));
     assert_eq!(sections.len(), results.len());
     let start = commands_in(sections[0]);

@@ -2,11 +2,12 @@
 
 use std::fs::File;
 use std::io::{self, Read, Write};
+use std::os::unix::fs::MetadataExt;
 
 use bstr::ByteSlice;
 
 use crate::Master;
-use crate::history::Push;
+use crate::history::{Outcome, Push};
 use dsau_base::sys::accounts::caller;
 use dsau_base::sys::lock;
 use dsau_transfer::fsx::Dir;
@@ -40,6 +41,16 @@ impl PushLock {
         // The description is optional: a full disk must not prevent a retry.
         let _ = file.set_len(0).and_then(|()| file.write_all(holder.as_bytes()));
         Ok(PushLock(file))
+    }
+
+    /// Whether this entry of the history is that of the push which holds the lock now.
+    pub fn is_held_for(master: &Master, entry: &Push) -> bool {
+        let Ok(file) = File::open(master.records().join("push.lock")) else {
+            return false;
+        };
+        // The holder writes the file when it takes the lock, and its entry later.
+        let is_of_holder = file.metadata().is_ok_and(|meta| meta.mtime() <= entry.at);
+        entry.outcome == Outcome::Unfinished && is_of_holder && lock::is_held(file).unwrap_or(false)
     }
 
     /// A new entry of the history, with the user and the time.

@@ -16,6 +16,8 @@ mod outcome;
 mod output;
 mod own_host;
 mod pin;
+mod question;
+mod remote;
 mod results;
 mod revisions;
 pub mod role;
@@ -23,7 +25,6 @@ mod select;
 mod source;
 
 use std::ffi::OsString;
-use std::io::{self, BufRead, IsTerminal};
 use std::net::SocketAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
@@ -32,18 +33,21 @@ use bstr::BString;
 use clap::Args;
 
 use crate::tools::cf::policy_check;
+use crate::tools::fan::master;
 use crate::tools::{InstallDir, Tool};
 use audit::Audit;
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::hosts::BatchSizes;
-use dsau_base::hosts::{CfrunHost, CfrunHosts};
+use dsau_base::hosts::{CfrunHost, CfrunHosts, Host};
 use dsau_base::sys::{Paths, memory};
 use dsau_master::calls::{self, MAX_PARALLEL};
-use dsau_master::push::Source;
+use dsau_master::push::{Kind, Pace, Source};
 use dsau_server::changes_task;
 use dsau_transfer::keys::KeyStore;
 use dsau_transfer::sync;
 use history::HistoryOptions;
+use question::ask_yes_no;
+use remote::client::RemoteCall;
 
 pub static TOOL: Tool = Tool {
     name: "cfrun",
@@ -80,6 +84,15 @@ struct Options {
     /// Change nothing; show what the policy and files of the master would change on each host
     #[arg(long, conflicts_with = "history")]
     preview: bool,
+    /// Print the outcome and the changes of each host, as a push on a terminal does
+    #[arg(long, conflicts_with_all = ["preview", "json", "silent", "output_dir", "history", "check"])]
+    changes: bool,
+    /// Have this master carry out the call, over ssh and through sudo [default: $DSAU_MASTER]
+    #[arg(long, value_name = "[USER@]HOST", conflicts_with = "check")]
+    master: Option<String>,
+    /// Serve a call of --master on standard input and output; must come first
+    #[arg(long)]
+    server: bool,
     /// Call only the hosts whose last call failed
     #[arg(long, conflicts_with = "hosts")]
     retry: bool,
@@ -98,6 +111,9 @@ struct Options {
     /// With staging: push to this many hosts at a time, such as 1,25%, and take the change back if one fails
     #[arg(long, value_name = "SIZES", conflicts_with_all = ["preview", "retry", "no_freeze", "history"])]
     batch: Option<BatchSizes>,
+    /// With --batch: keep the order in which the hosts are named, and stop at one that cannot take its turn
+    #[arg(long, requires = "batch")]
+    in_order: bool,
     /// With --batch: a host that the master cannot reach for this long after its run reverts by itself
     #[arg(long, value_name = "SECONDS", requires = "batch", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     confirm_timeout: u64,
@@ -148,6 +164,10 @@ fn add_options(command: clap::Command) -> clap::Command {
 }
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
+    if args.get(1).is_some_and(|first| first == "--server") {
+        return remote::relay::serve(&args[2..]);
+    }
+
     // The command line has up to three parts: `OPTIONS -- AGENT-OPTIONS -- CLASSES`. Only the exact word `--` separates them:
     // `--inform` is an option.
     let mut parts = args.split(|arg| arg == "--");
@@ -160,6 +180,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let classes = words(parts.next());
     if parts.next().is_some() {
         return Err(Fail::usage("too many '--' separators"));
+    }
+    if options.server {
+        return Err(Fail::usage("--server must be the first argument").hint("to name a master, use --master"));
     }
 
     // A remote agent may only be asked for a normal run, so options that give it another task are refused.
@@ -184,15 +207,49 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         return pin::run(&options.pin);
     }
 
+    if !remote::job::is_relayed()
+        && let Some(master) = master::chosen(options.master.as_deref())?
+    {
+        return call_master(&master, &options, &agent_options, &args[1..]);
+    }
+
     let paths = Paths::from_env();
     if let Some(answered) = history::answer(&options.pushes, options.json, options.show_private, &paths) {
         return answered;
     }
 
-    let audit = Audit::request(mode::kind(&options), mode::pace(&options, &agent_options));
+    let audit = Audit::request(
+        mode::kind(&options),
+        mode::pace(&options, &agent_options),
+        &mode::defines(&agent_options),
+    );
     let ended = call_hosts(options, paths, agent_options, classes, &audit);
     audit.close(&ended);
     ended
+}
+
+/// Has the master on another machine carry out the command line `arguments`.
+fn call_master(
+    master: &Host,
+    options: &Options,
+    agent_options: &[BString],
+    arguments: &[OsString],
+) -> Result<Exit, Fail> {
+    if options.file.is_some() || options.output_dir.is_some() {
+        return Err(Fail::usage("-f and -o cannot be used with a master on another machine")
+            .hint("name the hosts as arguments, and save the output of --json"));
+    }
+
+    let calls_hosts = !options.pushes.is_query();
+    let needs_checkout = calls_hosts && mode::kind(options) == Kind::Push && options.revision.is_none();
+    RemoteCall {
+        master,
+        arguments,
+        offer: needs_checkout.then(|| source::offer(options)).transpose()?,
+        has_effect: calls_hosts && mode::pace(options, agent_options) != Pace::Preview,
+        ask: ask_yes_no,
+    }
+    .run()
 }
 
 /// Waits for the push lock on a master, and calls the hosts.
@@ -220,6 +277,7 @@ fn call_hosts(
         action: mode::Action::of(kind, locked.map(|(master, _)| master)),
         audit,
         pace,
+        defines: mode::defines(&agent_options),
         options,
         paths,
         is_unrecorded: is_unrecorded.into(),
@@ -229,7 +287,7 @@ fn call_hosts(
     // group, may be mere consequences of that. So if the call fails, the refusal is reported in place of its error.
     let refusal = source.as_ref().and_then(Source::refusal).cloned();
     let ended = call.run(source, agent_options, classes);
-    if locked.is_some() && pace != dsau_master::push::Pace::Preview {
+    if locked.is_some() && pace != Pace::Preview {
         // Update the hosts whose logs are collected. That may log in to hosts, so the lock is released first: a rollback must not wait.
         drop(lock);
         crate::tools::logs::site::refresh(TOOL.name, &Paths::from_env());
@@ -332,7 +390,7 @@ fn check_permission(list: &CfrunHosts) -> Result<(), Fail> {
 
 /// Whether to accept an unknown key, for each host: always with `-T`, after a question on a terminal, otherwise never.
 fn trusted(hosts: &[&CfrunHost], trust_all: bool, paths: &Paths) -> Vec<bool> {
-    let may_ask = !trust_all && io::stdin().is_terminal();
+    let may_ask = !trust_all && question::can_ask();
     let store = KeyStore::at(paths.ppkeys());
     let is_trusted = |host: &&CfrunHost| {
         // There is no question about a host whose key is stored under its name, or under one of its addresses.
@@ -359,17 +417,4 @@ fn trusted(hosts: &[&CfrunHost], trust_all: bool, paths: &Paths) -> Vec<bool> {
         }
     };
     hosts.iter().map(is_trusted).collect()
-}
-
-/// Repeats the question until the answer is yes or no. End of input means no.
-fn ask_yes_no(question: &str) -> bool {
-    stderr_line(question);
-    for line in io::stdin().lock().lines().map_while(Result::ok) {
-        match line.trim() {
-            "yes" => return true,
-            "no" => return false,
-            _ => stderr_line(question),
-        }
-    }
-    false
 }

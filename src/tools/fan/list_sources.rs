@@ -1,9 +1,11 @@
 //! What host lists refer to: files, standard input and groups.
 
-use std::collections::BTreeMap;
 use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
+pub use super::master::export::GroupTable;
+use super::master::{self, export};
 use dsau_base::diag::stderr_line;
 use dsau_base::hosts::{
     CfrunHosts, GroupName, GroupText, Groups, HostName, ListError, ListNote, ListSources, kernel_host_name,
@@ -44,8 +46,39 @@ fn policy_group(paths: &Paths, inputs: Option<&Path>, name: &str) -> Option<Resu
     Some(dsau_master::groups::group_members(paths, &groups, name, &hosts).map_err(ListError::new))
 }
 
-/// The members of each group, or why the master cannot tell them.
-pub type GroupTable = BTreeMap<String, Result<Vec<String>, String>>;
+/// The groups of the master that `DSAU_MASTER` names, which is asked once. `None` without that variable.
+fn groups_of_remote_master() -> Option<&'static Result<GroupTable, String>> {
+    static ANSWER: OnceLock<Option<Result<GroupTable, String>>> = OnceLock::new();
+    let ask = || {
+        let groups = master::chosen(None).transpose()?.and_then(|host| export::groups(&host));
+        Some(groups.map_err(|fail| format!("cannot ask the master for its groups: {fail}")))
+    };
+    ANSWER.get_or_init(ask).as_ref()
+}
+
+/// As [`policy_group`], for the clone of a site that has the current directory.
+fn group_of_clone(paths: &Paths, name: &str) -> Option<Result<Vec<String>, ListError>> {
+    let site = master::enclosing_site()?;
+    let inputs = site.join("inputs");
+    let groups = dsau_master::groups::Groups::read(&inputs);
+    if name != "cfrun" && !groups.names().contains(name) {
+        return None;
+    }
+
+    let hosts: Vec<String> = match CfrunHosts::read(&inputs.join("cfrun.hosts")) {
+        Ok(list) => list.hosts.into_iter().map(|host| host.name).collect(),
+        Err(error) => return Some(Err(ListError::new(error))),
+    };
+    stderr_line(&format!(
+        "warning: @{name} is as {} has it; set {} to ask the master",
+        site.display(),
+        master::VARIABLE
+    ));
+    if name == "cfrun" {
+        return Some(Ok(hosts));
+    }
+    Some(dsau_master::groups::group_members(paths, &groups, name, &hosts).map_err(ListError::new))
+}
 
 /// The groups that need the files of the master: those of the policy, and `cfrun`.
 pub fn policy_groups(paths: &Paths) -> GroupTable {
@@ -113,6 +146,10 @@ pub struct SystemSources {
     pub inputs: Option<PathBuf>,
     /// A copy of [`policy_groups`], for a user who cannot read the files of the master.
     pub copied_groups: GroupTable,
+    /// The groups of the site are only those of this machine, and not those of another master or of a clone.
+    pub is_local_only: bool,
+    /// The list was typed on another machine, whose files and standard input are out of reach.
+    pub is_relayed: bool,
 }
 
 impl SystemSources {
@@ -132,6 +169,30 @@ impl SystemSources {
         for note in self.notes.drain(..) {
             stderr_line(&format!("{prog}: {note}"));
         }
+    }
+
+    /// The members of a group of the site. `None` if it has no such group.
+    fn site_group(&self, name: &str) -> Option<Result<Vec<String>, ListError>> {
+        let members_in = |table: &GroupTable| Some(table.get(name)?.clone().map_err(ListError::new));
+        let paths = Paths::from_env();
+        let of_this_machine = || policy_group(&paths, self.inputs.as_deref(), name);
+        if self.is_local_only || self.copied_groups.contains_key(name) {
+            return members_in(&self.copied_groups).or_else(of_this_machine);
+        }
+        match groups_of_remote_master() {
+            Some(Ok(table)) => members_in(table),
+            Some(Err(why)) => Some(Err(ListError::new(why))),
+            None => of_this_machine().or_else(|| group_of_clone(&paths, name)),
+        }
+    }
+
+    fn refuse_if_relayed(&self) -> Result<(), ListError> {
+        if self.is_relayed {
+            return Err(ListError::new(
+                "the master cannot read files or standard input of this machine; expand the list with $(chosts ...)",
+            ));
+        }
+        Ok(())
     }
 
     /// Reports what was left out while groups were read.
@@ -154,16 +215,20 @@ impl Default for SystemSources {
             names_as_written: false,
             inputs: None,
             copied_groups: GroupTable::new(),
+            is_local_only: false,
+            is_relayed: false,
         }
     }
 }
 
 impl ListSources for SystemSources {
     fn file(&mut self, name: &str) -> Result<Vec<u8>, ListError> {
+        self.refuse_if_relayed()?;
         text::read_file(&PathBuf::from(name)).map_err(ListError::new)
     }
 
     fn stdin(&mut self) -> Result<Vec<u8>, ListError> {
+        self.refuse_if_relayed()?;
         if self.stdin_used {
             return Err(ListError::new("standard input can be read only once"));
         }
@@ -188,10 +253,7 @@ impl ListSources for SystemSources {
             return Err(error);
         }
 
-        let members = match self.copied_groups.get(group.name) {
-            Some(members) => members.clone().map_err(ListError::new)?,
-            None => policy_group(&Paths::from_env(), self.inputs.as_deref(), group.name).ok_or(error)??,
-        };
+        let members = self.site_group(group.name).ok_or(error)??;
         Ok(GroupText {
             text: members.join("\n").into_bytes(),
             place: format!("class {} of the policy", group.name),

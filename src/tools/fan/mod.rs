@@ -14,6 +14,7 @@ pub mod cwall;
 mod exit_status;
 mod groups;
 mod list_sources;
+pub(super) mod master;
 pub(in crate::tools) mod output;
 pub(super) mod password_prompt;
 mod processes;

@@ -181,8 +181,13 @@ fn programs(paths: &Paths) -> io::Result<Vec<Entry>> {
         entries.push(Entry::link(format!("/usr/{directory}/{name}"), target));
     }
 
-    // Any user may run `cfrun --check`, so cfrun is also in /usr/bin.
-    entries.push(Entry::link("/usr/bin/cfrun", "../../opt/dsau/sbin/cfrun"));
+    // Any user may run `cfrun --check`, and both tools with `--master`, so they are also in /usr/bin.
+    for name in ["cfrun", "cfshow"] {
+        entries.push(Entry::link(
+            format!("/usr/bin/{name}"),
+            format!("../../opt/dsau/sbin/{name}"),
+        ));
+    }
     for spelling in spellings::ALL {
         let path = format!("/opt/dsau/lib/spellings/{}", spelling.name);
         entries.push(Entry::link(path, "../../bin/dsau"));

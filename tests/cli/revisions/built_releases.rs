@@ -89,3 +89,15 @@ fn check_judges_the_rule() {
         check(rules).failure().stderr(contains(error));
     }
 }
+
+#[test]
+fn old_agent_must_not_get_derived_values() {
+    let site = Site::strict(2, POLICY);
+    let formula = "name = { dsau_derive = '{{host}}' }";
+    report_old_agent(&site, 1);
+    site.write("values/web.toml", formula);
+    site.cfrun(&[]).success();
+    report_old_agent(&site, 1);
+    site.write("values/all.toml", formula);
+    site.cfrun(&[]).code(1).stderr(contains("too old for that: 127.0.0.3"));
+}

@@ -98,3 +98,20 @@ fn pushes_are_listed_for_the_paths_that_they_may_change() {
         .code(1)
         .stderr(contains("a package, an account"));
 }
+
+#[test]
+fn keys_and_derived_values_are_followed() {
+    let site = Site::strict(1, "users: ann sshkey=\"$(keys)\"\n");
+    for key in ["first", "second"] {
+        let values = format!("key = '{key}'\nkeys = [{{ dsau_derive = '{{{{key}}}}' }}]");
+        site.write("values/all.toml", &values);
+        site.cfrun(&["--no-check"]).success();
+    }
+    site.push("two", &["--no-check"]);
+    let listed = site.history(&["/home/ann/.ssh/authorized_keys"]);
+    assert!(
+        listed.contains("M values/all.toml") && !listed.contains("M master_files"),
+        "{listed}"
+    );
+    site.cfrun(&["--history", "/home/bob/.ssh/authorized_keys"]).code(1);
+}

@@ -238,6 +238,7 @@ fn report_changes(report: &mut Report<'_>, withdrawal: &Withdrawal, options: &Ru
             report.inform(format_args!("{object}: {}", kind.name()));
         }
         let change = Change {
+            is_first: false,
             kind: *kind,
             detail: String::new(),
             may_follow: false,

@@ -9,6 +9,7 @@
 //! | `rewrites` | copied files that a command or a service has changed |
 //! | `present_roles` | the roles that have come to this host |
 //! | `roles` | the files that came with roles, and what roles have left behind |
+//! | `secret_lines` | fingerprints of the lines of files with a secret |
 //! | `triggers` | commands that a change triggered, and that have not succeeded |
 
 pub(crate) mod ledger;
@@ -18,6 +19,7 @@ pub(crate) mod present_roles;
 pub(crate) mod releases;
 pub(crate) mod rewrites;
 pub(crate) mod roles;
+pub(crate) mod secret_lines;
 pub(crate) mod triggers;
 
 /// The form in which these records store a digest.

@@ -67,6 +67,7 @@ mod tests {
                 rule: Some(("/inputs/cf.main".into(), 7)),
                 object: format!("/srv/{number}"),
                 what: What::Change(Change {
+                    is_first: false,
                     kind: ChangeKind::Updated,
                     detail: String::new(),
                     may_follow: false,

@@ -66,6 +66,8 @@ pub struct Effects<'a> {
     pub(crate) begun: HashMap<(usize, usize), OpenPromise>,
     /// The directories from which stale temporary files have been removed, by device and inode.
     pub(super) swept: HashSet<(u64, u64)>,
+    /// For each file with a secret that is about to be replaced: what is known about its edits on this host.
+    pub(super) host_edits: HashMap<PathBuf, String>,
     pub(super) in_update_phase: bool,
     /// In a dry run: the current promise depends on the result of a command.
     pub(super) is_tentative: bool,

@@ -68,8 +68,17 @@ impl Effects<'_> {
             _ => {}
         }
 
+        let is_first = match kind {
+            ChangeKind::Created => true,
+            ChangeKind::Updated if self.shows_diffs => {
+                let observed = self.ledger.observed.borrow();
+                observed.first_provided.contains(Path::new(&object.to_string()))
+            }
+            _ => false,
+        };
         self.found(object, || {
             What::Change(Change {
+                is_first,
                 kind,
                 detail: detail.to_string(),
                 may_follow,
@@ -147,6 +156,17 @@ impl Effects<'_> {
         (lines, private)
     }
 
+    /// Says that replacing a file with a secret drops edits. The finding of that change repeats the note.
+    pub(crate) fn note_host_edits(&mut self, path: &Path, note: String) {
+        let line = format!("{}: {note}", path.display());
+        if self.shows_diffs {
+            self.report.diff(&[line.into()]);
+        } else {
+            self.report.inform(line);
+        }
+        self.host_edits.insert(path.into(), note);
+    }
+
     /// Reports the difference between the old and the new object of a path.
     pub(super) fn describe(&mut self, path: &Path, old: Option<&Node>, new: Option<&Node>, diff: ShownDiff) {
         let shown = path.display();
@@ -157,7 +177,8 @@ impl Effects<'_> {
                 self.found_change(shown, ChangeKind::Created, format_args!("({})", what_it_is(new)), diff)
             }
             (Some(old), Some(new)) if old.meta.is_file() && new.meta.is_file() => {
-                self.found_change(shown, ChangeKind::Updated, "", diff);
+                let edits = self.host_edits.remove(path).map(|note| format!("({note})"));
+                self.found_change(shown, ChangeKind::Updated, edits.unwrap_or_default(), diff);
                 self.describe_attributes(path, &old.meta, Perms::of(&new.meta));
             }
             (Some(old), Some(new)) => {

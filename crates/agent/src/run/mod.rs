@@ -170,6 +170,7 @@ impl<'a> Run<'a> {
             activity: Activity::default(),
             begun: HashMap::new(),
             swept: HashSet::new(),
+            host_edits: HashMap::new(),
             in_update_phase: phase == Phase::Update,
             is_tentative: false,
             has_unknown_effects: false,

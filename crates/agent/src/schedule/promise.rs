@@ -401,6 +401,7 @@ fn tell_trial(run: &mut Run<'_>, job: &Job, begun: &OpenPromise, outcome: Promis
         key: &RunState::key(run.query.phase, begun.action, job),
         action: begun.action,
         name: if is_command { program_of(&object) } else { &object },
+        command_line: is_command.then(|| run.effects.report.redaction.text(object.to_string())),
         object: job.object.as_bstr(),
         outcome,
         errors: errors.map(|text| text.replace(&place, "")).collect(),

@@ -28,6 +28,8 @@ pub struct ReportedChange {
     pub text: String,
     pub may_follow: bool,
     pub private: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub first: bool,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -3,9 +3,8 @@
 //! A shallow clone still names the parents of its oldest commits, and the push history records the ancestors that earlier pushes found for
 //! those commits. So a job that deploys every commit from a clone of depth 1 loses nothing.
 
-use bstr::{BString, ByteSlice};
-
-use super::git::{GitError, Repository};
+use super::git::Repository;
+use super::lineage::Lineage;
 use crate::history::Push;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,45 +71,42 @@ impl Repository {
         }
 
         // Git has not found the commit. That is final, unless the clone is shallow and the commit may lie beyond its oldest ones.
-        let Ok(Some(commits)) = self.commits_if_cut_off() else {
+        if self.is_shallow() != Ok(true) {
+            return Ancestry::Missing;
+        }
+        self.lineage()
+            .map_or(Ancestry::Missing, |lineage| lineage.ancestry(title, pushes))
+    }
+}
+
+impl Lineage {
+    /// As [`Repository::ancestry`].
+    pub fn ancestry(&self, title: &str, pushes: &[Push]) -> Ancestry {
+        let Some(hash) = hash_of(title) else {
             return Ancestry::Missing;
         };
+        let is_known = |hash: &str| {
+            self.commits
+                .iter()
+                .any(|commit| is_same(commit.as_bytes(), hash.as_bytes()))
+        };
+        if is_known(hash) {
+            return Ancestry::Contained;
+        }
+        if !self.is_cut_off {
+            return Ancestry::Missing;
+        }
 
-        let is_known = |hash: &str| commits.iter().any(|commit| is_same(commit, hash.as_bytes()));
         // An earlier push can bridge the gap: the pushed commit is an ancestor of HEAD, and `hash` is a recorded ancestor of that commit.
         let is_proof = |push: &Push| {
             // The title of a commit is `HASH Subject` or `HASH-dirty Subject`.
             let pushed_hash = push.commit.split([' ', '-']).next();
             has_ancestor(push, hash) && pushed_hash.is_some_and(is_known)
         };
-        if is_known(hash) || pushes.iter().any(is_proof) {
+        if pushes.iter().any(is_proof) {
             Ancestry::Contained
         } else {
             Ancestry::CutOff
         }
-    }
-
-    /// The last commit, its ancestors in this clone, and the parents that the clone lacks. `None` if it lacks none.
-    fn commits_if_cut_off(&self) -> Result<Option<Vec<BString>>, GitError> {
-        if self.ask(&["rev-parse", "--is-shallow-repository"], b"")?.trim() != b"true" {
-            return Ok(None);
-        }
-
-        // Git treats the oldest commits of a shallow clone as roots, but their headers still name their parents.
-        let mut commits = Vec::new();
-        for oldest in self.ask(&["rev-list", "--max-parents=0", "HEAD", "--"], b"")?.lines() {
-            let text = self.ask(&[b"cat-file", &b"commit"[..], oldest], b"")?;
-            commits.extend(
-                text.lines()
-                    .take_while(|line| !line.is_empty())
-                    .filter_map(|line| line.strip_prefix(b"parent ").map(BString::from)),
-            );
-        }
-
-        if commits.is_empty() {
-            return Ok(None);
-        }
-        commits.extend(self.ask(&["rev-list", "HEAD", "--"], b"")?.lines().map(BString::from));
-        Ok(Some(commits))
     }
 }

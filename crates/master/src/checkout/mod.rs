@@ -9,6 +9,7 @@
 //! | `work_tree` | the part of the site that one repository has |
 //! | `filters` | the files that a filter such as Git LFS should have produced |
 //! | `gap` | the ways in which a checkout is incomplete, each with its remedy |
+//! | `lineage` | the commits that a checkout has |
 //! | `ancestry` | whether a checkout has an earlier commit |
 
 mod ancestry;
@@ -17,6 +18,7 @@ mod filters;
 mod gap;
 mod git;
 mod index;
+mod lineage;
 mod work_tree;
 
 use std::collections::BTreeSet;
@@ -32,6 +34,7 @@ pub use gap::{Gap, GapKind};
 pub use git::GitError;
 pub(crate) use git::Repository;
 use git::is_repository;
+pub(crate) use lineage::Lineage;
 use work_tree::WorkTree;
 
 /// The most characters that are kept of an author, or of the hash and subject of a commit.
@@ -58,7 +61,7 @@ impl Tracking {
     pub fn of(dir: &Path) -> Result<Tracking, CheckoutError> {
         let checkout = Checkout::with_gaps(dir, &[GapKind::MovedSubmodule])?;
         Ok(Tracking {
-            file_mode: checkout.repository.and_then(|repository| repository.file_mode().ok()),
+            file_mode: checkout.file_mode(),
             ignored: checkout.ignored,
         })
     }
@@ -96,6 +99,23 @@ pub enum CheckoutError {
     Git(PathBuf, GitError),
     #[error("the checkout in {} is incomplete: {}", .0.display(), Gap::summary(.1))]
     Incomplete(PathBuf, Vec<Gap>),
+    /// One of the others, as the machine that has the checkout describes it.
+    #[error("{message}")]
+    Remote { message: String, remedy: String },
+}
+
+impl CheckoutError {
+    /// What to do about it.
+    pub fn remedy(&self) -> String {
+        match self {
+            CheckoutError::Git(_, GitError::NotInstalled) => "install git here".into(),
+            CheckoutError::Git(_, GitError::Failed { user, .. }) => {
+                format!("git ran as {user}, the owner of the repository, who must be able to read all of it")
+            }
+            CheckoutError::Incomplete(_, gaps) => gaps.first().map(Gap::hint).unwrap_or_default(),
+            CheckoutError::Remote { remedy, .. } => remedy.clone(),
+        }
+    }
 }
 
 impl Checkout {
@@ -117,6 +137,11 @@ impl Checkout {
             Some(error) => Err(CheckoutError::Git(dir.into(), error)),
             None => Ok(checkout),
         }
+    }
+
+    /// See [`Tracking::file_mode`].
+    pub fn file_mode(&self) -> Option<u32> {
+        self.repository.as_ref()?.file_mode().ok()
     }
 
     /// Describes a stored revision, of which only the commit is known.

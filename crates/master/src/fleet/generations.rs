@@ -36,6 +36,9 @@ pub struct Withdrawn {
     pub revision: u64,
     /// One line for each thing that was not undone.
     pub remains: Vec<String>,
+    /// The whole texts of the commands that `remains` names by their programs. They may be confidential, so only cfrun shows them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub commands: Vec<String>,
     /// No earlier push was told of it.
     pub is_new: bool,
 }
@@ -56,6 +59,15 @@ impl GenerationsReport {
             if kept < remains.len() {
                 remains.truncate(kept);
                 remains.push("and more".into());
+            }
+        }
+
+        // The commands get the room that is left. A part of them would look like all.
+        for Withdrawn { commands, .. } in self.withdrawn.iter_mut().rev() {
+            commands.iter_mut().for_each(shorten);
+            match room.checked_sub(commands.iter().map(|text| text.len() + 1).sum()) {
+                Some(rest) => room = rest,
+                None => commands.clear(),
             }
         }
     }

@@ -40,6 +40,9 @@ pub struct RunReport {
     /// The agent obeys `releases:`, and `initial` of downloads.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub knows_releases: bool,
+    /// The agent evaluates derived values.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub knows_derived_values: bool,
     /// The start, in seconds since the epoch, by the clock of the client.
     pub began: i64,
     /// The duration.
@@ -253,6 +256,12 @@ impl RunReport {
         run(self) == run(other)
     }
 
+    /// Whether the run has changed more than the host's copy of the policy, which is not among `changes`.
+    pub fn has_changed_host(&self) -> bool {
+        // A report that was too large may have lost all its changes.
+        !self.changes.is_empty() || (self.left_out > 0 && self.repaired > 0)
+    }
+
     /// Whether something was changed, also by promises that failed in part.
     pub fn has_changed(&self) -> bool {
         self.repaired > 0 || !self.changes.is_empty()
@@ -340,6 +349,7 @@ impl RunReport {
         for pause in &mut pauses {
             shorten(&mut pause.reason);
             shorten(&mut pause.user);
+            shorten(&mut pause.label);
         }
         report.pause = Pause::of_all(pauses);
 

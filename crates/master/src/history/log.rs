@@ -79,6 +79,9 @@ pub struct Push {
     /// With staging: the hosts that got another revision. `None` without staging, and in the entries of version 0.4.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub moves: Option<Vec<HostMove>>,
+    /// The classes that the push defined for the agents with `-D`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub defines: Vec<String>,
     /// The tree is that of this earlier push; 0: it is not a rollback.
     pub restores: u64,
     /// The changes, each as its letter ([`TreeChange::letter`]) and its escaped path. With `moves` they are what the moves changed, and
@@ -341,7 +344,7 @@ impl PushLog {
             let idle: HashSet<u64> = pushes
                 .iter()
                 .take(pushes.len() - KEPT_IDLE)
-                .filter(|push| push.changes.is_empty() && push.restores == 0)
+                .filter(|push| push.changes.is_empty() && push.restores == 0 && push.defines.is_empty())
                 .take(surplus)
                 .map(|push| push.number)
                 .collect();

@@ -94,6 +94,11 @@ impl TreeState {
         Ok(object.with_content(content))
     }
 
+    /// Reads all files of the tree, except for what is at or below the paths `left_out`.
+    pub(crate) fn read_except(tree: &Path, left_out: &BTreeSet<BString>) -> io::Result<TreeState> {
+        TreeState::read_with(tree, left_out, &|_, file| hash(file))
+    }
+
     /// Looks at the tree, except for what is at or below the paths `left_out`. Each file is passed to `read`. A file that is being written
     /// is an error.
     pub(super) fn read_with(tree: &Path, left_out: &BTreeSet<BString>, read: &ReadFile<'_>) -> io::Result<TreeState> {

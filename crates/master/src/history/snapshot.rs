@@ -72,14 +72,59 @@ impl Snapshot {
             Ok((digest.to_hex().to_string(), size))
         })?;
 
-        // Only the files have been copied so far. `update` adds the directories and links, and sets the modes.
-        snapshot.tree = tree.clone();
-        snapshot
-            .tree
-            .objects
-            .retain(|_, object| object.kind == ObjectKind::File);
-        snapshot.update(tree, None)?;
+        snapshot.complete(tree)?;
         Ok(snapshot)
+    }
+
+    /// Begins the copy of a tree that another machine has described, with the files whose contents are stored here. Returns the keys of
+    /// the other files. Each of them needs [`Snapshot::add_file`], and [`Snapshot::complete`] ends the copy.
+    pub fn of_stored(records: &Path, tree: &TreeState, contents: &Contents) -> io::Result<(Snapshot, Vec<String>)> {
+        let snapshot = Snapshot::empty(records)?;
+        let mut missing = Vec::new();
+        for (key, object) in &tree.objects {
+            if !tree.is_valid_entry(key, object) {
+                return Err(io::Error::other(format!("invalid entry '{key}'")));
+            }
+            if object.kind != ObjectKind::File {
+                continue;
+            }
+
+            // Another push may remove a content at any time, and a stored one may be damaged. It is then fetched too.
+            let copied = contents.open(&object.digest).and_then(|mut stored| {
+                snapshot.add_file(key, &object.digest, &mut |copy| io::copy(&mut stored, copy).map(drop))
+            });
+            if copied.is_err() {
+                missing.push(key.clone());
+            }
+        }
+        Ok((snapshot, missing))
+    }
+
+    /// Creates a file, has `fill` write it, and verifies its content.
+    pub fn add_file(
+        &self,
+        key: &str,
+        digest: &str,
+        fill: &mut dyn FnMut(&mut File) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let path = self.path(key);
+        fs::create_dir_all(path.parent().unwrap_or(&self.dir))?;
+        fill(&mut File::create(&path)?)?;
+        if blake3::Hash::from_bytes(fsx::digest_of(File::open(&path)?)?)
+            .to_hex()
+            .as_str()
+            != digest
+        {
+            return Err(io::Error::other(format!("{key} changed while being read")));
+        }
+        Ok(())
+    }
+
+    /// To be called when all files of `tree` are there. Adds its directories and links, and sets the modes.
+    pub fn complete(&mut self, tree: TreeState) -> io::Result<()> {
+        self.tree = tree.clone();
+        self.tree.objects.retain(|_, object| object.kind == ObjectKind::File);
+        self.update(tree, None)
     }
 
     pub fn dir(&self) -> &Path {

@@ -226,6 +226,18 @@ impl TreeState {
         !path.starts_with(b"inputs/") && self.get(path).is_some_and(closed)
     }
 
+    /// For a tree from another machine: whether an entry could be that of a real directory. Its path then stays within the tree, and leads
+    /// through no link.
+    pub(super) fn is_valid_entry(&self, key: &str, object: &TreeObject) -> bool {
+        let path = path_of(key);
+        let is_name = |name: &[u8]| !matches!(name, b"" | b"." | b"..");
+        let is_in_directory = path
+            .rsplit_once_str("/")
+            .is_none_or(|(dir, _)| self.get(dir).is_some_and(|found| found.kind == ObjectKind::Dir));
+        let has_digest = object.kind != ObjectKind::File || blake3::Hash::from_hex(&object.digest).is_ok();
+        key_of(&path) == key && path.split_str("/").all(is_name) && is_in_directory && has_digest
+    }
+
     pub(crate) fn add_value_names(&self, contents: &Contents, names: &mut ValueNames) {
         for (key, object) in self
             .below("values")

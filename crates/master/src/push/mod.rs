@@ -11,6 +11,8 @@
 //! | file | owns |
 //! |---|---|
 //! | `source` | the tree that is pushed: the working tree, a checkout or a revision |
+//! | `source_error` | why that tree cannot be read |
+//! | `upload` | a checkout on another machine |
 //! | `deployed` | whether that tree is older than what hosts have got from checkouts |
 //! | `staged` | preparing a push with staging |
 //! | `check`, `passed_check` | freezing and checking its tree; when the last check still holds |
@@ -34,8 +36,10 @@ mod passed_check;
 mod replaced;
 mod rollback;
 mod source;
+mod source_error;
 mod staged;
 mod standbys;
+mod upload;
 
 use std::collections::{BTreeMap, HashSet};
 use std::io;
@@ -56,7 +60,9 @@ use dsau_policy::download::Download;
 use dsau_policy::{PolicyError, SiteRules};
 use dsau_transfer::fsx::Revision;
 pub use replaced::Replaced;
-pub use source::{Origin, Source, SourceError};
+pub use source::{Origin, Source};
+pub use source_error::SourceError;
+pub use upload::{Offer, Uploader};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -88,6 +94,8 @@ pub struct Request<'a> {
     pub pace: Pace,
     /// Some client is not among the hosts.
     pub is_partial: bool,
+    /// See [`Push::defines`].
+    pub defines: &'a [String],
 }
 
 /// Something that a push does only if the administrator agrees.
@@ -250,6 +258,8 @@ pub enum PushError {
         "these hosts would read a rule in releases: or get a download with initial, but their dsau is too old for that"
     )]
     AgentsIgnoreReleases(Vec<String>),
+    #[error("these hosts would get a file with derived values, but their dsau is too old for that")]
+    AgentsIgnoreFormulas(Vec<String>),
     #[error("these hosts would read a rule with drain=, but their dsau is too old for it")]
     CannotDrain(Vec<String>),
     #[error(transparent)]
@@ -514,6 +524,7 @@ impl<'a> Prepared<'a> {
             // A rollout counts as stopped until it has succeeded.
             stopped: request.pace == Pace::Batches,
             partial: request.is_partial && crate::staging::is_enabled(self.master),
+            defines: request.defines.to_vec(),
             ..self.lock.entry()
         };
         if let Err(error) = source.describe(&mut entry) {

@@ -1,5 +1,5 @@
 //! Stops a push that would give a role or `drain=` to an *old* agent, which supports neither, or a role with `role.toml` to an agent that
-//! ignores that file. The same goes for built releases and initial members.
+//! ignores that file. The same goes for built releases, initial members and derived values.
 //!
 //! The master recognizes an old agent by its last report, so one that has never reported passes this check. `cfservd` still refuses such an
 //! agent if its host has a role, and an agent that cannot parse `drain=` keeps its last policy.
@@ -7,15 +7,73 @@
 use bstr::BStr;
 
 use super::{Operator, PushError, Request};
-use crate::downloads;
 use crate::fleet::NewestReports;
 use crate::history::{TreeState, class_of};
 use crate::registry::access::Site;
 use crate::staging::{Staging, StagingError};
+use crate::{Master, downloads};
 use dsau_base::text::normalized_host_name;
 use dsau_policy::facts::{RELEASES_CLASS, ROLES_CLASS};
-use dsau_policy::role_paths::description_of_role;
+use dsau_policy::role_paths::{RolePart, RolePath, description_of_role};
 use dsau_policy::{Membership, Section};
+
+fn newest_reports(master: &Master) -> Result<NewestReports, StagingError> {
+    NewestReports::read(master).map_err(|source| StagingError::Read {
+        path: master.records().into(),
+        source,
+    })
+}
+
+/// An old agent would take a derived value for a table, and a rule would use the key of that table as its text.
+fn check_derived_values(staging: &Staging<'_>, frozen: &TreeState, request: &Request<'_>) -> Result<(), PushError> {
+    let master = staging.master();
+    let contents = master.contents();
+    let is_of_values = |key: &&String| {
+        let is_defaults = |path: RolePath<'_>| path.part == RolePart::Defaults;
+        key.ends_with(".toml")
+            && (key.starts_with("values/") || frozen.role_path(key.as_bytes()).is_some_and(is_defaults))
+    };
+    let files: Vec<&String> = frozen
+        .objects
+        .keys()
+        .filter(is_of_values)
+        .filter(|key| frozen.derived_values_in(key, &contents).is_some())
+        .collect();
+    if files.is_empty() {
+        return Ok(());
+    }
+
+    let reports = newest_reports(master)?;
+    let outline = staging.outline(frozen);
+    let groups = outline.groups();
+    let registry = &staging.targets().registry;
+    let site = Site::new(&outline, &groups, registry);
+    let is_old = |host: &str| {
+        reports
+            .of(host)
+            .is_some_and(|report| !report.version.is_empty() && !report.knows_derived_values)
+    };
+    let gets_file = |host: &str| {
+        let name = normalized_host_name(host);
+        let host = registry.known_host(&name);
+        let access = site.access(host);
+        files.iter().any(|key| {
+            // A path in a role has no class, and decides by itself.
+            let path = BStr::new(key);
+            access.is_served(class_of(path).unwrap_or(path), host, &outline, registry)
+        })
+    };
+    let hosts: Vec<_> = request
+        .hosts
+        .iter()
+        .filter(|host| is_old(host) && gets_file(host))
+        .map(ToString::to_string)
+        .collect();
+    if !hosts.is_empty() {
+        return Err(PushError::AgentsIgnoreFormulas(hosts));
+    }
+    Ok(())
+}
 
 pub(super) fn check(
     staging: &Staging<'_>,
@@ -25,16 +83,14 @@ pub(super) fn check(
 ) -> Result<(), PushError> {
     let master = staging.master();
     let outline = staging.outline(frozen);
+    check_derived_values(staging, frozen, request)?;
     let downloads = downloads::of_tree(master, frozen, &outline);
     let needs_new_master = !outline.roles().is_empty() || !downloads.is_empty();
     if !needs_new_master && !outline.has_attribute("drain") {
         return Ok(());
     }
 
-    let reports = NewestReports::read(master).map_err(|source| StagingError::Read {
-        path: master.records().into(),
-        source,
-    })?;
+    let reports = newest_reports(master)?;
     let is_old = |host: &str| {
         reports
             .of(host)

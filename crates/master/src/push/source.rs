@@ -1,4 +1,4 @@
-//! Where the tree of a push comes from: the working tree, a checkout, or a stored revision.
+//! Where the tree of a push comes from: the working tree, a checkout on this or another machine, or a stored revision.
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
@@ -7,25 +7,15 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BString, ByteSlice};
 
+use super::source_error::{SourceError, site_directory};
+use super::upload::{Offer, Refusal, Uploader};
 use crate::Master;
-use crate::checkout::{Ancestry, Checkout, CheckoutError, Commit, Gap, GitError};
+use crate::checkout::{Ancestry, Checkout, CheckoutError, Commit, Gap, GitError, Lineage};
 use crate::groups::Groups;
 use crate::history::{MAX_PATHS, Push, PushLog, Snapshot, TreeState};
 use crate::staging::assembly::{self, CopyOf};
 use dsau_transfer::fsx::is_work_file;
 use dsau_transfer::state::key_of;
-
-#[derive(Debug, thiserror::Error)]
-pub enum SourceError {
-    #[error("{} has no inputs/cfagent.conf", .0.display())]
-    NoPolicy(PathBuf),
-    #[error("cannot freeze {}: {}", .0.display(), .1)]
-    Freeze(PathBuf, #[source] io::Error),
-    #[error(transparent)]
-    Checkout(#[from] CheckoutError),
-    #[error("cannot read revision {0}: {1}")]
-    Revision(u64, #[source] io::Error),
-}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
@@ -42,6 +32,10 @@ pub struct Source {
     working_tree: PathBuf,
     /// Git is asked when this is first needed.
     checkout: OnceCell<Result<Checkout, GitError>>,
+    /// The mode with which git creates files in the checkout.
+    git_mode: Option<u32>,
+    /// The commits of a checkout on another machine, where git cannot be asked.
+    lineage: Option<Lineage>,
     /// See [`Push::from`].
     from: String,
     /// Why the checkout must not be pushed. The push fails with this error only once it holds the lock, so that a later rollback knows that
@@ -57,6 +51,8 @@ impl Source {
             snapshot: None,
             working_tree: master.tree().into(),
             checkout: OnceCell::new(),
+            git_mode: None,
+            lineage: None,
             from: String::new(),
             refusal: None,
         }
@@ -64,13 +60,7 @@ impl Source {
 
     /// The directory `dir` as it is now, without what git ignores. It may change or vanish afterwards.
     pub fn checkout(master: &Master, dir: &Path) -> Result<Source, SourceError> {
-        if !dir.join("inputs/cfagent.conf").exists() {
-            return Err(SourceError::NoPolicy(dir.into()));
-        }
-
-        let dir = dir
-            .canonicalize()
-            .map_err(|error| SourceError::Freeze(dir.into(), error))?;
+        let dir = site_directory(dir)?;
         let mut source = Source {
             from: dir.display().to_string(),
             origin: Origin::Checkout(dir.clone()),
@@ -80,11 +70,40 @@ impl Source {
             Ok(checkout) => {
                 let is_unchanged = || Checkout::complete(&dir).is_ok_and(|after| after == checkout);
                 source.snapshot = Some(snapshot(master, &dir, &checkout.ignored, is_unchanged)?);
+                source.git_mode = checkout.file_mode();
                 source.checkout = Ok(checkout).into();
             }
             Err(refusal) => source.refusal = Some(refusal),
         }
         Ok(source)
+    }
+
+    /// The checkout that another machine offers.
+    pub fn upload(master: &Master, offer: Offer, uploader: &mut dyn Uploader) -> Result<Source, SourceError> {
+        let dir = offer.directory();
+        let mut receive = || {
+            let (mut snapshot, missing) = Snapshot::of_stored(master.records(), &offer.tree, &master.contents())?;
+            uploader.request(&missing)?;
+            for key in &missing {
+                snapshot.add_file(key, &offer.tree.objects[key].digest, &mut |file| uploader.receive(file))?;
+            }
+            snapshot.complete(offer.tree.clone())?;
+            Ok(snapshot)
+        };
+        let snapshot = receive().map_err(|error| SourceError::Freeze(dir.clone(), error))?;
+
+        Ok(Source {
+            snapshot: Some(snapshot),
+            checkout: Ok(offer.checkout()).into(),
+            from: format!("{}:{}", offer.machine, dir.display()),
+            origin: Origin::Checkout(dir),
+            git_mode: offer.file_mode,
+            lineage: offer.lineage,
+            refusal: offer
+                .refusal
+                .map(|Refusal { message, remedy }| CheckoutError::Remote { message, remedy }),
+            ..Source::working_tree(master)
+        })
     }
 
     /// The revision with this number, or that of the push with this number.
@@ -232,6 +251,9 @@ impl Source {
 
     /// Whether the source contains the commit with this title. Returns `None` without git.
     pub(super) fn ancestry(&self, title: &str, pushes: &[Push]) -> Option<Ancestry> {
+        if let Some(lineage) = &self.lineage {
+            return Some(lineage.ancestry(title, pushes));
+        }
         let repository = self.git().as_ref().ok()?.repository.as_ref()?;
         Some(repository.ancestry(title, pushes))
     }
@@ -263,13 +285,10 @@ impl Source {
         let copy = match self.origin {
             Origin::WorkingTree => CopyOf::WorkingTree,
             Origin::Revision(_) => CopyOf::Revision,
-            Origin::Checkout(_) => {
-                let checkout = self.checkout.get().and_then(|checkout| checkout.as_ref().ok());
-                CopyOf::Checkout {
-                    git_mode: checkout.and_then(|checkout| checkout.repository.as_ref()?.file_mode().ok()),
-                    rules: Groups::read(&snapshot.dir().join("inputs")).site_rules(),
-                }
-            }
+            Origin::Checkout(_) => CopyOf::Checkout {
+                git_mode: self.git_mode,
+                rules: Groups::read(&snapshot.dir().join("inputs")).site_rules(),
+            },
         };
         assembly::adopt(&mut tree, copy, &self.working_tree, log)?;
         snapshot.update(tree.clone(), Some(&log.contents))?;

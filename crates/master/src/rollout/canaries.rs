@@ -93,7 +93,14 @@ impl<'a> Canaries<'a> {
     }
 
     /// Takes up to `size` hosts out of `rest`, in their order, and passes over those that must wait for a proof or for drained hosts.
-    pub fn next_batch(&mut self, rest: &mut Vec<usize>, size: usize, drains: &DrainLimit) -> Vec<usize> {
+    /// With `keeps_order`, the batch ends at the first host that must wait.
+    pub fn next_batch(
+        &mut self,
+        rest: &mut Vec<usize>,
+        size: usize,
+        drains: &DrainLimit,
+        keeps_order: bool,
+    ) -> Vec<usize> {
         for open in &mut self.open {
             open.retain(|subject| !self.proved.contains(subject));
         }
@@ -101,6 +108,7 @@ impl<'a> Canaries<'a> {
         // For each unproved subject: how many hosts of this batch get it.
         let mut tried = HashMap::<Subject, usize>::new();
         let mut batch = Vec::new();
+        let mut is_closed = false;
         rest.retain(|host| {
             let open = &self.open[self.kinds[*host]];
             let has_room = |subject: &Subject| {
@@ -109,7 +117,9 @@ impl<'a> Canaries<'a> {
                     .get(subject)
                     .is_none_or(|tried| *tried < self.limit + misses / MISSES_PER_HOST)
             };
-            let is_taken = batch.len() < size && open.iter().all(has_room) && drains.admits(*host, &batch);
+            let is_taken =
+                !is_closed && batch.len() < size && open.iter().all(has_room) && drains.admits(*host, &batch);
+            is_closed = keeps_order && !is_taken;
             if is_taken {
                 for subject in open {
                     *tried.entry(*subject).or_default() += 1;

@@ -79,6 +79,8 @@ pub struct Batches<'a> {
     pub wait: Duration,
     /// The last host of a service may be drained.
     pub accepts_outage: bool,
+    /// No host may get the revision before an earlier one, so none is skipped or passed over.
+    pub keeps_order: bool,
     /// The master, which goes last and alone.
     pub master: Option<usize>,
     /// All clients, also those that the rollout does not name. The master must go on serving them.
@@ -104,6 +106,10 @@ pub enum RolloutError {
     LastInService(String),
     #[error("{0} is the last host of a service, and cannot say whether it would be drained: {1}")]
     UnknownDrain(String, String),
+    #[error("{0} does not answer, and the order of the hosts must be kept")]
+    SilentInOrder(String),
+    #[error("{0} is paused, and the order of the hosts must be kept")]
+    PausedInOrder(String),
     #[error(transparent)]
     Staging(#[from] StagingError),
 }
@@ -147,7 +153,10 @@ impl Rollout<'_> {
         site.recent_trees.shrink();
         release_free_heap();
         // Standbys, the cluster nodes that do not run a package, go last, because they cannot try a change of its unit.
-        rest.sort_by_key(|host| standbys.contains(host));
+        let keeps_order = self.batches.keeps_order;
+        if !keeps_order {
+            rest.sort_by_key(|host| standbys.contains(host));
+        }
 
         // The hosts of all batches so far. They go back if a batch fails.
         let mut touched = Vec::new();
@@ -158,9 +167,12 @@ impl Rollout<'_> {
             let mut batch = if rest.is_empty() {
                 Vec::from_iter(master.take())
             } else {
-                drains.sort(&mut rest);
+                if !keeps_order {
+                    drains.sort(&mut rest);
+                }
                 let later = rest.split_off(migrations.admitted(&rest));
-                let batch = canaries.next_batch(&mut rest, batch_size(sizes, index, clients, touched.len()), &drains);
+                let size = batch_size(sizes, index, clients, touched.len());
+                let batch = canaries.next_batch(&mut rest, size, &drains, keeps_order);
                 rest.extend(later);
                 batch
             };
@@ -186,7 +198,12 @@ impl Rollout<'_> {
                 staging.leave_out(self.plan, &self.names(&paused))?;
                 batch.retain(|host| !paused.contains(host));
             }
+            let blocked = match paused.first() {
+                Some(host) if keeps_order => Err(RolloutError::PausedInOrder(self.name(*host).into())),
+                _ => Ok(()),
+            };
             if batch.is_empty() {
+                blocked?;
                 continue;
             }
 
@@ -216,6 +233,7 @@ impl Rollout<'_> {
 
             // The batch is good. The first one goes on with other hosts until one of them has tested the revision.
             staging.keep(&self.names(batch))?;
+            blocked?;
             if index == 0 && !is_tested && rest.iter().any(|host| self.moves(*host)) {
                 observe(Event::Untested(batch));
             } else {
@@ -316,6 +334,12 @@ impl Rollout<'_> {
                 }
                 Progress::Began(_) => {}
             });
+
+        if self.batches.keeps_order
+            && let Some(silent) = all.iter().find(|host| !answered.contains_key(host))
+        {
+            return Err(RolloutError::SilentInOrder(self.name(*silent).into()));
+        }
 
         let master = self.batches.master.filter(|master| answered.contains_key(master));
         let clients: Vec<usize> = answered.keys().copied().filter(|host| Some(*host) != master).collect();

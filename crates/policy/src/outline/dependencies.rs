@@ -12,6 +12,7 @@ use crate::footprint::{RESOLVER_FILE, may_be_within, may_cover, names_in, path_p
 use crate::program::uses::{assignment_texts, rule_texts};
 use crate::syntax::ast::Assignment;
 use crate::{Rule, Section};
+use dsau_base::text::wildcard::matches;
 
 /// A rule or an assignment.
 #[derive(Clone, Debug, Default)]
@@ -112,6 +113,7 @@ impl Outline {
                 !copies.is_empty()
             }
             Section::ShellCommands => self.expand(promiser).contains_str(path),
+            Section::Users => self.may_write_keys(rule, path),
             Section::Resolve => may_be_within(RESOLVER_FILE.as_bytes(), path),
             _ => {
                 let objects = self.constants.iterate(rule.changed_path()?);
@@ -129,6 +131,24 @@ impl Outline {
                 .filter(|file| file.starts_with(b"/"))
                 .collect(),
         })
+    }
+
+    /// Whether a rule of `users:` may write this path, as the `authorized_keys` of its account or the directory of that file.
+    fn may_write_keys(&self, rule: &Rule, path: &[u8]) -> bool {
+        let has_keys = ["sshkey", "sshkeyfile", "purgekeys"]
+            .iter()
+            .any(|name| rule.attrs.get(name).is_some());
+        let file = path.strip_suffix(b"/authorized_keys").unwrap_or(path);
+        let Some(home) = file.strip_suffix(b"/.ssh") else {
+            return false;
+        };
+
+        // Only the host knows the home directory, unless the rule sets it. It usually has the name of the account.
+        let pattern = match rule.attrs.get("home") {
+            Some(home) => path_pattern(&self.expand(home.value.as_bstr())),
+            None => path_pattern(&[b"*/", self.expand(rule.promiser.as_bstr()).as_slice()].concat()),
+        };
+        has_keys && matches(&pattern, home)
     }
 
     /// The assignments of the variables and groups in `names`. The names that these assignments use are followed in turn, and are added

@@ -152,6 +152,7 @@ pub fn report_of(ending: &Ending) -> GenerationsReport {
         generation: left.generation,
         revision: left.number,
         remains: left.remains,
+        commands: left.commands,
         is_new: !left.is_reported,
     });
     let mut report = GenerationsReport {

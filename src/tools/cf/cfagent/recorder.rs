@@ -54,6 +54,7 @@ impl Recorder {
             knows_roles: true,
             knows_role_descriptions: true,
             knows_releases: true,
+            knows_derived_values: true,
             began: jiff::Timestamp::now().as_second(),
             ..RunReport::default()
         };

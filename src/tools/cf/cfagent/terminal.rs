@@ -188,6 +188,7 @@ impl Sink for Terminal {
             kind: change.kind.name().into(),
             text: change.to_string(),
             may_follow: change.may_follow,
+            first: change.is_first,
             private,
         }));
 

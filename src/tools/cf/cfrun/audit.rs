@@ -18,8 +18,8 @@ pub struct Audit {
 }
 
 impl Audit {
-    /// Logs that a call was requested.
-    pub fn request(kind: Kind, pace: Pace) -> Audit {
+    /// Logs that a call was requested. `defines` are the classes that it defines for the agents.
+    pub fn request(kind: Kind, pace: Pace, defines: &[String]) -> Audit {
         let what = match (kind, pace) {
             (_, Pace::Preview) => None,
             (Kind::Rollback(_), _) => Some("rollback"),
@@ -31,7 +31,11 @@ impl Audit {
             subject: what.map(|what| format!("{what} by {}", caller())),
             scope: Arc::default(),
         };
-        audit.log("requested");
+        if defines.is_empty() {
+            audit.log("requested");
+        } else {
+            audit.log(format_args!("requested with -D {}", defines.join(",")));
+        }
         audit
     }
 

@@ -18,7 +18,9 @@ use super::output::{Form, Printer};
 use super::results::Results;
 use super::revisions::{self, Revisions};
 use super::select::{self, Selection};
-use super::{Options, check_permission, hosts_file, interrupt, output_dir, own_host, refuse_on_client, role, trusted};
+use super::{
+    Options, check_permission, hosts_file, interrupt, output_dir, own_host, refuse_on_client, role, source, trusted,
+};
 use crate::tools::cf::{cfrole, policy_check};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::hosts::BatchSizes;
@@ -44,6 +46,8 @@ pub struct Call<'a> {
     pub master: Option<(&'a Master, &'a PushLock)>,
     pub action: Action,
     pub pace: Pace,
+    /// The classes that the call defines for the agents.
+    pub defines: Vec<String>,
     pub audit: &'a Audit,
     /// The push could not be written to the history. Without staging it goes on all the same, but `--exit-status` fails.
     pub is_unrecorded: Cell<bool>,
@@ -68,8 +72,9 @@ impl<'a> Call<'a> {
         let is_staged = self.action.is_staged();
         let is_dry = self.pace == Pace::Preview;
         if options.batch.is_some() && (!is_staged || is_dry) {
-            let fail = Fail::usage("--batch needs a master with staging, and cannot be a dry run");
-            return Err(fail.hint("'csync_wizard --enable staging' on the master enables it"));
+            let master = self.master.map(|(master, _)| master);
+            let what = "--batch needs a master with staging, and cannot be a dry run";
+            return Err(source::needs_staging(master, what));
         }
 
         // Select the hosts. In a push, groups and classes are those of the tree that is pushed.
@@ -97,6 +102,10 @@ impl<'a> Call<'a> {
             select::keep_members(&mut hosts, &std::mem::take(&mut classes), paths, inputs.as_deref())?;
         }
 
+        if options.in_order {
+            check_order(&hosts, &missing, !options.hosts.is_empty())?;
+        }
+
         // A rollback, a rerun and a stored revision have the roles of an earlier day, which no update can change.
         if let Some(tree) = &tree
             && self.action.kind() == Kind::Push
@@ -114,10 +123,11 @@ impl<'a> Call<'a> {
         }
 
         // A plain push from a terminal prints a summary of the changes. Scripts, logs and users who pass options to the agents or ask
-        // for detail get the output of the agents as it is.
-        let shows_changes =
-            is_staged && io::stdout().is_terminal() && agent_options.is_empty() && !(options.verbose || options.debug);
+        // for detail get the output of the agents as it is, unless they ask for the summary.
+        let is_plain = agent_options.is_empty() && !(options.verbose || options.debug);
+        let shows_changes = options.changes || (is_staged && io::stdout().is_terminal() && is_plain);
         let form = self.form(&mut agent_options, output_dir, shows_changes);
+        let is_concise = form == Form::Changes;
 
         // Describe how each host is called.
         let old_hosts = OldHosts {
@@ -155,6 +165,7 @@ impl<'a> Call<'a> {
         let printer = Printer::new(form, &hosts).show_private(options.show_private);
         let number = push.as_ref().and_then(Prepared::number).unwrap_or_default();
         let mut results = Results::new(&hosts, &missing, printer, records, number);
+        results.is_concise = is_concise;
         let recording_master = if is_dry {
             None
         } else {
@@ -165,7 +176,8 @@ impl<'a> Call<'a> {
             && let Some(master) = recording_master
             && let Some(push) = &push
         {
-            let revisions = Revisions::new(master, &hosts, push, matches!(self.action, Action::Rollback { .. }));
+            let mut revisions = Revisions::new(master, &hosts, push, matches!(self.action, Action::Rollback { .. }));
+            revisions.is_concise = is_concise;
             // This warning goes by the last reports of the hosts. A rollout asks the hosts for their versions, and warns then.
             if push.pace() == Pace::AtOnce {
                 let is_rollout = false;
@@ -234,7 +246,14 @@ impl<'a> Call<'a> {
         file: &Path,
         inputs: Option<&Path>,
     ) -> Result<Option<Selection<'l>>, Fail> {
-        let mut selection = select::select(&self.options.hosts, list, file, &self.paths, inputs)?;
+        let mut selection = select::select(
+            &self.options.hosts,
+            self.options.in_order,
+            list,
+            file,
+            &self.paths,
+            inputs,
+        )?;
         if self.pace != Pace::Preview {
             let _ = attempts::import(&self.paths.state(), &self.records);
         }
@@ -309,8 +328,9 @@ impl<'a> Call<'a> {
             is_for_all,
             pace: self.pace,
             is_partial: !is_for_all && (options.file.is_some() || count_clients(hosts) != count_clients(&managed)),
+            defines: &self.defines,
         };
-        let mut terminal = Terminal::new(&self.paths, options, &request);
+        let mut terminal = Terminal::new(&self.paths, options, &request, source);
         let prepared = Prepared::new(master, staging, source, &request, &mut terminal);
         self.is_unrecorded.set(terminal.is_unrecorded);
         prepared.map(Some).map_err(|error| terminal.failure(error))
@@ -331,6 +351,7 @@ impl<'a> Call<'a> {
             confirm_timeout: Duration::from_secs(options.confirm_timeout),
             wait: Duration::from_secs(options.batch_wait.unwrap_or_default()),
             accepts_outage: options.allow_stopped,
+            keeps_order: options.in_order,
             master: own_host::position(run.hosts),
             clients: &clients,
         });
@@ -429,7 +450,30 @@ fn rollout_failed(error: RolloutError) -> Fail {
         RolloutError::LastInService(_) | RolloutError::UnknownDrain(..) => fail
             .hint("'cfagent --health' shows the state of a host; bring another one back, and repeat the command")
             .hint("to accept the outage, add --allow-stopped"),
+        RolloutError::SilentInOrder(_) => {
+            fail.hint("no host was changed; repeat the command when it answers, or leave it out")
+        }
+        RolloutError::PausedInOrder(_) => {
+            fail.hint("the hosts before it keep the revision; repeat the command after 'cfagent --resume' there")
+        }
         _ => fail,
+    }
+}
+
+/// Refuses an order that a rollout cannot keep. Where the hosts are not named, the master simply goes last.
+fn check_order(hosts: &[&CfrunHost], missing: &[String], is_named: bool) -> Result<(), Fail> {
+    if let Some(name) = missing.first() {
+        return Err(Fail::usage(format!(
+            "the order cannot be kept without {name}, so nothing was pushed"
+        )));
+    }
+    match own_host::position(hosts) {
+        Some(position) if is_named && position + 1 < hosts.len() => Err(Fail::usage(format!(
+            "{} is the master, which must be the last host of a rollout",
+            hosts[position].name
+        ))
+        .hint("push to the hosts after it with a second command")),
+        _ => Ok(()),
     }
 }
 

@@ -14,7 +14,8 @@ use dsau_base::diag::{Exit, Fail, Out};
 use dsau_base::hosts::{expand, fold};
 use dsau_base::sys::Paths;
 use dsau_base::text::iso_time;
-use dsau_master::history::{Outcome, Push, PushLog};
+use dsau_master::PushLock;
+use dsau_master::history::{Outcome, Push};
 
 /// The list of pushes names at most this many changed paths for each push.
 const MAX_PATHS: usize = 3;
@@ -27,6 +28,13 @@ pub struct HistoryOptions {
     /// On a master: withdraw the last push, or all after this one, and restore the working tree
     #[arg(long, value_name = "PUSH", value_parser = clap::value_parser!(u64).range(1..))]
     pub rollback: Option<Option<u64>>,
+}
+
+impl HistoryOptions {
+    /// Whether the call only reads the history.
+    pub fn is_query(&self) -> bool {
+        self.history.is_some()
+    }
 }
 
 /// Turns `--rollback web1` into `web1 --rollback`. Otherwise the host would be taken for the optional number of a push.
@@ -50,12 +58,6 @@ fn cannot(what: &str) -> impl Fn(io::Error) -> Fail {
     move |error| Fail::new(Exit::Failed, what).because(error)
 }
 
-fn open(paths: &Paths) -> Result<PushLog, Fail> {
-    role::master(paths)?
-        .push_log()
-        .map_err(cannot("cannot read the push history"))
-}
-
 /// Answers `--history`, if it was given.
 pub fn answer(options: &HistoryOptions, json: bool, show_private: bool, paths: &Paths) -> Option<Result<Exit, Fail>> {
     let subject = options.history.as_ref()?;
@@ -64,13 +66,20 @@ pub fn answer(options: &HistoryOptions, json: bool, show_private: bool, paths: &
 
 /// Lists all pushes, shows the diff of one, or lists those that have changed a path, depending on `subject`.
 fn show(subject: Option<&OsStr>, json: bool, show_private: bool, paths: &Paths) -> Result<Exit, Fail> {
-    let log = open(paths)?;
+    let master = role::master(paths)?;
+    let log = master.push_log().map_err(cannot("cannot read the push history"))?;
+    // Only the last entry can be that of the push which holds the lock.
+    let last = log.pushes().unwrap_or_default().pop();
+    let running = last
+        .filter(|push| PushLock::is_held_for(&master, push))
+        .map(|push| push.number);
     // `is_certain` is given only for a path, and tells whether the push has certainly changed it.
     let line = |push: &Push, is_certain: Option<bool>| {
+        let is_running = running == Some(push.number);
         let text = if json {
-            as_json(push, is_certain)
+            as_json(push, is_certain, is_running)
         } else {
-            as_text(push, is_certain)
+            as_text(push, is_certain, is_running)
         };
         BString::from(text)
     };
@@ -116,7 +125,7 @@ fn unchanged(path: &Path, is_on_hosts: bool) -> Fail {
         .hint("a package, an account, a command or a module may have; 'cfshow --fleet HOST' lists what recent runs did")
 }
 
-fn as_json(push: &Push, is_certain: Option<bool>) -> String {
+fn as_json(push: &Push, is_certain: Option<bool>, is_running: bool) -> String {
     let changes: Vec<_> = push
         .changes
         .iter()
@@ -131,11 +140,17 @@ fn as_json(push: &Push, is_certain: Option<bool>) -> String {
     if let Some(is_certain) = is_certain {
         object["certain"] = is_certain.into();
     }
+    if is_running {
+        object["running"] = true.into();
+    }
+    if !push.defines.is_empty() {
+        object["defines"] = json!(push.defines);
+    }
     object.to_string()
 }
 
 /// `12  2026-12-21 18:20  alice  M inputs/cf.main; 12 hosts: 12 done; revision 12 on web[1-12]`
-fn as_text(push: &Push, is_certain: Option<bool>) -> String {
+fn as_text(push: &Push, is_certain: Option<bool>, is_running: bool) -> String {
     let at = jiff::Timestamp::from_second(push.at).unwrap_or_default();
     let at = at.to_zoned(jiff::tz::TimeZone::system()).strftime("%Y-%m-%d %H:%M");
     let shown_changes: Vec<String> = push
@@ -155,6 +170,9 @@ fn as_text(push: &Push, is_certain: Option<bool>) -> String {
     };
     if more > 0 {
         what += &format!(" and {more} more");
+    }
+    if !push.defines.is_empty() {
+        what += &format!(", with -D {}", push.defines.join(","));
     }
     if is_certain == Some(false) {
         what = format!("may have changed it: {what}");
@@ -180,7 +198,9 @@ fn as_text(push: &Push, is_certain: Option<bool>) -> String {
         .iter()
         .map(|(to, hosts)| format!("; revision {to} {relation} {}", union(hosts)))
         .collect();
-    let outcome = if push.outcome == Outcome::Unfinished {
+    let outcome = if is_running {
+        " running".into()
+    } else if push.outcome == Outcome::Unfinished {
         " interrupted".into()
     } else {
         format!(" {}", push.outcome).replace(" 1 hosts:", " 1 host:")
@@ -207,9 +227,9 @@ mod tests {
             moves: Some(vec![Default::default()]),
             ..Push::default()
         };
-        assert!(as_text(&push, None).contains("; revision 0 on"));
+        assert!(as_text(&push, None, false).contains("; revision 0 on"));
         push.stopped = true;
-        assert!(as_text(&push, None).contains("; revision 0 meant for"));
+        assert!(as_text(&push, None, false).contains("; revision 0 meant for"));
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
 
 use super::audit::Audit;
 use crate::tools::cf::host_list::folded;
@@ -13,15 +14,17 @@ use dsau_base::hosts::CfrunHost;
 use dsau_master::Master;
 use dsau_master::staging::Targets;
 
-/// Starts a thread that waits for a signal. A signal that is ignored, as under nohup(1), stays ignored.
+/// Installs handlers for these signals. One that is ignored, as under nohup(1), stays ignored.
+pub fn catch(signals: &[i32]) -> Option<Signals> {
+    Signals::new(signals.iter().filter(|signal| !is_ignored(**signal))).ok()
+}
+
+/// Starts a thread that waits for a signal.
 ///
 /// `finished` tells for each host whether it has run with its *target*, the revision that the master has assigned to it.
 pub fn watch(master: Option<&Master>, hosts: &[&CfrunHost], finished: Arc<[AtomicBool]>, audit: Audit) {
-    let signals = [SIGINT, SIGTERM, SIGHUP]
-        .into_iter()
-        .filter(|signal| !is_ignored(*signal));
     // If no handler can be installed, the push goes on: a signal still ends it, only without these messages.
-    let Ok(mut signals) = signal_hook::iterator::Signals::new(signals) else {
+    let Some(mut signals) = catch(&[SIGINT, SIGTERM, SIGHUP]) else {
         return;
     };
 

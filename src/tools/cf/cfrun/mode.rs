@@ -66,6 +66,25 @@ pub fn pace(options: &Options, agent_options: &[BString]) -> Pace {
     }
 }
 
+/// The classes that the options of the agents define, with `-D` or `--define`.
+pub fn defines(agent_options: &[BString]) -> Vec<String> {
+    let mut classes = Vec::new();
+    let mut words = agent_options
+        .iter()
+        .map(|word| dsau_base::log::clean(&word.to_string()));
+    while let Some(word) = words.next() {
+        match word.as_str() {
+            "-D" | "--define" => classes.extend(words.next()),
+            _ => classes.extend(
+                word.strip_prefix("-D")
+                    .or(word.strip_prefix("--define="))
+                    .map(String::from),
+            ),
+        }
+    }
+    classes
+}
+
 /// Whether an option of the agent makes a dry run: a long option, or `-n`, also in a group of letters such as `-vn`.
 fn is_dry_run(option: &BString) -> bool {
     if matches!(option.as_slice(), b"--dry-run" | b"--recon" | b"--just-print") {

@@ -4,24 +4,24 @@
 //! [`Doubt`], which is a reason to refuse the push unless the administrator agrees. [`Terminal`] is that operator for cfrun.
 
 use std::collections::{BTreeSet, HashSet};
-use std::io::{self, IsTerminal};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
 
 use super::fetching::{self, Fetching};
 use super::select::warn_of_departure;
-use super::{Options, ask_yes_no};
+use super::{Options, question};
 use crate::tools::cf::host_list::{folded, folded_strings};
 use crate::tools::cf::policy_check::{self, Checked};
 use crate::tools::cf::site;
 use dsau_base::diag::{Exit, Fail, harmless, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_master::Master;
-use dsau_master::checkout::{CheckoutError, Gap, GitError, git_repository};
+use dsau_master::checkout::{Gap, git_repository};
 use dsau_master::fleet::NewestReports;
 use dsau_master::push::{
-    ClosedByRules, Doubt, Move, Notice, Operator, Pace, PushError, Replaced, Request, SourceError,
+    ClosedByRules, Doubt, Move, Notice, Operator, Origin, Pace, PushError, Replaced, Request, Source, SourceError,
 };
 use dsau_master::staging::{RollbackError, StagingError, StopCause};
 use dsau_site_check::{Former, Purpose, Visitor};
@@ -38,6 +38,8 @@ pub struct Terminal<'a> {
     paths: &'a Paths,
     options: &'a Options,
     request: &'a Request<'a>,
+    /// The hosts that a checkout lists, before the master's list replaces them.
+    checkout_hosts: Option<Vec<String>>,
     /// Why the policy cannot be pushed.
     refusal: Option<Fail>,
     /// The site, if it has passed its check in this call.
@@ -94,6 +96,7 @@ pub fn failed(error: PushError) -> Fail {
         | PushError::AgentsIgnoreDescriptions(hosts)
         | PushError::NodesIgnoreDescriptions(hosts)
         | PushError::AgentsIgnoreReleases(hosts)
+        | PushError::AgentsIgnoreFormulas(hosts)
         | PushError::NodesRejectDownloads(hosts) => {
             let hosts = folded_strings(hosts);
             return Fail::new(Exit::Failed, format!("{error}: {hosts}"))
@@ -106,7 +109,7 @@ pub fn failed(error: PushError) -> Fail {
         }
         PushError::Download(error) => return fetching::failed(error).hint(NOT_PUSHED),
         PushError::Source(SourceError::Checkout(refusal)) => {
-            return Fail::new(Exit::Failed, refusal).hint(format!("{NOT_PUSHED}; {}", remedy(refusal)));
+            return Fail::new(Exit::Failed, refusal).hint(format!("{NOT_PUSHED}; {}", refusal.remedy()));
         }
         PushError::Refused(Doubt::Stale { is_shallow: true, .. }) => {
             "nothing was pushed; run 'git fetch --unshallow' in the working tree, or confirm with --allow-stale"
@@ -157,16 +160,6 @@ pub fn failed(error: PushError) -> Fail {
     Fail::new(Exit::Failed, error).hint(hint)
 }
 
-fn remedy(refusal: &CheckoutError) -> String {
-    match refusal {
-        CheckoutError::Git(_, GitError::NotInstalled) => "install git here".into(),
-        CheckoutError::Git(_, GitError::Failed { user, .. }) => {
-            format!("git ran as {user}, the owner of the repository, who must be able to read all of it")
-        }
-        CheckoutError::Incomplete(_, gaps) => gaps.first().map(Gap::hint).unwrap_or_default(),
-    }
-}
-
 fn print_some(indent: &str, lines: &[BString], limit: usize) {
     for line in lines.iter().take(limit) {
         stderr_line(&format!("{indent}{}", harmless(line).as_bstr()));
@@ -177,8 +170,10 @@ fn print_some(indent: &str, lines: &[BString], limit: usize) {
 }
 
 impl<'a> Terminal<'a> {
-    pub fn new(paths: &'a Paths, options: &'a Options, request: &'a Request<'a>) -> Self {
+    pub fn new(paths: &'a Paths, options: &'a Options, request: &'a Request<'a>, source: &Source) -> Self {
+        let is_checkout = matches!(source.origin(), Origin::Checkout(_));
         Terminal {
+            checkout_hosts: is_checkout.then(|| site::listed_hosts(source.dir()).unwrap_or_default()),
             paths,
             options,
             request,
@@ -198,13 +193,12 @@ impl<'a> Terminal<'a> {
         }
     }
 
-    /// Whether the checkout of `--from` lists other hosts than the master.
+    /// Whether the checkout lists other hosts than the master.
     fn has_other_hosts(&self) -> bool {
-        let listed = |dir: &Path| site::listed_hosts(dir).ok().map(BTreeSet::from_iter);
-        self.options
-            .from
-            .as_ref()
-            .is_some_and(|dir| listed(dir) != listed(&self.paths.master()))
+        self.checkout_hosts.as_ref().is_some_and(|hosts| {
+            let of_master = site::listed_hosts(&self.paths.master()).unwrap_or_default();
+            BTreeSet::from_iter(hosts) != BTreeSet::from_iter(&of_master)
+        })
     }
 
     fn print_moves(&self, moves: &[Move<'_>]) {
@@ -342,7 +336,7 @@ impl Operator for Terminal<'_> {
             Doubt::Readable(_) => self.options.allow_readable,
             Doubt::EndsStrict => self.options.allow_non_strict,
         };
-        is_allowed || (io::stdin().is_terminal() && ask_yes_no(&format!("cfrun: {doubt}. Continue? (yes/no)")))
+        is_allowed || (question::can_ask() && question::ask_yes_no(&format!("cfrun: {doubt}. Continue? (yes/no)")))
     }
 
     fn tell(&mut self, notice: Notice<'_>) {

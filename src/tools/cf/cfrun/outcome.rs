@@ -55,7 +55,11 @@ impl Outcome {
         let report = result.run();
         // `owed` is what earlier runs have left undone, such as a reload. It counts as failed.
         let failed = report.failed + report.owed.len() as u64;
-        let has_changed = report.has_changed();
+        let has_changed = if report.dry {
+            report.has_changed()
+        } else {
+            report.has_changed_host()
+        };
         self.changed += usize::from(has_changed);
         self.note_pause(number, result);
         if let Some(ran) = result.ran.as_ref().filter(|ran| !ran.policy.is_empty()) {

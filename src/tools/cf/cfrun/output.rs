@@ -16,6 +16,7 @@ use crate::tools::fan::output::options::with_mark;
 use dsau_base::diag::{Out, harmless};
 use dsau_base::hosts::CfrunHost;
 use dsau_master::calls::events::AgentEvent;
+use dsau_master::fleet::RunReport;
 use preview::Preview;
 
 /// A line of a diff for the terminal. A carriage return at its end is shown as git shows it.
@@ -124,6 +125,9 @@ impl<'a> Printer<'a> {
                 if self.form == Form::Changes || may_have_changes {
                     self.preview.add(number, &result.lines, self.show_private);
                 }
+                if self.form == Form::Changes && is_unchanged(result) {
+                    self.preview.add_unchanged(number);
+                }
                 Ok(())
             }
             Form::Text => {
@@ -183,6 +187,14 @@ impl<'a> Printer<'a> {
         self.out.write_all(&self.preview.text(self.hosts))?;
         self.out.flush()
     }
+}
+
+/// Whether a host has kept all its promises without a change. A new copy of the policy is none.
+fn is_unchanged(result: &CallResult) -> bool {
+    let is_idle = |report: &RunReport| {
+        !report.has_changed_host() && report.failed == 0 && report.owed.is_empty() && !report.not_concerned
+    };
+    result.failure.is_none() && result.pause().is_none() && result.report.as_ref().is_some_and(is_idle)
 }
 
 fn harmless_text(lines: &[BString]) -> Vec<u8> {

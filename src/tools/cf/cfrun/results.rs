@@ -12,6 +12,7 @@ use super::Options;
 use super::calls::{CallResult, FailureKind, Progress};
 use super::outcome::{Outcome, names};
 use super::output::Printer;
+use super::remote::job;
 use super::revisions::{self, Revisions};
 use crate::tools::cf::host_list::folded;
 use crate::tools::fan::output::progress::ProgressLine;
@@ -47,6 +48,8 @@ pub struct Results<'a> {
     pub revisions: Option<Revisions<'a>>,
     /// The output ends with a line that has the revision and the summary.
     pub has_closing_line: bool,
+    /// The output is that of `--changes`, which is meant for people. Scripts rely on the wording of the other forms.
+    pub is_concise: bool,
     /// See [`dsau_master::push::Prepared::is_repeatable`].
     pub is_repeatable: bool,
     /// What a rollout says at its end about skipped hosts whose change no other host has tested.
@@ -80,6 +83,7 @@ impl<'a> Results<'a> {
             has_skipped: false,
             revisions: None,
             has_closing_line: false,
+            is_concise: false,
             is_repeatable: false,
             untested_notes: Vec::new(),
             has_withheld: false,
@@ -265,6 +269,15 @@ impl<'a> Results<'a> {
         self.outcome.summary(self.missing.len())
     }
 
+    /// The summary as it is printed.
+    fn shown_summary(&self) -> String {
+        let summary = self.summary();
+        match summary.strip_prefix("1 hosts:") {
+            Some(rest) if self.is_concise => format!("1 host:{rest}"),
+            _ => summary,
+        }
+    }
+
     /// `; not done: web[1-2]`, to follow the summary; empty if no host has failed.
     pub fn failed_hosts(&self) -> String {
         if self.outcome.failed.is_empty() {
@@ -277,9 +290,9 @@ impl<'a> Results<'a> {
     pub fn conclude(&self, options: &Options, stopped: Option<&Stopped>) -> Exit {
         let total = self.hosts.len() + self.missing.len();
         // On a terminal, a call of several hosts gets a summary by default, unless the closing line will have it.
-        let wants_summary = || options.summary || (total > 1 && io::stderr().is_terminal() && !self.has_closing_line);
-        if !options.preview && wants_summary() {
-            stderr_line(&format!("cfrun: {}", self.summary()));
+        let is_watched = self.is_concise || (total > 1 && io::stderr().is_terminal());
+        if !options.preview && (options.summary || (is_watched && !self.has_closing_line)) {
+            stderr_line(&format!("cfrun: {}", self.shown_summary()));
             if let Some(policies) = self.outcome.policies(self.hosts) {
                 stderr_line(&format!("cfrun: {policies}"));
             }
@@ -302,7 +315,7 @@ impl<'a> Results<'a> {
         if let Some(revisions) = &self.revisions
             && let Some(stopped) = stopped
         {
-            let has_other_source = options.from.is_some() || options.revision.is_some();
+            let has_other_source = options.from.is_some() || options.revision.is_some() || job::is_relayed();
             revisions.print_stop(stopped, has_other_source);
             return Exit::Failed;
         }
@@ -312,6 +325,8 @@ impl<'a> Results<'a> {
         }
         if options.preview {
             stderr_line(&format!("cfrun: {}", self.outcome.preview(total)));
+        } else if self.is_concise && total == 1 && !failed.is_empty() {
+            stderr_line(&format!("cfrun: {} failed", folded(&failed)));
         } else if !failed.is_empty() {
             stderr_line(&format!(
                 "cfrun: {} of {total} hosts failed: {}",
@@ -324,7 +339,7 @@ impl<'a> Results<'a> {
         if let Some(revisions) = &self.revisions
             && self.has_closing_line
         {
-            stderr_line(&format!("cfrun: {}: {}", revisions.title(), self.summary()));
+            stderr_line(&format!("cfrun: {}: {}", revisions.title(), self.shown_summary()));
         }
         if (options.exit_status && !failed.is_empty()) || self.has_withheld {
             Exit::Failed

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::calls::CallResult;
 use super::outcome::names;
+use dsau_agent::event::program_of;
 use dsau_base::diag::stderr_line;
 use dsau_base::hosts::CfrunHost;
 use dsau_master::Master;
@@ -26,6 +27,8 @@ pub struct Revisions<'a> {
     /// For each host: its revision before this push, and after it.
     moves: Vec<(Revision, Revision)>,
     pub is_rollback: bool,
+    /// See [`super::results::Results::is_concise`].
+    pub is_concise: bool,
     /// For each line about something that was not undone or is newly left behind: the hosts that have reported it.
     remains: BTreeMap<String, BTreeSet<usize>>,
     /// The hosts that have answered with a dsau that cannot revert exactly.
@@ -50,6 +53,19 @@ pub fn warn_of_old_hosts(hosts: &[&CfrunHost], old: &[usize], is_rollout: bool) 
     ));
 }
 
+/// Turns a line such as `shellcommands /bin/sh` into one line for each of the `commands` of that program. Other lines stay.
+fn with_command_texts(line: &str, commands: &[String]) -> Vec<String> {
+    let named = line.strip_prefix("shellcommands ").unwrap_or_default();
+    let program = named.split(' ').next().unwrap_or_default();
+    let texts: Vec<_> = commands.iter().filter(|text| program_of(text) == program).collect();
+    // What follows the program, such as a remark that it has failed, may concern any one of several commands.
+    match (texts.as_slice(), &named[program.len()..]) {
+        ([text], remark) => vec![format!("command {text}{remark}")],
+        ([_, _, ..], "") => texts.iter().map(|text| format!("command {text}")).collect(),
+        _ => vec![line.into()],
+    }
+}
+
 impl<'a> Revisions<'a> {
     pub fn new(master: &'a Master, hosts: &'a [&'a CfrunHost], push: &Prepared<'_>, is_rollback: bool) -> Self {
         let moves = hosts.iter().map(|host| {
@@ -61,6 +77,7 @@ impl<'a> Revisions<'a> {
             hosts,
             moves: moves.collect(),
             is_rollback,
+            is_concise: false,
             remains: BTreeMap::new(),
             old: BTreeSet::new(),
             master,
@@ -121,9 +138,14 @@ impl<'a> Revisions<'a> {
             // A withdrawal that the host has reported before is shown again only if this call is about its generation.
             let concerns_this_call = [before.generation, after.generation].contains(&withdrawn.generation);
             if withdrawn.is_new || concerns_this_call {
-                for line in &withdrawn.remains {
+                let commands = if self.is_concise { &withdrawn.commands[..] } else { &[] };
+                for line in withdrawn
+                    .remains
+                    .iter()
+                    .flat_map(|line| with_command_texts(line, commands))
+                {
                     self.remains
-                        .entry(format!("not undone: {}", dsau_base::log::clean(line)))
+                        .entry(format!("not undone: {}", dsau_base::log::clean(&line)))
                         .or_default()
                         .insert(number);
                 }
@@ -183,10 +205,11 @@ impl<'a> Revisions<'a> {
     /// Prints where a stopped rollout has left the hosts. `has_other_source`: the push was not of the working tree.
     pub fn print_stop(&self, stopped: &Stopped, has_other_source: bool) {
         let untouched = match stopped.untouched {
-            1 => "1 host was".to_string(),
-            count => format!("{count} hosts were"),
+            0 if self.is_concise => String::new(),
+            1 => "; 1 host was not touched".into(),
+            count => format!("; {count} hosts were not touched"),
         };
-        stderr_line(&format!("cfrun: rollout stopped; {untouched} not touched"));
+        stderr_line(&format!("cfrun: rollout stopped{untouched}"));
         self.print_by_revision(&stopped.returned, |number| {
             format!("back on the previous revision, {number}")
         });

@@ -2,10 +2,13 @@
 
 use std::cell::LazyCell;
 use std::collections::HashSet;
+use std::hash::RandomState;
 use std::path::Path;
 
 use bstr::{BString, ByteSlice};
+use indexmap::IndexSet;
 
+use super::remote::job;
 use crate::tools::cf::host_list::folded_strings;
 use crate::tools::cf::policy_check;
 use crate::tools::fan::targets::{SystemSources, unusable_list};
@@ -28,8 +31,10 @@ pub struct Selection<'a> {
 }
 
 /// The hosts for these arguments, each a host list of hostlist(7) with short or full names. `inputs` has the policy that is pushed.
+/// They are in the order of the file, or with `keeps_order` in that of the arguments.
 pub fn select<'a>(
     words: &[String],
+    keeps_order: bool,
     list: &'a CfrunHosts,
     file: &Path,
     paths: &Paths,
@@ -62,6 +67,8 @@ pub fn select<'a>(
 
     let mut source = SystemSources {
         inputs: inputs.map(Into::into),
+        is_local_only: true,
+        is_relayed: job::is_relayed(),
         ..SystemSources::default()
     };
     // A word is a host list, unless it cannot be expanded and has the form `@NAME`, where NAME is a class that the policy sets.
@@ -84,7 +91,7 @@ pub fn select<'a>(
         let text = lists.join(",");
         let named = expand_list(&text, &selection.hosts, &mut source).map_err(|error| unusable_list(None, &error))?;
         source.report_notes("cfrun");
-        keep_named(&mut selection, &named, file);
+        keep_named(&mut selection, &named, file, keeps_order);
         // Warn if the lists are empty, or if `@CLASS` stands beside them: a class looks as if it added hosts, but only narrows them.
         if named.iter().next().is_none() {
             stderr_line(&format!("cfrun: warning: {text} has no hosts"));
@@ -136,7 +143,7 @@ fn expand_list(text: &str, all: &[&CfrunHost], source: &mut SystemSources) -> Re
 }
 
 /// Keeps the hosts of the file that are named. A name without its domain is enough if only one host has it.
-fn keep_named(selection: &mut Selection<'_>, named: &HostSet, file: &Path) {
+fn keep_named(selection: &mut Selection<'_>, named: &HostSet, file: &Path, keeps_order: bool) {
     let is_exact = |host: &CfrunHost, name: &str| same_host(&host.name, name) || same_host(&host.written, name);
     let machine = LazyCell::new(|| this_machine(&HostFacts::detect()));
     let is_this_machine = |name: &str| HostName::new(name).is_this_machine(&machine);
@@ -158,7 +165,7 @@ fn keep_named(selection: &mut Selection<'_>, named: &HostSet, file: &Path) {
     };
 
     let all = std::mem::take(&mut selection.hosts);
-    let mut is_selected = vec![false; all.len()];
+    let mut selected = IndexSet::<usize, RandomState>::default();
     for argument in named.iter() {
         let name = argument.name.as_str();
         // Look for the exact name first, and then for a single host with the same short name.
@@ -179,17 +186,13 @@ fn keep_named(selection: &mut Selection<'_>, named: &HostSet, file: &Path) {
                 continue;
             }
         }
-        for index in found {
-            is_selected[index] = true;
-        }
+        selected.extend(found);
     }
 
-    selection.hosts = all
-        .into_iter()
-        .zip(is_selected)
-        .filter(|(_, is_selected)| *is_selected)
-        .map(|(host, _)| host)
-        .collect();
+    if !keeps_order {
+        selected.sort_unstable();
+    }
+    selection.hosts = selected.into_iter().map(|index| all[index]).collect();
 }
 
 /// Keeps the hosts that have one of these classes in the policy of the master. With staging the hosts cannot decide that: their

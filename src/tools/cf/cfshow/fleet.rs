@@ -15,6 +15,8 @@ use bstr::ByteSlice;
 
 use crate::tools::cf::host_list::folded;
 use crate::tools::cf::role;
+use crate::tools::fan::master::{self, export};
+use crate::tools::fan::targets::policy_groups;
 pub use alert::check_for_alerts;
 use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
 use dsau_base::hosts::HostName;
@@ -50,6 +52,9 @@ pub struct FleetOptions {
     /// With --fleet: print the whole overview for the cfshow of a user without root
     #[arg(long, requires = "fleet", conflicts_with_all = ["page", "metrics", "alert", "forget", "host"])]
     export: bool,
+    /// With --fleet: ask this master over ssh [default: $DSAU_MASTER]
+    #[arg(long, value_name = "[USER@]HOST", requires = "fleet", conflicts_with_all = ["alert", "forget", "export"])]
+    master: Option<String>,
     /// With --fleet: show the recent runs, changes and failures of this host
     #[arg(value_name = "HOST", requires = "fleet")]
     host: Option<String>,
@@ -65,9 +70,12 @@ pub fn show(options: &FleetOptions, regex: Option<&regex::Regex>, as_json: bool)
         return forget(&role::master(&paths)?, host);
     }
 
-    let mut overview = overview(&paths, options.export)?;
+    let mut overview = match master::chosen(options.master.as_deref())? {
+        Some(master) if !options.export => export::overview(&master)?,
+        _ => overview(&paths, options.export)?,
+    };
     if options.export {
-        let json = serde_json::to_string(&overview)
+        let json = export::encode(&overview, &policy_groups(&paths))
             .map_err(|error| Fail::new(Exit::Internal, "cannot encode the overview").because(error))?;
         return Out::stdout().line(json).map(|()| Exit::Done).map_err(cannot_write);
     }

@@ -39,6 +39,7 @@
 //! | `held` | objects that a service has rejected |
 //! | `type_change` | replacing an object by one of another type |
 //! | `install` | fetching and validating files |
+//! | `host_edits` | the edits that a file with a secret loses |
 //! | `preview` | diffs and digests of what changes |
 //! | `rewritten` | files that a command or a service has changed after their copy |
 //! | `purge` | removing what the source does not have |
@@ -50,6 +51,7 @@ mod context;
 mod destination;
 mod downloads;
 mod held;
+mod host_edits;
 mod install;
 mod ledger;
 mod members;

@@ -7,6 +7,7 @@ use std::path::Path;
 use bstr::ByteSlice;
 
 use super::context::CopyContext;
+use super::host_edits;
 use super::source::items::Item;
 use super::type_change;
 use crate::reporting::diff;
@@ -55,6 +56,9 @@ pub(super) fn preview(
         } else {
             diff_with_old(run, copy, item, place, &new)
         };
+        if host_edits::applies(copy, item) {
+            host_edits::examine(run, copy, item, place, &new);
+        }
         let old = place.map(|place| files.look_at(place)).transpose()?.flatten();
         let mode = new_mode(copy, item);
         match old.filter(Meta::is_file) {

@@ -83,6 +83,11 @@ impl PackageError {
         }
     }
 
+    /// Whether the package lists lack the package, as they do on a new host.
+    pub fn is_unknown_package(&self) -> bool {
+        matches!(self, Self::Unknown) || self.output().is_some_and(Output::is_of_unknown_package)
+    }
+
     /// Whether newer package lists might help.
     pub fn may_be_stale(&self) -> bool {
         matches!(self, Self::Command(_) | Self::Unknown | Self::NoVersion(_))
@@ -106,15 +111,19 @@ impl Output {
         self.contains("Held packages were changed")
     }
 
-    /// What a well-known failure means, as a clause that contains nothing of the output.
-    fn meaning(&self) -> &'static str {
+    fn is_of_unknown_package(&self) -> bool {
         const UNKNOWN: [&str; 4] = [
             "Unable to locate package",
             "no installation candidate",
             "Unable to find a match",
             "No provider of",
         ];
-        if UNKNOWN.iter().any(|text| self.contains(text)) {
+        UNKNOWN.iter().any(|text| self.contains(text))
+    }
+
+    /// What a well-known failure means, as a clause that contains nothing of the output.
+    fn meaning(&self) -> &'static str {
+        if self.is_of_unknown_package() {
             "; the package is not in the package lists"
         } else if self.is_of_hold() {
             "; a package is held, and hold=false in its rule releases it"

@@ -381,8 +381,13 @@ impl Pending {
                 let text = format!("Cannot predict the result for {object}: {error}");
                 run.effects.report.say(Level::Silent, text);
                 let change = if is_removal { "removed" } else { "installed" };
-                run.effects
-                    .may_follow(object, format_args!("{change} (currently: {})", error.public_cause()));
+                if error.is_unknown_package() {
+                    let text = format_args!("{change} if the package lists have it after their refresh");
+                    run.effects.may_follow(object, text);
+                } else {
+                    let text = format!("{change} (currently: {})", error.public_cause());
+                    run.effects.may_follow(object, text);
+                }
             }
             None if is_removal => run.effects.changed(object, ChangeKind::Removed, ""),
             None => run.effects.changed(object, ChangeKind::Installed, ""),

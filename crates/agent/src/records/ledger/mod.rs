@@ -135,6 +135,8 @@ pub struct Observed {
     pub provided: HashSet<PathBuf>,
     /// The provided paths that were free before.
     pub created: Vec<PathBuf>,
+    /// The files that the host had before any copy provided them.
+    pub first_provided: HashSet<PathBuf>,
     /// The paths that came from the directory of a class which the host has left.
     pub unwanted: BTreeSet<PathBuf>,
 }

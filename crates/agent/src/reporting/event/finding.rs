@@ -44,6 +44,8 @@ pub struct Change {
     pub diff: Vec<BString>,
     /// Not everybody may read what `diff` shows.
     pub private: bool,
+    /// With `--diff`: dsau installs this file for the first time, on a free path or over a file of the host.
+    pub is_first: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -83,6 +83,8 @@ fn limit(leftovers: &mut Vec<Leftovers>) {
         let dropped = leftovers.remove(0);
         if !dropped.is_reported {
             leftovers[0].remains.splice(0..0, dropped.remains);
+            leftovers[0].commands.splice(0..0, dropped.commands);
+            leftovers[0].commands.truncate(MAX_REMAINS);
         }
     }
     for Leftovers { remains, .. } in leftovers
@@ -267,6 +269,7 @@ impl Withdrawal {
                 generation: generation.name,
                 number: generation.number,
                 remains,
+                commands: record.command_lines.iter().cloned().collect(),
                 is_reported: false,
             };
             stack.leftovers.insert(index, leftovers);
@@ -315,6 +318,7 @@ mod tests {
     #[test]
     fn limit_drops_no_unreported_line() {
         let of = |number: u64| Leftovers {
+            commands: Vec::new(),
             generation: number,
             number,
             remains: vec![number.to_string()],

@@ -30,6 +30,8 @@ pub struct PromiseEnd<'a> {
     pub action: &'a str,
     /// Its name for messages; for a command, without the arguments.
     pub name: &'a str,
+    /// For a command: its text without secrets.
+    pub command_line: Option<String>,
     /// Its path or command line.
     pub object: &'a BStr,
     pub outcome: PromiseOutcome,
@@ -241,6 +243,9 @@ impl Trial {
                 } else {
                     " (failed, perhaps halfway)"
                 };
+                if open.record.command_lines.len() < MAX_IRREVERSIBLE {
+                    open.record.command_lines.extend(end.command_line.clone());
+                }
                 open.note_irreversible(title() + doubt);
             }
         }

@@ -52,6 +52,9 @@ pub(super) struct Record {
     pub needs_earlier_commands: bool,
     /// What a revert does not take back: `packages nginx`.
     pub irreversible: BTreeSet<String>,
+    /// The whole texts of the commands in `irreversible`, which names only their programs.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub command_lines: BTreeSet<String>,
     /// The files that it has installed with a secret, escaped. A revert keeps no copy of them.
     pub secrets: BTreeSet<String>,
     /// A run has gone through the whole policy.

@@ -413,6 +413,7 @@ impl Shortcut {
                 classes: old.classes,
                 sources: old.sources,
                 irreversible: old.irreversible,
+                command_lines: old.command_lines,
                 secrets: old.secrets,
                 objection: (generation.slot == top).then(|| INTERRUPTED.into()),
                 ..first.clone()

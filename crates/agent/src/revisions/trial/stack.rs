@@ -60,6 +60,9 @@ pub struct Leftovers {
     pub number: u64,
     /// One line for each thing that was not undone.
     pub remains: Vec<String>,
+    /// The whole texts of the commands that `remains` names by their programs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub commands: Vec<String>,
     /// A run that cfrun started has reported it.
     pub is_reported: bool,
 }

@@ -57,7 +57,11 @@ pub(super) fn blocks(lines: &[BString], is_real: bool, is_private: &dyn Fn(&str)
     // A real run prints its diffs only as text, not as events. So attach each diff to the change of its file. The agent itself has hidden
     // any private content there.
     if is_real {
-        for (path, lines) in &reader.diffs {
+        for (path, lines) in reader
+            .diffs
+            .iter()
+            .filter(|(path, _)| !reader.first_files.contains(path))
+        {
             // The title is such as `PATH: content updated` or `PATH: created`.
             let is_of_file = |title: &str| title.strip_prefix(path).is_some_and(|rest| rest.starts_with(": c"));
             if let Some(block) = blocks
@@ -101,8 +105,12 @@ struct Reader {
     described: HashSet<String>,
     /// The objects, such as paths, whose changes were described in events.
     objects: HashSet<String>,
+    /// The files that dsau has installed for the first time. A real run shows no diff of them.
+    first_files: HashSet<String>,
     /// Collects the `Diff` events that follow a change. `None` if the last change is not shown, so that its diff is dropped.
     diff: Option<String>,
+    /// The last change is a command, whose diff is its text.
+    is_command: bool,
     /// Text since the last promise, without diffs.
     messages: Vec<BString>,
     /// The diffs in the text, by path.
@@ -123,6 +131,8 @@ impl Reader {
         self.end_diff();
         match event {
             AgentEvent::Change(change) if change.phase == "main" => self.change(change),
+            // A real run does not show the new copy of the policy.
+            AgentEvent::Change(change) if self.is_real => drop(self.objects.insert(change.object)),
             AgentEvent::Promise(promise) => self.promise(&promise),
             _ => {}
         }
@@ -138,6 +148,10 @@ impl Reader {
                 Vec::new()
             },
         });
+        if change.first || change.kind == "created" {
+            self.first_files.insert(change.object.clone());
+        }
+        self.is_command = change.kind == "executed";
         self.described.insert(change.action);
         self.objects.insert(change.object);
         self.diff = Some(String::new());
@@ -182,6 +196,9 @@ impl Reader {
             // The two header lines are left out, because the title names the file.
             let header = if diff.starts_with("--- ") { 2 } else { 0 };
             block.lines = diff.split('\n').skip(header).map(BString::from).collect();
+            if self.is_real && self.is_command && !block.lines.is_empty() {
+                block.title = format!("executed: {}", block.lines.remove(0));
+            }
         }
     }
 

@@ -41,6 +41,10 @@ pub(super) struct Preview {
     size: usize,
     /// For each title, the diff that was printed last.
     printed: HashMap<String, Vec<BString>>,
+    /// The changes of each group of hosts that was printed, with the names of these hosts. Only a real run has them.
+    printed_groups: HashMap<Vec<Block>, String>,
+    /// The hosts that a real run has not changed.
+    unchanged: Vec<usize>,
     /// The changes were made, and not only previewed.
     is_real: bool,
     /// The result of [`private_names`], once it is needed.
@@ -85,6 +89,10 @@ impl Preview {
         }
     }
 
+    pub fn add_unchanged(&mut self, number: usize) {
+        self.unchanged.push(number);
+    }
+
     /// Takes the changes that were added, and returns them as text. Those that most hosts share come first.
     pub fn text(&mut self, hosts: &[&CfrunHost]) -> Vec<u8> {
         // Group the changes by the set of hosts that have them.
@@ -97,14 +105,29 @@ impl Preview {
 
         let mut groups = Vec::from_iter(groups);
         groups.sort_by_key(|(numbers, _)| std::cmp::Reverse(numbers.len()));
+        let listed: Vec<usize> = groups.iter().flat_map(|(numbers, _)| numbers).copied().collect();
+        let is_split = HashSet::<&usize>::from_iter(&listed).len() < listed.len();
         let mut out = Vec::new();
         let verb = if self.is_real { "changed" } else { "would change" };
         for (numbers, mut blocks) in groups {
-            out.extend(format!("{} {verb}:\n", names(hosts, &numbers)).bytes());
+            let names = names(hosts, &numbers);
             blocks.sort_by(|(a_position, a), (b_position, b)| {
                 (a_position, &a.title, &a.lines).cmp(&(b_position, &b.title, &b.lines))
             });
-            for (_, mut block) in blocks {
+            let blocks: Vec<Block> = blocks.into_iter().map(|(_, block)| block).collect();
+            if self.is_real && blocks.len() > 1 {
+                if let Some(earlier) = self.printed_groups.get(&blocks) {
+                    out.extend(format!("{names} {verb}: the same as {earlier}\n").bytes());
+                    continue;
+                }
+                // A reference is clear only if those hosts have a single list.
+                if !is_split {
+                    self.printed_groups.insert(blocks.clone(), names.clone());
+                }
+            }
+
+            out.extend(format!("{names} {verb}:\n").bytes());
+            for mut block in blocks {
                 self.shorten_repeated(&mut block);
                 let mut indent = "  ";
                 if !block.title.is_empty() {
@@ -115,6 +138,12 @@ impl Preview {
                     push_line(&mut out, indent, line);
                 }
             }
+        }
+
+        let mut unchanged = std::mem::take(&mut self.unchanged);
+        if !unchanged.is_empty() {
+            unchanged.sort_unstable();
+            out.extend(format!("{} unchanged\n", names(hosts, &unchanged)).bytes());
         }
         out
     }

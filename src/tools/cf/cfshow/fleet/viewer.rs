@@ -4,12 +4,11 @@
 use std::io::ErrorKind;
 use std::process::{Command, Stdio};
 
+use crate::tools::fan::master::export::ARGUMENTS;
 use dsau_base::diag::{Exit, Fail};
 use dsau_base::sys::Paths;
 use dsau_master::Master;
 use dsau_master::fleet::Overview;
-
-const ARGUMENTS: [&str; 2] = ["--fleet", "--export"];
 
 /// Whether this user can read the records of the master directly.
 pub(super) fn can_read(master: &Master) -> bool {

@@ -13,6 +13,7 @@ use bstr::ByteSlice;
 use super::compare::files::{Fetch, report_needed};
 use super::context::{CopyContext, creation};
 use super::held;
+use super::host_edits;
 use super::options::{Compare, is_in_future};
 use super::preview::{diff_with_old, old_digest, preview};
 use super::source::items::{Item, Items};
@@ -199,7 +200,7 @@ fn stage(
 
     // Receive the content. It is "vouched" if no digest has to be computed here: the source verifies the digest, and no event needs it.
     // A small vouched file is written by another thread, unless more than writing is to be done: replacing an object of another type,
-    // setting an ACL, validating the file, showing a diff or installing a policy.
+    // setting an ACL, validating the file, looking at its lines or installing a policy.
     let is_vouched = copy.is_verified && item.entry.digest.is_some() && !copy.reports_digests(run, item);
     let in_background = is_vouched
         && old.is_none_or(|old| old.is_file())
@@ -207,6 +208,7 @@ fn stage(
         && item.entry.size <= BACKGROUND_LIMIT
         && copy.options.validate.is_none()
         && !copy.shows_diff(run, item)
+        && !host_edits::applies(copy, item)
         && !batch.is_policy();
     let received = if in_background {
         let mut content = Vec::with_capacity(item.entry.size as usize + 1);
@@ -312,10 +314,17 @@ fn write_temporary<'p>(
         staged = staged.vouched();
     }
 
-    if copy.shows_diff(run, item) && item.entry.size <= diff::MAX_SIZE {
+    let shows_diff = copy.shows_diff(run, item) && item.entry.size <= diff::MAX_SIZE;
+    let counts_edits = host_edits::applies(copy, item);
+    if shows_diff || counts_edits {
         let mut new = Vec::new();
         reader.take(diff::MAX_SIZE + 1).read_to_end(&mut new)?;
-        diff_with_old(run, copy, item, Some(place), &new);
+        if shows_diff {
+            diff_with_old(run, copy, item, Some(place), &new);
+        }
+        if counts_edits {
+            host_edits::examine(run, copy, item, Some(place), &new);
+        }
         staged.fill(&mut new.as_slice())?;
     }
     if let Err(error) = staged.fill_verified(reader) {

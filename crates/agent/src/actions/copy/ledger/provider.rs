@@ -136,6 +136,10 @@ impl Provider {
                 .as_ref()
                 .is_some_and(|old| is_class_dirs || old.provider.ends_with(OF_ELEMENTS));
             if needs_entry || takes_over {
+                if old.is_none() && !is_new && item.entry.kind == Kind::File && !item.is_member() {
+                    ledger.observed.borrow_mut().first_provided.insert(path.clone());
+                }
+
                 let mut entry = old.unwrap_or_default();
                 entry.provider = self.name.clone();
                 entry.from = from.clone();

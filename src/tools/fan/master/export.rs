@@ -1,0 +1,58 @@
+//! What `cfshow --fleet --export` prints: the overview as one JSON object, which has the groups of the site as a further member.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+
+use serde::Deserialize;
+
+use super::Login;
+use dsau_base::diag::{Exit, Fail};
+use dsau_base::hosts::Host;
+use dsau_master::fleet::Overview;
+
+/// The arguments that a rule of sudoers(5) names; see cfshow(8), "Access without root".
+pub const ARGUMENTS: [&str; 2] = ["--fleet", "--export"];
+/// The most bytes that are read.
+const MAX_EXPORT: u64 = 1 << 30;
+
+/// The members of each group, or why the master cannot tell them.
+pub type GroupTable = BTreeMap<String, Result<Vec<String>, String>>;
+
+#[derive(Deserialize)]
+struct Groups {
+    /// Versions up to 0.6.0 lack it.
+    site_groups: Option<GroupTable>,
+}
+
+pub fn encode(overview: &Overview, groups: &GroupTable) -> serde_json::Result<String> {
+    let mut export = serde_json::to_value(overview)?;
+    export["site_groups"] = serde_json::to_value(groups)?;
+    Ok(export.to_string())
+}
+
+fn fetch<T: serde::de::DeserializeOwned>(master: &Host) -> Result<T, Fail> {
+    let unreadable = || Fail::new(Exit::Failed, format!("cannot read the overview of {master}"));
+    let mut login = Login::start(master, "cfshow", &ARGUMENTS.map(Into::into))?;
+    let mut json = Vec::new();
+    let read = (&mut login.output).take(MAX_EXPORT).read_to_end(&mut json);
+    login.finish();
+    read.map_err(|error| unreadable().because(error))?;
+    serde_json::from_slice(&json).map_err(|error| {
+        if error.is_eof() {
+            return Fail::new(Exit::Unreachable, format!("lost the connection to {master}"));
+        }
+        unreadable()
+            .because(error)
+            .hint("install the same version of dsau on both machines")
+    })
+}
+
+pub fn overview(master: &Host) -> Result<Overview, Fail> {
+    fetch(master)
+}
+
+pub fn groups(master: &Host) -> Result<GroupTable, Fail> {
+    fetch::<Groups>(master)?
+        .site_groups
+        .ok_or_else(|| Fail::new(Exit::Failed, format!("dsau on {master} is too old to tell its groups")))
+}

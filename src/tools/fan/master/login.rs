@@ -1,0 +1,199 @@
+//! Starts a tool on the master as root, with the user's own ssh and sudo.
+//!
+//! sudo asks for its password on standard error, with a mark as its prompt, and reads it from standard input. So the tool must speak
+//! first: until it has, its standard input belongs to sudo.
+
+use std::ffi::OsString;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::time::Duration;
+
+use bstr::ByteSlice;
+use nix::sys::signal::{SigSet, SigmaskHow, Signal, raise};
+
+use crate::tools::fan::password_prompt;
+use dsau_base::diag::{Exit, Fail, harmless, relay_line};
+use dsau_base::hosts::Host;
+use dsau_base::sys::{child, session};
+use dsau_fanout::ssh::{self, Ssh};
+
+const MARK: &str = "dsau-master-login";
+/// The most bytes that are read of the output of start-up files, and that are kept of messages.
+const MAX_TEXT: usize = 64 * 1024;
+/// How long ssh may take to exit after its output has ended.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// A control master of ssh may keep standard error open, so its end is not awaited for long.
+const MESSAGE_TIMEOUT: Duration = Duration::from_millis(500);
+const SSH_FAILED: i32 = 255;
+const NOT_INSTALLED: i32 = 127;
+
+/// The standard input of the tool. Several threads may write to it.
+#[derive(Clone)]
+pub struct Input(Arc<Mutex<Option<ChildStdin>>>);
+
+impl Input {
+    pub fn write(&self, bytes: &[u8]) -> io::Result<()> {
+        let mut pipe = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        pipe.as_mut().ok_or(io::ErrorKind::BrokenPipe)?.write_all(bytes)
+    }
+
+    fn close(&self) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+    }
+}
+
+/// A tool that runs on the master. What it, ssh and sudo write to standard error is printed.
+pub struct Login {
+    pub input: Input,
+    pub output: BufReader<ChildStdout>,
+    master: Host,
+    tool: &'static str,
+    ssh: Child,
+    /// Gets all messages when standard error has ended.
+    messages: mpsc::Receiver<Vec<u8>>,
+}
+
+impl Login {
+    /// Returns when the tool has begun its output. To be called from the main thread, with which ssh ends.
+    pub fn start(master: &Host, tool: &'static str, arguments: &[OsString]) -> Result<Login, Fail> {
+        let cannot_run = |error: io::Error| Fail::new(Exit::Unreachable, "cannot run ssh").because(error);
+        let mut ssh = spawn(&mut ssh_command(master, tool, arguments)).map_err(cannot_run)?;
+        let (Some(output), Some(errors)) = (ssh.stdout.take(), ssh.stderr.take()) else {
+            return Err(cannot_run(io::ErrorKind::BrokenPipe.into()));
+        };
+
+        let input = Input(Arc::new(Mutex::new(ssh.stdin.take())));
+        let (sender, messages) = mpsc::channel();
+        let question = format!("password for sudo on {}: ", master.name);
+        let sudo_input = input.clone();
+        std::thread::spawn(move || sender.send(pass_messages(errors, &question, &sudo_input)));
+
+        let mut login = Login {
+            input,
+            output: BufReader::new(output),
+            master: master.clone(),
+            tool,
+            ssh,
+            messages,
+        };
+        if login.has_mark() && login.output.fill_buf().is_ok_and(|begun| !begun.is_empty()) {
+            return Ok(login);
+        }
+        Err(login.failure())
+    }
+
+    /// Skips the output up to the mark.
+    fn has_mark(&mut self) -> bool {
+        (&mut self.output)
+            .take(MAX_TEXT as u64)
+            .split(b'\n')
+            .map_while(Result::ok)
+            .any(|line| line == MARK.as_bytes())
+    }
+
+    /// Waits for ssh, and returns its exit status and the messages.
+    pub fn finish(mut self) -> (Option<i32>, Vec<u8>) {
+        self.input.close();
+        let status = child::wait_or_kill(&mut self.ssh, EXIT_TIMEOUT).ok().map(child::code);
+        (status, self.messages.recv_timeout(MESSAGE_TIMEOUT).unwrap_or_default())
+    }
+
+    /// The error for a tool that has not started. Its cause has been printed.
+    fn failure(self) -> Fail {
+        let master = self.master.to_string();
+        let tool = self.tool;
+        let (status, messages) = self.finish();
+        let not_started = Fail::new(Exit::Failed, format!("cannot run {tool} on {master}"));
+        let said = |text: &str| messages.contains_str(text);
+        match status {
+            Some(SSH_FAILED) | None => {
+                let fail = Fail::new(Exit::Unreachable, format!("cannot log in to {master}"));
+                match ssh::explain(&messages).and_then(|failure| failure.hint()) {
+                    Some(hint) => fail.hint(hint),
+                    None => fail,
+                }
+            }
+            Some(NOT_INSTALLED) => not_started.hint("dsau is not installed there"),
+            _ if said("unexpected argument") => not_started.hint("its dsau is too old for --master; upgrade it"),
+            // The tool itself has said why.
+            _ if said(&format!("{tool}: ")) && !said("sudo") => not_started,
+            _ => not_started.hint(format!(
+                "you need sudo there, without a password if there is no terminal; see \"From another machine\" in {tool}(8)"
+            )),
+        }
+    }
+}
+
+fn ssh_command(master: &Host, tool: &str, arguments: &[OsString]) -> Command {
+    let has_terminal = password_prompt::terminal().is_ok();
+    let asking = if has_terminal { "-S" } else { "-n" };
+    let mut words = [tool, MARK, asking].map(str::as_bytes).to_vec();
+    words.extend(arguments.iter().map(|word| word.as_encoded_bytes()));
+    let script = ssh::without_comments(include_str!("start.sh"));
+
+    let settings = Ssh {
+        batch: !has_terminal,
+        // The name of a highly available master has the host keys of all members, and ssh would delete those of the others.
+        options: vec!["UpdateHostKeys=no".into()],
+        ..Ssh::default()
+    };
+    let launch = settings.launch(master, &ssh::multiline_script(&script, &words));
+    let mut command = Command::new(&settings.program);
+    command.args(launch.argv.iter().skip(1));
+    command
+}
+
+/// Control-C reaches every process of the foreground, where ssh must stay for its questions. But it has to outlive the signal, which
+/// it is to carry to the master. So it starts with the signal blocked, and ends with this process instead.
+fn spawn(command: &mut Command) -> io::Result<Child> {
+    session::signal_on_parent_exit(command, Signal::SIGHUP);
+    let blocked = SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM]);
+    let before = blocked.thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
+    let spawned = child::piped(command).spawn();
+    before.thread_set_mask()?;
+    spawned
+}
+
+/// Prints the lines of standard error, and answers the prompts of sudo. Returns the first of those lines.
+fn pass_messages(mut errors: ChildStderr, question: &str, input: &Input) -> Vec<u8> {
+    let mut kept = Vec::new();
+    let mut print = |line: &[u8]| {
+        let line = line.trim_end();
+        if !line.is_empty() {
+            relay_line(&harmless(line).to_str_lossy());
+        }
+        if kept.len() < MAX_TEXT {
+            kept.extend([line, b"\n"].concat());
+        }
+    };
+
+    let mut unfinished = Vec::new();
+    let mut buffer = [0; 4096];
+    while let Ok(length @ 1..) = errors.read(&mut buffer) {
+        unfinished.extend(&buffer[..length]);
+        while let Some(end) = unfinished.find_byte(b'\n') {
+            print(&Vec::from_iter(unfinished.drain(..=end)));
+        }
+        if unfinished.contains_str(MARK) {
+            unfinished.clear();
+            answer_sudo(question, input);
+        } else if unfinished.len() > MAX_TEXT {
+            print(&std::mem::take(&mut unfinished));
+        }
+    }
+    print(&unfinished);
+    kept
+}
+
+fn answer_sudo(question: &str, input: &Input) {
+    match password_prompt::ask(question) {
+        Ok(Some(password)) => drop(input.write(&[password.as_slice(), b"\n"].concat())),
+        // The prompt reads Control-C as a byte.
+        Err(error) if error.kind() == io::ErrorKind::Interrupted => {
+            let _ = raise(Signal::SIGINT);
+            input.close();
+        }
+        _ => input.close(),
+    }
+}

@@ -1,0 +1,24 @@
+# shellcheck shell=sh
+# Starts a tool on the master as root. $1: the tool, $2: a mark, $3: -S if sudo may ask for a password, and otherwise -n.
+# The arguments of the tool follow, encoded for printf %b.
+tool=$1 mark=$2 asking=$3
+shift 3
+for word; do
+    word=$(printf %b. "$word")
+    set -- "$@" "${word%.}"
+    shift
+done
+
+program=${DSAU_ROOT-}/opt/dsau/sbin/$tool
+[ -x "$program" ] || { echo "$program: not found" >&2; exit 127; }
+# Newer versions of sudo compare directories too, so cfrun gets the path that 'sudo cfrun' has.
+# shellcheck disable=SC3013
+if [ "$tool" = cfrun ] && [ /usr/sbin/cfrun -ef "$program" ]; then
+    program=/usr/sbin/cfrun
+fi
+
+# The mark ends whatever the start-up files of the login have printed.
+printf '\n%s\n' "$mark"
+[ "$(id -u)" != 0 ] || exec "$program" "$@"
+command -v sudo >/dev/null || { echo 'sudo: not found' >&2; exit 1; }
+exec sudo "$asking" -p "$mark" -- "$program" "$@"

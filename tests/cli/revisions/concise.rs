@@ -1,0 +1,85 @@
+//! What a push says with `--changes`, and about files with a secret. The agents are real.
+
+use super::agents::site;
+use super::*;
+
+fn output(site: &Site, args: &[&str]) -> String {
+    let output = site.cfrun(args).success().get_output().clone();
+    String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+}
+
+fn append(site: &Site, rules: &str) {
+    let policy = fs::read_to_string(site.path("inputs/cfagent.conf")).unwrap();
+    site.write("inputs/cfagent.conf", &format!("{policy}{rules}\n"));
+}
+
+/// The site without its command, which would count as a change in every run.
+fn quiet_site() -> Option<(fs::File, Site)> {
+    let (turn, site) = site()?;
+    let policy = fs::read_to_string(site.path("inputs/cfagent.conf")).unwrap();
+    site.write("inputs/cfagent.conf", policy.split("shellcommands: ").next().unwrap());
+    Some((turn, site))
+}
+
+#[test]
+fn only_what_matters_is_printed() {
+    let Some((_turn, site)) = quiet_site() else { return };
+    site.clients[0].host.write("copy/motd", "from the package\n");
+    let first = output(&site, &["--changes"]);
+    assert!(
+        first.contains("copy/motd: content updated") && !first.contains("@@"),
+        "{first}"
+    );
+
+    site.write(MOTD, "two\n");
+    let second = output(&site, &["--changes", "127.0.0.2"]);
+    assert!(
+        second.contains("+two") && second.contains(": 1 host: 1 done (1 changed)"),
+        "{second}"
+    );
+
+    append(&site, "# A comment.");
+    let third = output(&site, &["--changes", "127.0.0.2"]);
+    assert!(
+        third.starts_with("127.0.0.2 unchanged\n") && !third.contains("comment"),
+        "{third}"
+    );
+    assert!(third.contains("1 done, 0 failed"), "{third}");
+    assert!(output(&site, &["--summary", "127.0.0.2"]).contains("1 hosts: 1 done"));
+
+    append(&site, "shellcommands: \"/bin/sh -c 'echo first words'\"");
+    let fourth = output(&site, &["--changes", "127.0.0.2", "--", "-D", "dump"]);
+    assert!(fourth.contains("executed: /bin/sh -c 'echo first words'"), "{fourth}");
+    assert!(site.history(&[]).contains("with -D dump"));
+    let back = output(&site, &["--changes", "--rollback", "127.0.0.2"]);
+    assert!(
+        back.contains("not undone: command /bin/sh -c 'echo first words'"),
+        "{back}"
+    );
+}
+
+#[test]
+fn edits_of_a_file_with_a_secret_are_counted() {
+    testkit::needs!("age");
+    let Some((_turn, site)) = quiet_site() else { return };
+    master::secrets::enable(&site.master()).unwrap();
+    let encrypt = |text: &str| {
+        let mut age = Command::new("age");
+        age.current_dir(site.path(""))
+            .args(["-R", "recipients", "-o", "master_files/all/key.age"]);
+        age.write_stdin(text).assert().success();
+    };
+    encrypt("user=shop\npassword=first-secret\n");
+    site.cfrun(&["--exit-status"]).success();
+
+    // A new secret is no edit, and does not add to the count of one.
+    let edited = "user=shop\npassword=first-secret\nhand=made-line\nhand=second-line\n";
+    fs::write(site.clients[0].host.root.path().join("copy/key"), edited).unwrap();
+    encrypt("user=shop\npassword=second-secret\nnew=line\n");
+    assert!(!output(&site, &["--preview", "127.0.0.3"]).contains("edited"));
+    for args in [&["--preview", "--show-private"][..], &["--changes"]] {
+        let said = output(&site, &[args, &["127.0.0.2"]].concat());
+        assert!(said.contains("it was edited on the host, in 2 lines"), "{said}");
+        assert!(!said.contains("hand=") && !said.contains("-secret"), "{said}");
+    }
+}
