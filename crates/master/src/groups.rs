@@ -50,6 +50,11 @@ impl Groups {
     pub fn names(&self) -> BTreeSet<String> {
         self.0.groups()
     }
+
+    /// See [`Outline::sort_as_listed`].
+    pub fn sort_as_listed(&self, group: &str, hosts: &mut [String]) {
+        self.0.sort_as_listed(group, hosts);
+    }
 }
 
 /// A class that depends on something that only the hosts know.

@@ -1,7 +1,7 @@
 //! What host lists refer to: files, standard input and groups.
 
 use std::net::ToSocketAddrs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::OnceLock;
 
 pub use super::master::export::GroupTable;
@@ -37,12 +37,15 @@ fn cluster_group(paths: &Paths, which: &str) -> Result<Vec<String>, ListError> {
 
 /// The members of a group that the master's policy defines in `classes:`, among the hosts that it manages.
 /// `None` if there is no such group, or no list of clients.
-fn policy_group(paths: &Paths, inputs: Option<&Path>, name: &str) -> Option<Result<Vec<String>, ListError>> {
-    let groups = dsau_master::groups::Groups::of_site(paths, inputs);
+fn policy_group(paths: &Paths, sources: &SystemSources, name: &str) -> Option<Result<Vec<String>, ListError>> {
+    let groups = dsau_master::groups::Groups::of_site(paths, sources.inputs.as_deref());
     if !groups.names().contains(name) {
         return None;
     }
-    let hosts = with_master(paths, clients(paths)?);
+    let mut hosts = with_master(paths, clients(paths)?);
+    if sources.keeps_policy_order {
+        groups.sort_as_listed(name, &mut hosts);
+    }
     Some(dsau_master::groups::group_members(paths, &groups, name, &hosts).map_err(ListError::new))
 }
 
@@ -144,6 +147,8 @@ pub struct SystemSources {
     pub names_as_written: bool,
     /// The policy whose classes are groups, if it is not that of the site.
     pub inputs: Option<PathBuf>,
+    /// A group of the policy has the order of its definition, and not that of `cfrun.hosts`.
+    pub keeps_policy_order: bool,
     /// A copy of [`policy_groups`], for a user who cannot read the files of the master.
     pub copied_groups: GroupTable,
     /// The groups of the site are only those of this machine, and not those of another master or of a clone.
@@ -175,7 +180,7 @@ impl SystemSources {
     fn site_group(&self, name: &str) -> Option<Result<Vec<String>, ListError>> {
         let members_in = |table: &GroupTable| Some(table.get(name)?.clone().map_err(ListError::new));
         let paths = Paths::from_env();
-        let of_this_machine = || policy_group(&paths, self.inputs.as_deref(), name);
+        let of_this_machine = || policy_group(&paths, self, name);
         if self.is_local_only || self.copied_groups.contains_key(name) {
             return members_in(&self.copied_groups).or_else(of_this_machine);
         }
@@ -214,6 +219,7 @@ impl Default for SystemSources {
             notes: Vec::new(),
             names_as_written: false,
             inputs: None,
+            keeps_policy_order: false,
             copied_groups: GroupTable::new(),
             is_local_only: false,
             is_relayed: false,

@@ -117,6 +117,7 @@ pub(super) fn syntax_error(file: &str, lines_above: usize, error: &handlebars::T
 pub(super) fn render_error(file: &str, lines_above: usize, error: &handlebars::RenderError) -> TemplateError {
     let what = match error.reason() {
         RenderErrorReason::MissingVariable(Some(name)) => Cause::NoValue(name.clone()),
+        RenderErrorReason::NestedError(nested) if nested.is::<Cause>() => Cause::NoNumber(nested.to_string()),
         reason => Cause::Other(reason.to_string()),
     };
     error_at(file, lines_above, (error.line_no, error.column_no), what)

@@ -95,6 +95,9 @@ pub enum Cause {
     /// The text does not fit the grammar of handlebars.
     #[error("{0}")]
     Syntax(String),
+    /// An operand of arithmetic is no number.
+    #[error("{0}")]
+    NoNumber(String),
     /// Anything else.
     #[error("{0}")]
     Other(String),

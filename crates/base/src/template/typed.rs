@@ -331,6 +331,7 @@ impl HelperDef for TypedHelper {
         let value = if helper.is_block() { value.map(unmarked) } else { value };
         match value {
             Ok(value) => Ok(ScopedJson::Derived(value)),
+            Err(cause @ Cause::NoNumber(_)) => Err(RenderErrorReason::NestedError(Box::new(cause)).into()),
             Err(Cause::NoValue(name)) => Err(RenderErrorReason::MissingVariable(Some(name)).into()),
             Err(other) => Err(RenderErrorReason::Other(other.to_string()).into()),
         }
@@ -425,12 +426,11 @@ impl Call<'_, '_> {
             // The message does not show the value, because it may be a secret.
             None => {
                 let argument = self.path(index).map_or("its argument".into(), |_| self.name(index));
-                Err(format!(
+                Err(Cause::NoNumber(format!(
                     "{} needs a number, but {argument} is {}",
                     self.helper.name(),
                     kind(&value)
-                )
-                .into())
+                )))
             }
         }
     }

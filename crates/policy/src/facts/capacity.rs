@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use dsau_base::template::{Cause, TemplateError};
+
 const CPUS: &str = "dsau_cpus";
 const MEMORY: &str = "dsau_memory_mb";
 
@@ -10,6 +12,19 @@ pub const CAPACITY_NAMES: [&str; 2] = [CPUS, MEMORY];
 
 /// The memory is rounded down to a multiple of this. Each kernel leaves a few MiB more or less, which should not change a configuration.
 const MEMORY_STEP_MIB: u64 = 64;
+
+/// Whether a check may have met `error` only because it does not know the value of `name`. The memory and the processors are always
+/// numbers, so they do not explain a wrong operand.
+pub fn may_explain(name: &str, error: &TemplateError) -> bool {
+    let is_wrong_operand = matches!(
+        error,
+        TemplateError::Bad {
+            what: Cause::NoNumber(_),
+            ..
+        }
+    );
+    !(is_wrong_operand && CAPACITY_NAMES.contains(&name))
+}
 
 /// `None` for any other name, and if the kernel does not tell.
 pub(crate) fn capacity(name: &str) -> Option<u64> {

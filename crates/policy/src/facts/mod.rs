@@ -25,7 +25,7 @@ pub(crate) mod world;
 pub use crate::classes::hard_classes::{
     HOLD_CLASS, RELEASES_CLASS, ROLES_CLASS, SCHEDULER_CLASS, SERVICES_CLASS, VALUES_CLASS,
 };
-pub use capacity::CAPACITY_NAMES;
+pub use capacity::{CAPACITY_NAMES, may_explain};
 pub use clock::now;
 pub use host::{HostFacts, Interface};
 pub use identity::{IDENTITY_FILE, Identity};

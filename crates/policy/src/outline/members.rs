@@ -55,6 +55,38 @@ impl Outline {
         self.index.by_name.contains_key(&first_class(name))
     }
 
+    /// Sorts members of a group into the order in which its lines, and those of its subgroups, name them. Hosts that belong to it by
+    /// another rule, such as a range of addresses, go last.
+    pub fn sort_as_listed(&self, group: &str, hosts: &mut [String]) {
+        let mut listed = Vec::new();
+        self.list_names(group.into(), &mut HashSet::new(), &mut listed);
+        hosts.sort_by_cached_key(|host| {
+            let exact = listed
+                .iter()
+                .position(|name| name.eq_ignore_ascii_case(host.as_bytes()));
+            let label = first_class(host.as_bytes());
+            let alike = || listed.iter().position(|name| first_class(name) == label);
+            exact.or_else(alike).unwrap_or(usize::MAX)
+        });
+    }
+
+    /// Appends the words of a group, with those of each subgroup in its place.
+    fn list_names<'o>(&'o self, group: &'o BStr, visited: &mut HashSet<&'o BStr>, listed: &mut Vec<&'o BStr>) {
+        if !visited.insert(group) {
+            return;
+        }
+        let lines = self.groups.iter().filter(|line| line.assignment.name == group);
+        for value in lines.flat_map(|line| &line.assignment.values) {
+            let (Value::Word(word, _) | Value::Text(word, _)) = value else {
+                continue;
+            };
+            match self.index.groups.number(word) {
+                Some(_) => self.list_names(word.as_bstr(), visited, listed),
+                None => listed.push(word.as_bstr()),
+            }
+        }
+    }
+
     /// Builds the [`MemberIndex`], and fills in the fields of each line that describe its members.
     pub(super) fn index_members(&mut self) {
         // Number the groups, and split words such as `a,b` into single members.

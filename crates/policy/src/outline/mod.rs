@@ -327,6 +327,17 @@ mod tests {
     }
 
     #[test]
+    fn members_are_sorted_as_listed() {
+        let outline = read(&[(
+            "main",
+            "classes: db = ( replica,primary ) all = ( web2.a.b db all IPRange(10.0.0.0/8) web1 )",
+        )]);
+        let mut hosts = ["other", "primary.a.b", "replica.a.b", "web1", "web2"].map(String::from);
+        outline.sort_as_listed("all", &mut hosts);
+        assert_eq!(hosts, ["web2", "replica.a.b", "primary.a.b", "web1", "other"]);
+    }
+
+    #[test]
     fn variable_import_is_matched_for_each_host() {
         let outline = read(&[
             (

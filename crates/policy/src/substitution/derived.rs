@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use super::rules::names_value;
 use super::template::TemplateInput;
+use crate::facts::may_explain;
 use crate::role_paths::local_name_in;
 use crate::values::formula::{Compiled, Formula, cause_of, leading_keys};
 use crate::values::layer::{Kind, MAX_VALUE_FILE, Node, Secret, Table};
@@ -170,11 +171,12 @@ impl Evaluation<'_> {
             .collect();
         let is_encrypted = secrets.iter().any(|node| node.kind == Kind::Secret(None));
         let is_unknown = |name: &str| self.unknown.is_some_and(|names| names.contains(name));
-        let depends_on_host = compiled.template.names().any(is_unknown)
-            || self
-                .undecided
-                .iter()
-                .any(|other| inputs.iter().any(|input| overlap(input, other)));
+        let unknown_names: Vec<&str> = compiled.template.names().filter(|name| is_unknown(name)).collect();
+        let has_undecided_input = self
+            .undecided
+            .iter()
+            .any(|other| inputs.iter().any(|input| overlap(input, other)));
+        let depends_on_host = has_undecided_input || !unknown_names.is_empty();
 
         let typed = compiled.typed.as_ref().filter(|_| secrets.is_empty());
         let text = match self.render(typed.unwrap_or(&compiled.template), &is_unknown) {
@@ -185,7 +187,9 @@ impl Evaluation<'_> {
                     ..
                 },
             ) => return Err(error),
-            Err(_) if depends_on_host => String::new(),
+            Err(error) if has_undecided_input || unknown_names.iter().any(|name| may_explain(name, &error)) => {
+                String::new()
+            }
             Err(error) => return Err(error),
         };
 
@@ -388,6 +392,9 @@ mod tests {
 
     #[test]
     fn check_leaves_open_what_only_the_host_knows() {
+        let unit = "m = '512M'\nx = @{'{{mul dsau_cpus m}}' }";
+        assert!(derived(unit, "", None, &["dsau_cpus"]).is_err());
+
         let all = "a = @{'{{mul dsau_cpus 2}}' }\nb = @{'{{add a 1}}' }\nc = @{'{{add 1 2}}' }";
         let values = derived(all, "", None, &["dsau_cpus"]).unwrap();
         assert!(values.is_undecided("a") && values.is_undecided("b"));

@@ -6,6 +6,7 @@ use bstr::{BStr, BString};
 
 use dsau_base::template::{Cause, Data, GoldenTemplate, MAX_TYPICAL_OUTPUT, TemplateError};
 use dsau_policy::data::{Likeness, Origin, Rendering, TemplateInput, ValueDigests};
+use dsau_policy::facts::may_explain;
 use dsau_policy::{PolicyError, Rule, SiteNames};
 
 use super::{Host, Prepared, Source};
@@ -130,7 +131,9 @@ impl<'s> Host<'s> {
             let top = name.split('.').next().unwrap_or(name);
             !(top.starts_with('@') || self.site.has_value(top) || self.site.outline.assigns(top))
         };
-        let depends_on_host = template.arguments().any(is_unknown);
+        let depends_on_host = template
+            .arguments()
+            .any(|name| is_unknown(name) && may_explain(name, &error));
         if depends_on_host && !unset_name.is_some_and(is_nowhere) {
             return None;
         }

@@ -20,7 +20,10 @@ pub fn ask_yes_no(question: &str) -> bool {
         match line.trim() {
             "yes" => return true,
             "no" => return false,
-            _ => stderr_line(question),
+            _ => {
+                stderr_line("Answer with the whole word, yes or no.");
+                stderr_line(question);
+            }
         }
     }
     false

@@ -67,6 +67,7 @@ pub fn select<'a>(
 
     let mut source = SystemSources {
         inputs: inputs.map(Into::into),
+        keeps_policy_order: keeps_order,
         is_local_only: true,
         is_relayed: job::is_relayed(),
         ..SystemSources::default()

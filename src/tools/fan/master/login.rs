@@ -116,6 +116,9 @@ impl Login {
             }
             Some(NOT_INSTALLED) => not_started.hint("dsau is not installed there"),
             _ if said("unexpected argument") => not_started.hint("its dsau is too old for --master; upgrade it"),
+            _ if said("must have a tty") => {
+                not_started.hint("turn off requiretty for your account in sudoers(5) there")
+            }
             // The tool itself has said why.
             _ if said(&format!("{tool}: ")) && !said("sudo") => not_started,
             _ => not_started.hint(format!(

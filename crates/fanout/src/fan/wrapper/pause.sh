@@ -20,7 +20,8 @@ begin_pause() {
 # end_pause STATUS
 end_pause() {
     if [ "$1" != 0 ]; then
-        echo "dsau: this host stays paused until the command succeeds, or until 'cfagent --resume'" >&2
+        label=$(printf '%s\n' "$pause_reason" | sed "s/'/'\\\\''/g")
+        printf '%s\n' "dsau: this host stays paused until the command succeeds; or run: cfagent --resume --label='$label'" >&2
         return "$1"
     fi
     said=$("$agent" --resume --label="$pause_reason" 2>&1 </dev/null) && return
