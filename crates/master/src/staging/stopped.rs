@@ -67,6 +67,10 @@ fn has_change([old, new, now]: [Option<&TreeObject>; 3], contents: &Contents) ->
     if permissions(new) != permissions(now) || new.kind != ObjectKind::File {
         return false;
     }
+    // The usual case after a rollback, which must not read the files again in every later push.
+    if old.is_some_and(|old| old.digest == now.digest && old.digest != new.digest) {
+        return false;
+    }
 
     // For each line: how often the three versions have it.
     let mut counts = HashMap::<BString, [usize; 3]>::new();

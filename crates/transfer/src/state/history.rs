@@ -11,6 +11,8 @@ use super::running_average::WINDOW;
 const MAX_AGE: i64 = 90 * 24 * 3600;
 /// The file keeps at most this many classes.
 const MAX_CLASSES: usize = 5_000;
+/// Of these, at most this many are of changed files. A push of a large tree defines thousands, which every later run would read.
+const MAX_CHANGE_CLASSES: usize = 100;
 /// The file keeps at most this many promises, the rules of the policy.
 const MAX_PROMISES: usize = 20_000;
 
@@ -66,6 +68,11 @@ impl History {
             seen.at = now;
         }
         self.classes.retain(|_, seen| seen.at >= now - MAX_AGE);
+        let is_of_change = |(class, _): &(String, ClassSeen)| class.ends_with("_changed");
+        let mut of_changes;
+        (of_changes, self.classes) = std::mem::take(&mut self.classes).into_iter().partition(is_of_change);
+        keep_newest(&mut of_changes, MAX_CHANGE_CLASSES, |seen| seen.at);
+        self.classes.append(&mut of_changes);
         keep_newest(&mut self.classes, MAX_CLASSES, |seen| seen.at);
     }
 
@@ -119,6 +126,15 @@ mod tests {
         assert_eq!((seen("rare").at, seen("usual").at), (1, 3));
         history.add_classes([], MAX_AGE + 2);
         assert!(!history.classes.contains_key("rare") && history.classes.contains_key("usual"));
+    }
+
+    #[test]
+    fn large_push_leaves_few_classes() {
+        let mut history = History::default();
+        history.add_classes(["web".into()], 1);
+        history.add_classes((0..10_000).map(|number| format!("srv_{number}_changed")), 2);
+        assert_eq!(history.classes.len(), 1 + MAX_CHANGE_CLASSES);
+        assert!(history.classes.contains_key("web"));
     }
 
     #[test]

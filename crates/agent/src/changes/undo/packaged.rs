@@ -1,6 +1,7 @@
 //! Objects that the agent created, and that a package installed afterwards has adopted. A revert does not remove packages, so it
 //! must not remove these objects either: a file gets the version that the package manager left beside it, or else it stays.
 
+use std::cell::{OnceCell, RefCell};
 use std::collections::HashMap;
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -46,7 +47,11 @@ struct Entry {
 
 /// The objects of recently installed packages, by file name: a package may list `/lib/x` for `/usr/lib/x`.
 #[derive(Default)]
-pub(super) struct PackagedFiles(HashMap<OsString, Vec<Entry>>);
+pub(super) struct PackagedFiles {
+    by_name: HashMap<OsString, Vec<Entry>>,
+    /// For each name that was asked for: the indexes of its entries by their paths without links. Thousands of files may share a name.
+    resolved: RefCell<HashMap<OsString, HashMap<PathBuf, Vec<usize>>>>,
+}
 
 impl PackagedFiles {
     /// Reads the packages that were installed since these logs first created an object. A database that cannot be read counts as
@@ -70,7 +75,7 @@ impl PackagedFiles {
         let path = path.as_bstr().as_path().to_path_buf();
         let package = package.into();
         let name = path.file_name().unwrap_or_default().into();
-        self.0.entry(name).or_default().push(Entry {
+        self.by_name.entry(name).or_default().push(Entry {
             path,
             package,
             installed_at,
@@ -115,6 +120,27 @@ impl PackagedFiles {
         }
     }
 
+    /// The first entry for this path of a package that was installed at that time or later.
+    fn find(&self, path: &Path, since: i64) -> Option<&Entry> {
+        let name = path.file_name()?;
+        let entries = self.by_name.get(name)?;
+        let mut resolved = self.resolved.borrow_mut();
+        let by_path = resolved.entry(name.into()).or_insert_with(|| {
+            let mut by_path = HashMap::<PathBuf, Vec<usize>>::new();
+            for (index, entry) in entries.iter().enumerate() {
+                // The directory may be missing for now.
+                let real = resolve_parent(&entry.path).unwrap_or_else(|| entry.path.clone());
+                by_path.entry(real).or_default().push(index);
+            }
+            by_path
+        });
+        let indexes = by_path.get(&resolve_parent(path)?)?;
+        indexes
+            .iter()
+            .map(|index| &entries[*index])
+            .find(|entry| entry.installed_at >= since)
+    }
+
     /// How a package that was installed after the start of this log has adopted the object that `change` created. `None` if no such
     /// package has it, so that the change is reverted as usual. That includes a file of an older package, which somebody had deleted
     /// before the agent created it anew.
@@ -123,9 +149,7 @@ impl PackagedFiles {
             return None;
         }
         let path = path_of(change.location());
-        let entry = self.0.get(path.file_name()?)?.iter().find(|entry| {
-            entry.installed_at >= log.record.header.at && resolve_parent(&entry.path) == resolve_parent(&path)
-        })?;
+        let entry = self.find(&path, log.record.header.at)?;
         if path.symlink_metadata().ok()?.is_dir() {
             return Some(Adoption::Directory);
         }
@@ -135,7 +159,7 @@ impl PackagedFiles {
 
 /// Tells which installed package has a file. It reads the database of dpkg once.
 #[derive(Default)]
-pub struct PackageOwners(std::cell::OnceCell<Option<PackagedFiles>>);
+pub struct PackageOwners(OnceCell<Option<PackagedFiles>>);
 
 impl PackageOwners {
     pub fn of(&self, path: &Path) -> Option<String> {
@@ -155,12 +179,7 @@ impl PackageOwners {
                 .find_map(|line| Some(line.strip_prefix(b"owner ")?.to_str_lossy().into_owned()));
         };
 
-        files
-            .0
-            .get(path.file_name()?)?
-            .iter()
-            .find(|entry| resolve_parent(&entry.path) == resolve_parent(path))
-            .map(|entry| entry.package.clone())
+        files.find(path, 0).map(|entry| entry.package.clone())
     }
 }
 
