@@ -63,6 +63,13 @@ fn syncs_of_a_run_are_limited() {
     assert_syncs(&lab, ("client1", RUN), 10);
     assert_eq!(lab.read("client1", "/etc/app/1"), "scheduled\n");
 
+    lab.ok(
+        "master",
+        &format!("mkdir -p {FILES}/all/srv/dirs && cd $_ && mkdir $(seq 300)"),
+    );
+    assert_syncs(&lab, ("master", PUSH), 20);
+    lab.ok("client1", "test -d /srv/dirs/300");
+
     lab.write("client1", "/etc/init.d/app", SCRIPT);
     lab.ok("client1", "chmod 755 /etc/init.d/app");
     let rule = "services: client1:: app watch=/etc/app settle=0";

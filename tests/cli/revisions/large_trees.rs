@@ -154,6 +154,39 @@ fn revert_survives_a_power_cut() {
 }
 
 #[test]
+fn new_directories_are_taken_back_after_a_power_cut() {
+    if !power::isolate() {
+        return;
+    }
+    let Some((_turn, site)) = agents::site() else { return };
+    let tree = Tree { site: &site, count: 2 };
+    tree.push("one");
+    for number in 100..200 {
+        site.write(&format!("master_files/all/new/{number}/below/file"), "new");
+    }
+    site.hook(0, "exit 1");
+    let _ = site.cfrun(&[]);
+
+    // Only the journal loses what was not synced. All directories that were made stay.
+    let state = Disk::over(&site.clients[0].host.work(""));
+    assert!(power::kill_at(&tree.plain_agent(), "/^mkdir", 80));
+    state.cut_power(Loss::Everything);
+    assert!(tree.copy("new/110/below").exists() && !tree.copy("new/199").exists());
+    fs::write(tree.copy("new/199"), "own").unwrap();
+
+    let _ = site.cfrun(&["--rollback"]);
+    println!("{:?}", tree.plain_agent().output().unwrap());
+    let left: Vec<_> = tree
+        .copy("new")
+        .read_dir()
+        .unwrap()
+        .map(|entry| entry.unwrap().file_name())
+        .collect();
+    assert_eq!(left, ["199"]);
+    assert_eq!(fs::read_to_string(tree.copy("new/199")).unwrap(), "own");
+}
+
+#[test]
 fn revert_survives_a_sample_of_faults() {
     testkit::needs!("strace");
     let Some((_turn, site)) = agents::site() else { return };

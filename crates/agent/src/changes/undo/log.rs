@@ -1,6 +1,7 @@
 //! Writes the log of one run, and saves old content beside it. The same code writes the *undo log*, which has size limits and is not
 //! synced, and the logs of *journals*, which are durable because the revert of a service or a revision depends on them.
 
+use std::collections::HashSet;
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -8,7 +9,7 @@ use std::path::{Path, PathBuf};
 use bstr::{BStr, BString, ByteSlice};
 
 use super::content::{self, KeepMethod};
-use super::record::{ExpectedFile, LOG, LogLine, ObjectState, OldContent, RunHeader};
+use super::record::{ExpectedFile, LOG, LogLine, ObjectState, OldContent, Perms, RunHeader};
 use super::store::{Limits, UndoStore};
 use dsau_transfer::fsx::{self, Dir, Meta};
 use dsau_transfer::state::key_of;
@@ -44,6 +45,8 @@ pub(super) struct OpenLog {
     has_new_names: bool,
     /// The directories above that of the run. They are synced once, at the first flush.
     unsynced_parents: Vec<Dir>,
+    /// The directories that are entered ahead, and not made yet.
+    expected: HashSet<PathBuf>,
 }
 
 impl OpenLog {
@@ -74,6 +77,7 @@ impl OpenLog {
             unsynced: Vec::new(),
             has_new_names: true,
             unsynced_parents,
+            expected: HashSet::new(),
         };
         open.line(&LogLine::Run(header.clone()));
         Ok(open)
@@ -111,6 +115,21 @@ impl OpenLog {
             will,
         });
         n
+    }
+
+    /// Enters a missing directory as if it had been made. If it never is, a revert finds the path as it was before. If something else
+    /// appears there, it differs from the entry, and so stays.
+    pub fn expect_directory(&mut self, path: &Path, rights: Perms) -> u32 {
+        let n = self.record_before(path, false, ObjectState::Nothing, OldContent::Whole, None);
+        let is = ObjectState::Dir(rights);
+        self.line(&LogLine::Is { n, is });
+        self.expected.insert(path.into());
+        n
+    }
+
+    /// Whether the creation of this object needs no sync, because it was entered ahead. That holds once.
+    pub fn take_expected(&mut self, path: &Path) -> bool {
+        self.expected.remove(path) && self.unsynced.is_empty()
     }
 
     /// Saves the old content of an object, and returns where it is. With `is_limited`, even a journal keeps only what an undo log would.
@@ -226,7 +245,11 @@ fn is_limitation(error: &io::Error) -> bool {
 
 /// The path without the links above it; `None` if there are none.
 fn real_path(path: &Path) -> Option<PathBuf> {
-    let parent = std::fs::read_link(fsx::Place::of(path).ok()?.dir.proc_path()).ok()?;
+    let parent = match fsx::Place::of(path) {
+        Ok(place) => std::fs::read_link(place.dir.proc_path()).ok()?,
+        // A directory may be entered before its parent is made.
+        Err(_) => real_path(path.parent()?)?,
+    };
     let real = parent.join(path.file_name()?);
     (real != path).then_some(real)
 }

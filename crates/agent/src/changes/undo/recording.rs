@@ -207,6 +207,20 @@ impl Undo {
         self.begin(dir, name, path, KeepMethod::Link, Some(will), false)
     }
 
+    /// Enters missing directories with one sync, so that making each needs none. Only the journals that have a change of this run get them,
+    /// and none counts them as changed before they are made.
+    pub fn expect_directories(&self, directories: &[(PathBuf, Perms)]) {
+        for journal in &self.0.borrow().journals {
+            let Some(log) = journal.own_log() else { continue };
+            for (path, rights) in directories {
+                if journal.scope().contains(path) && journal.admits(path) {
+                    log.write(false, |open| Ok(open.expect_directory(path, *rights)));
+                }
+            }
+            log.flush();
+        }
+    }
+
     /// Before the content of a file is changed in place.
     pub fn record_rewrite(&self, dir: &Dir, name: &BStr, path: &Path) -> PendingChange {
         self.begin(dir, name, path, KeepMethod::Copy, None, true)
@@ -397,14 +411,22 @@ impl Undo {
             let secrets = &self.0.borrow().secrets;
             !secrets.is_empty() && secrets.contains(&key_of(path.as_os_str().as_encoded_bytes()))
         };
-        let entry = self.write_entry(at_once && !is_best_effort, |open| {
+        let is_expected = was.is_none()
+            && self
+                .0
+                .borrow_mut()
+                .open
+                .as_mut()
+                .is_some_and(|open| open.take_expected(path));
+        let needs_sync = !is_best_effort && !is_expected;
+        let entry = self.write_entry(at_once && needs_sync, |open| {
             let keep = match &was {
                 Some(_) if is_secret => OldContent::Lost("it had a secret".into()),
                 Some(meta) => open.keep(dir, name, meta, &state, method, is_best_effort)?,
                 None => OldContent::Whole,
             };
             let number = open.record_before(path, false, state, keep, will);
-            if is_best_effort {
+            if !needs_sync {
                 open.write_out()?;
             }
             Ok(number)

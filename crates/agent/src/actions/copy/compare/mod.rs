@@ -2,6 +2,7 @@
 //! content is to be fetched.
 
 pub(super) mod files;
+mod new_dirs;
 mod special;
 
 use std::collections::HashMap;
@@ -18,6 +19,7 @@ use crate::changes::At;
 use crate::objects::perms::check_object;
 use dsau_transfer::fsx::{Kind, Node};
 use files::{Fetch, decide};
+use new_dirs::NewDirs;
 
 /// The files to be fetched, in the order of the manifest.
 pub(super) fn plan(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) -> Vec<Fetch> {
@@ -28,6 +30,7 @@ pub(super) fn plan(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) -> 
     let mut held_dirs: Vec<BString> = Vec::new();
     // For a file with hard links, by its root and inode: the first item that names it.
     let mut first_names: HashMap<(usize, (u64, u64)), usize> = HashMap::new();
+    let mut new_dirs = NewDirs::default();
 
     for item in items.iter() {
         let number = item.number;
@@ -51,7 +54,7 @@ pub(super) fn plan(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &Items) -> 
         let fetches_before = fetches.len();
         let failures_before = run.effects.activity.failures;
         let result = match item.entry.kind {
-            Kind::Dir => directory(run, copy, item, items).map(|state| match state {
+            Kind::Dir => directory(run, copy, item, items, &mut new_dirs).map(|state| match state {
                 Directory::Open => {}
                 Directory::Barred => barred.push(item.rel.to_owned()),
                 Directory::Held => held_dirs.push(item.rel.to_owned()),
@@ -120,7 +123,13 @@ enum Directory {
 }
 
 /// Makes a directory of the tree, or repairs its permissions.
-fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, items: &Items) -> io::Result<Directory> {
+fn directory(
+    run: &mut Run<'_>,
+    copy: &CopyContext<'_>,
+    item: &Item<'_>,
+    items: &Items,
+    new_dirs: &mut NewDirs,
+) -> io::Result<Directory> {
     let Some(place) = copy.place_of(item.rel)? else {
         copy.report_missing(run, item, &copy.target_path(item.rel));
         return Ok(Directory::Open);
@@ -162,6 +171,7 @@ fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item<'_>, items: 
             let mode = desired.mode_for(item.entry.mode, true);
             copy.make_directory(run, &place, mode)?;
             let meta = copy.files.look_at(&place)?.ok_or(io::ErrorKind::NotFound)?;
+            new_dirs.note(run, copy, item, items, &meta);
             check_object(&mut run.effects, At::of(&place), &meta, &desired, FIX)?;
             Ok(Directory::Open)
         }
