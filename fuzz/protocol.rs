@@ -146,7 +146,7 @@ pub fn session(input: &[u8]) {
                 }
             }
             _ if !welcomed => panic!("{asked:?} led to something before the greeting"),
-            SessionAction::Manifest { root, .. } => {
+            SessionAction::Manifest { root, .. } | SessionAction::Guess { root, .. } => {
                 assert!(sound(root.as_bstr()) && fetch.is_none(), "{root}");
             }
             SessionAction::Wait => {

@@ -131,7 +131,7 @@ impl Hosts {
             ..Options::default()
         };
         let mut remote = connect(&SERVER.to_string(), &options).unwrap();
-        remote.set_manifest_cache(Some(Box::new(self.kept.clone())));
+        remote.set_manifest_cache(Some(Arc::new(self.kept.clone())));
         let tree = Path::new(TREE);
         remote.manifest(&tree.join("inputs"), &all()).unwrap();
         let values = remote.manifest(&tree.join("values"), &Select::default());
@@ -139,7 +139,7 @@ impl Hosts {
             // Unlike the other manifests, this one differs from host to host.
             remote.set_manifest_cache(None);
             assert_eq!(remote.manifest(&tree.join("values"), &all()).unwrap().len(), 3);
-            remote.set_manifest_cache(Some(Box::new(self.kept.clone())));
+            remote.set_manifest_cache(Some(Arc::new(self.kept.clone())));
         } else {
             assert!(matches!(values, Err(SourceError::Missing)));
         }

@@ -1,5 +1,6 @@
 //! The parts of `benches/scale` for a master with staging.
 
+use std::collections::HashMap;
 use std::sync::Mutex;
 use std::sync::atomic::AtomicUsize;
 
@@ -14,17 +15,17 @@ const AT_ONCE: usize = 100;
 const CHANGED_FILES: usize = 10;
 
 #[derive(Clone, Default)]
-struct OneManifest(Arc<Mutex<Option<CachedManifest>>>);
+struct Manifests(Arc<Mutex<HashMap<String, CachedManifest>>>);
 
 type CachedManifest = (Vec<u8>, [u8; 32]);
 
-impl ManifestCache for OneManifest {
-    fn find(&self, _: &str) -> Option<CachedManifest> {
-        self.0.lock().unwrap().clone()
+impl ManifestCache for Manifests {
+    fn find(&self, name: &str) -> Option<CachedManifest> {
+        self.0.lock().unwrap().get(name).cloned()
     }
 
-    fn keep(&self, _: &str, body: &[u8], digest: &[u8; 32]) {
-        *self.0.lock().unwrap() = Some((body.to_vec(), *digest));
+    fn keep(&self, name: &str, body: &[u8], digest: &[u8; 32]) {
+        self.0.lock().unwrap().insert(name.into(), (body.to_vec(), *digest));
     }
 }
 
@@ -80,10 +81,10 @@ impl Bench {
     pub fn staged_delta(&mut self) {
         let master = self.enable_staging(1);
         let _running = self.start();
-        let cache = OneManifest::default();
+        let cache = Manifests::default();
         let sync = |old: &[Entry]| {
             let mut remote = connect(&SERVER.to_string(), &self.options(0)).unwrap();
-            remote.set_manifest_cache(Some(Box::new(cache.clone())));
+            remote.set_manifest_cache(Some(Arc::new(cache.clone())));
             let entries = remote.manifest(&self.tree(), &all()).unwrap();
             let changed = entries.iter().zip(old).filter(|(new, old)| new.digest != old.digest);
             let changed: Vec<&Entry> = changed.map(|(new, _)| new).collect();

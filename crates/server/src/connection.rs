@@ -275,6 +275,9 @@ impl Connection<'_> {
             SessionAction::Manifest { root, known, select } => {
                 self.send_manifest(config, id, root.as_ref(), known, &select)?;
             }
+            SessionAction::Guess { root, known, select } => {
+                self.answer_guess(config, id, root.as_ref(), known, &select)?;
+            }
             SessionAction::Files { root, files, last } => self.send_files(config, id, root.as_ref(), &files, last)?,
             SessionAction::Owners { users, groups } => self.reply(id, &owner_names(&users, &groups))?,
             SessionAction::Cut { root, file } => self.send_chunk_list(config, id, root.as_ref(), &file)?,

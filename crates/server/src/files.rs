@@ -163,7 +163,7 @@ impl<'a> AccessView<'a> {
     /// Opens the root of a tree. `asked` is normalized by the session.
     pub fn open(&self, asked: &BStr) -> Result<Root, RequestRefusal> {
         let root = match self.revision {
-            Some(revision) => self.open_staged(revision, asked)?,
+            Some(revision) => self.open_staged(revision, asked, |path| self.open_live(path).map(Root::Live))?,
             None => Root::Live(self.open_live(asked)?),
         };
         self.check_served(&root, root.real())?;

@@ -11,8 +11,8 @@ use super::exec;
 use dsau_transfer::fsx::Select;
 use dsau_transfer::keys::Machine;
 use dsau_transfer::wire::{
-    ByteRange, CHUNKS, Code, FEATURES, FLEET, FileRequest, Hello, KEY_NOT_ACCEPTED, MACHINES, MONITOR, OWNERS, PACKED,
-    REPORTS, REVISIONS, Request, RunningPolicy, VERSIONS,
+    ByteRange, CHUNKS, Code, FEATURES, FLEET, FileRequest, GUESSES, Hello, KEY_NOT_ACCEPTED, MACHINES, MONITOR, OWNERS,
+    PACKED, REPORTS, REVISIONS, Request, RunningPolicy, VERSIONS,
 };
 
 /// The largest difference between the clocks with DenyBadClocks, in seconds; see cfservd.conf(5).
@@ -47,6 +47,12 @@ pub enum SessionAction {
     Wait,
     /// Send the manifest of a tree, or UNCHANGED if its digest is `known`.
     Manifest {
+        root: BString,
+        known: Option<[u8; 32]>,
+        select: Select,
+    },
+    /// As `Manifest`, for a small tree of the revision.
+    Guess {
         root: BString,
         known: Option<[u8; 32]>,
         select: Select,
@@ -225,6 +231,12 @@ impl Session {
                 Some(root) => SessionAction::Manifest { root, known, select },
                 None => SessionAction::Refuse(refuse_path(root.as_ref())),
             },
+            (SessionState::Ready, Request::Guess { root, known, select }) if self.features & GUESSES != 0 => {
+                match normalize(root.as_ref()) {
+                    Some(root) => SessionAction::Guess { root, known, select },
+                    None => SessionAction::Refuse(refuse_path(root.as_ref())),
+                }
+            }
             (SessionState::Ready, Request::Fetch { root }) => match normalize(root.as_ref()) {
                 Some(root) => {
                     self.state = SessionState::Fetching { id, root };
@@ -351,6 +363,7 @@ fn describe(request: &Request) -> &'static str {
     match request {
         Request::Hello(_) => "a greeting",
         Request::Manifest { .. } => "a request for a manifest",
+        Request::Guess { .. } => "a guess",
         Request::Fetch { .. } => "a request for content",
         Request::Want { .. } => "a list of files",
         Request::Exec { .. } => "a request to run the agent",

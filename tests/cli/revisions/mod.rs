@@ -14,6 +14,7 @@ mod draining;
 mod in_order;
 mod io_faults;
 mod large_trees;
+mod listings;
 pub(crate) mod namesakes;
 mod new_hosts;
 mod path_history;
@@ -34,7 +35,7 @@ use predicates::str::contains;
 
 use dsau::fsx::{Entry, Kind, Select, Source, SourceError};
 use dsau::master::{self, staging};
-use dsau::sync::{ManifestCache, Options, connect};
+use dsau::sync::{Options, connect};
 use support::power::{self, Disk, Loss};
 use support::server::{Host, Master, SERVER, all};
 use support::site::{AGENT, MOTD, STRICT, Site, fetch, read};
@@ -198,44 +199,6 @@ fn wizard_edit_reaches_all_revisions_without_the_draft() {
     for client in 0..2 {
         assert!(site.get(client, "inputs/cfagent.conf").unwrap().ends_with("# edited"));
     }
-}
-
-#[derive(Clone, Default)]
-struct OneManifest(std::sync::Arc<std::sync::Mutex<Option<(Vec<u8>, [u8; 32])>>>);
-
-impl ManifestCache for OneManifest {
-    fn find(&self, _: &str) -> Option<(Vec<u8>, [u8; 32])> {
-        self.0.lock().unwrap().clone()
-    }
-
-    fn keep(&self, _: &str, body: &[u8], digest: &[u8; 32]) {
-        *self.0.lock().unwrap() = Some((body.to_vec(), *digest));
-    }
-}
-
-#[test]
-fn client_gets_only_the_changes_of_a_manifest() {
-    let mut site = Site::live(1, "");
-    (0..40).for_each(|number| site.write(&format!("master_files/all/{number}"), "x"));
-    staging::enable(&site.master()).unwrap();
-    let (root, cache) = (site.path("master_files/all"), OneManifest::default());
-    let list = |site: &Site| {
-        let mut remote = site.connect(0);
-        remote.set_manifest_cache(Some(Box::new(cache.clone())));
-        remote.manifest(&root, &all()).unwrap()
-    };
-    list(&site);
-    site.write("master_files/all/7", "changed");
-    site.write("master_files/all/new", "x");
-    fs::remove_file(root.join("9")).unwrap();
-    site.cfrun(&[]).success();
-    site.server.kill();
-    site.server.again();
-    let patched = list(&site);
-    site.server.says("sent 4 manifest changes");
-    site.server.says("sent the manifest");
-    assert_eq!(site.server.log().matches("sent the manifest").count(), 1);
-    assert_eq!(patched, site.connect(0).manifest(&root, &all()).unwrap());
 }
 
 #[test]

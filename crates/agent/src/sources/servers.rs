@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bstr::{BStr, ByteSlice};
@@ -215,11 +216,8 @@ impl Sources for Servers {
 
         match self.open.get_mut(name) {
             Some(remote) => {
-                let manifest_cache = options
-                    .manifest_store
-                    .clone()
-                    .map(|store| Box::new(Manifests(store)) as _);
-                remote.set_manifest_cache(manifest_cache);
+                let store = options.manifest_store.clone();
+                remote.set_manifest_cache(store.map(|store| Arc::new(Manifests(store)) as _));
                 Ok(Box::new(remote))
             }
             None => Err(SourceError::Missing),

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::{self, ErrorKind};
 
-use bstr::BStr;
+use bstr::{BStr, BString};
 
 use super::{Connection, KeepAlive};
 use crate::config::Config;
@@ -79,6 +79,50 @@ impl Connection<'_> {
         let count = manifest.entries().len() as u64;
         ::log::debug!("{}: sent the manifest of {root}, {count} entries", self.client);
         self.reply(id, &Reply::ManifestEnd { count, digest })
+    }
+
+    /// Answers a GUESS. The client may not need the answer, so a refusal is neither logged nor explained.
+    pub(super) fn answer_guess(
+        &mut self,
+        config: &Config,
+        id: u32,
+        root: &BStr,
+        known: Option<[u8; 32]>,
+        select: &Select,
+    ) -> io::Result<()> {
+        let peer = self.peer.clone();
+        let user = self.session.user().to_string();
+        let context = self.context;
+        let mut keep_alive = KeepAlive::default();
+        let listed = self.revision_view().and_then(|revision| {
+            let view = AccessView::new(config, &peer, &user, revision.as_deref());
+            let opened = view.open_in_revision(root)?;
+            let mut tick = || keep_alive.tick(self, id);
+            view.manifest(&opened, root, select, (&context.trees, &context.digests), &mut tick)
+        });
+        if let Some(kind) = keep_alive.failed {
+            return Err(kind.into());
+        }
+
+        let declined = |code| Reply::Error {
+            code,
+            text: BString::default(),
+        };
+        let manifest = match listed {
+            Ok(manifest) => manifest,
+            Err(refusal) if refusal.code == Code::Missing => return self.reply(id, &declined(Code::Missing)),
+            Err(_) => return self.reply(id, &declined(Code::Refused)),
+        };
+        let is_small = manifest.entries().as_bytes().len() <= wire::MAX_GUESSED && manifest.unread().is_empty();
+        match manifest.digest() {
+            Ok(digest) if known == Some(digest) => self.reply(id, &Reply::Unchanged),
+            Ok(digest) if is_small => {
+                self.send_entries(id, manifest.entries())?;
+                let count = manifest.entries().len() as u64;
+                self.reply(id, &Reply::ManifestEnd { count, digest })
+            }
+            _ => self.reply(id, &declined(Code::Limit)),
+        }
     }
 
     /// The entries must come from a manifest whose digest has been computed, because that computation checks the protocol's limits.

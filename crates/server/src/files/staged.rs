@@ -24,7 +24,22 @@ fn refusal(path: &BStr, error: LookupError) -> RequestRefusal {
 }
 
 impl AccessView<'_> {
-    pub(super) fn open_staged(&self, revision: &RevisionView, asked: &BStr) -> Result<Root, RequestRefusal> {
+    /// As [`AccessView::open`], but refuses all paths outside the revision, whether they exist or not.
+    pub fn open_in_revision(&self, asked: &BStr) -> Result<Root, RequestRefusal> {
+        let not_staged = |path: &BStr| Err(refused(asked, format!("{path} is in no revision")));
+        match self.revision {
+            Some(revision) => self.open_staged(revision, asked, not_staged),
+            None => not_staged(asked),
+        }
+    }
+
+    /// `open_outside` gets a path that leads out of the revision.
+    pub(super) fn open_staged(
+        &self,
+        revision: &RevisionView,
+        asked: &BStr,
+        open_outside: impl FnOnce(&BStr) -> Result<Root, RequestRefusal>,
+    ) -> Result<Root, RequestRefusal> {
         // A path that no admit rule covers is not refused yet, because a link may lead from it into an admitted tree.
         let decision = self.access.decide(&self.resolved, asked, self.peer);
         if decision != Decision::NotAdmitted {
@@ -47,7 +62,7 @@ impl AccessView<'_> {
                 let real = [&resolve_links(dir)[..], &outside[dir.len()..]].concat();
                 match resolve(real.as_bstr())? {
                     Resolved::Inside(path) => path,
-                    Resolved::Outside(_) => return self.open_live(outside.as_bstr()).map(Root::Live),
+                    Resolved::Outside(_) => return open_outside(outside.as_bstr()),
                 }
             }
         };

@@ -151,6 +151,8 @@ pub trait ContentReader: Read {
     }
 }
 
+impl ContentReader for &[u8] {}
+
 /// Receives one file: its entry, and a reader of exactly its bytes or the reason why there is none. Its own error ends the
 /// stream.
 pub type Deliver<'a> = dyn FnMut(&Entry, Result<&mut dyn ContentReader, SourceError>) -> io::Result<()> + 'a;
@@ -255,6 +257,16 @@ pub trait Source {
     /// an error, and the others still come.
     fn fetch(&mut self, root: &Path, wanted: &[&Entry], deliver: &mut Deliver<'_>) -> Result<(), SourceError>;
 
+    /// As [`Source::fetch`], in any order, for small files that every run reads. A client keeps those that are no secret.
+    fn fetch_templates(
+        &mut self,
+        root: &Path,
+        wanted: &[&Entry],
+        deliver: &mut Deliver<'_>,
+    ) -> Result<(), SourceError> {
+        self.fetch(root, wanted, deliver)
+    }
+
     /// As [`Source::fetch`]. Of files from [`LARGE`] bytes on, a server may send only what no basis file has. When a basis
     /// file changes meanwhile, the reader ends in [`RefetchWhole`]: its bytes must be dropped, and the same entry is
     /// delivered next.
@@ -290,6 +302,14 @@ macro_rules! forward_source {
         fn was_disconnected(&$this) -> bool { $inner.was_disconnected() }
         fn owner_names(&mut $this, users: &[u32], groups: &[u32]) -> Result<$crate::fsx::OwnerNames, SourceError> {
             $inner.owner_names(users, groups)
+        }
+        fn fetch_templates(
+            &mut $this,
+            root: &std::path::Path,
+            wanted: &[&$crate::fsx::Entry],
+            deliver: &mut $crate::fsx::Deliver<'_>,
+        ) -> Result<(), SourceError> {
+            $inner.fetch_templates(root, wanted, deliver)
         }
     };
 }

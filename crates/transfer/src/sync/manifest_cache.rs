@@ -11,12 +11,17 @@ use dsau_base::digest;
 pub(super) const MIN_ENTRIES: usize = 16;
 
 /// Stores manifests. It must give back exactly what was stored, or nothing.
-pub trait ManifestCache: Send {
+pub trait ManifestCache: Send + Sync {
     /// The encoded entries of a manifest, and their blake3.
     fn find(&self, name: &str) -> Option<(Vec<u8>, [u8; 32])>;
 
     /// Stores encoded entries. An error only means that they are sent again.
     fn keep(&self, name: &str, body: &[u8], digest: &[u8; 32]);
+}
+
+/// The key of the guesses for a server. No manifest has it, because no root is empty.
+pub(super) fn name_of_guesses(server: &str, port: u16) -> String {
+    name(server, port, Path::new(""), &Select::default())
 }
 
 /// The key of a manifest: server, root, and what was selected of the tree.

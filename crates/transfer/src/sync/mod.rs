@@ -15,8 +15,10 @@
 //! | `backoff` | when a busy server is tried again |
 //! | `frames` | reading frames, compressed or not |
 //! | `remote` | a server as a [`crate::fsx::Source`]; starting its agent |
+//! | `listing` | asking for a manifest |
 //! | `manifest`, `order` | receiving and checking a manifest |
 //! | `manifest_cache` | manifests of earlier runs |
+//! | `guesses` | small manifests and templates of earlier runs, which save round trips |
 //! | `content` | the content of one file |
 //! | `patch` | delta transfer: requests chunks and ranges of a large file |
 //! | `plan` | delta transfer: finds the chunks that are here |
@@ -28,6 +30,8 @@ mod connect;
 mod content;
 mod credentials;
 mod frames;
+mod guesses;
+mod listing;
 mod manifest;
 mod manifest_cache;
 mod master_address;

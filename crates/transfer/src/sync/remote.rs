@@ -8,20 +8,21 @@ use std::io::{self, ErrorKind, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bstr::{BStr, BString, ByteSlice};
 
 use super::content::Content;
 use super::frames::FrameStream;
-use super::manifest::{Listing, ManifestReceiver};
+use super::guesses::{Guesses, Key};
 use super::manifest_cache::{self, ManifestCache};
 use super::session::{ConnectParams, Session};
 use crate::fsx::{
     BasisFiles, Deliver, Entry, EntryRef, FileList, Manifest, OwnerNames, Revision, Select, Source, SourceError,
 };
 use crate::tls::Deadline;
-use crate::wire::{self, Delta, FileRequest, Reply, Request, RunCounts, RunningPolicy, WANT_SIZE, WANT_WINDOW};
+use crate::wire::{self, FileRequest, Reply, Request, RunCounts, RunningPolicy, WANT_SIZE, WANT_WINDOW};
 
 /// A server we are connected to.
 pub struct Remote {
@@ -29,15 +30,17 @@ pub struct Remote {
     /// `None` after an error; the next request then connects again.
     pub(super) stream: Option<FrameStream>,
     /// The features of the protocol that both sides have, as bits.
-    features: u32,
+    pub(super) features: u32,
     /// The revision of the first connection. Later connections ask for it again.
-    revision: Option<Revision>,
+    pub(super) revision: Option<Revision>,
     /// The ID of the last request.
     id: u32,
     /// See [`Source::unread`].
-    unread: Vec<(BString, String)>,
+    pub(super) unread: Vec<(BString, String)>,
     notes: Vec<String>,
-    manifest_cache: Option<Box<dyn ManifestCache>>,
+    pub(super) manifest_cache: Option<Arc<dyn ManifestCache>>,
+    /// `None` until there is a cache, and for a server that takes no guesses.
+    pub(super) guesses: Option<Guesses>,
     ran: Option<RunCounts>,
     report: Option<BString>,
 }
@@ -67,13 +70,21 @@ impl Remote {
             unread: Vec::new(),
             notes: session.notes,
             manifest_cache: None,
+            guesses: None,
             ran: None,
             report: None,
         })
     }
 
     /// Where manifests are remembered from now on.
-    pub fn set_manifest_cache(&mut self, manifest_cache: Option<Box<dyn ManifestCache>>) {
+    pub fn set_manifest_cache(&mut self, manifest_cache: Option<Arc<dyn ManifestCache>>) {
+        if let Some(cache) = &manifest_cache
+            && self.guesses.is_none()
+            && self.takes_guesses()
+        {
+            let name = manifest_cache::name_of_guesses(&self.params.server, self.params.address.port());
+            self.guesses = Some(Guesses::load(Arc::clone(cache), name));
+        }
         self.manifest_cache = manifest_cache;
     }
 
@@ -87,111 +98,13 @@ impl Remote {
         std::mem::take(&mut self.notes)
     }
 
-    /// As [`Source::manifest`]. `known` is the digest of a manifest that the caller has: an unchanged tree then costs one
-    /// short exchange.
-    pub fn list(&mut self, root: &Path, select: &Select, known: Option<[u8; 32]>) -> Result<Listing, SourceError> {
-        let id = self.request_manifest(root, select, known)?;
-        match self.receive_manifest(id, known.is_some(), &mut None)? {
-            Some(listing) => Ok(listing),
-            None => self.whole_manifest(root, select),
-        }
-    }
-
-    fn whole_manifest(&mut self, root: &Path, select: &Select) -> Result<Listing, SourceError> {
-        let id = self.request_manifest(root, select, None)?;
-        let received = self.receive_manifest(id, false, &mut None)?;
-        received.ok_or_else(|| self.broken("an unrequested delta"))
-    }
-
-    /// Requests a manifest, and returns the ID of the request.
-    fn request_manifest(&mut self, root: &Path, select: &Select, known: Option<[u8; 32]>) -> Result<u32, SourceError> {
-        self.unread.clear();
-        let id = self.send(Request::Manifest {
-            root: root.as_os_str().as_bytes().into(),
-            known,
-            select: select.clone(),
-        })?;
-        self.flush()?;
-        Ok(id)
-    }
-
     /// Sends the requests that are in the output buffer. After an error the connection is closed.
-    fn flush(&mut self) -> Result<(), SourceError> {
+    pub(super) fn flush(&mut self) -> Result<(), SourceError> {
         let flushed = self.stream()?.out().flush();
         flushed.map_err(|error| {
             self.stream = None;
             self.params.lost(error)
         })
-    }
-
-    /// Receives the manifest. `has_sent_digest`: the request had the digest of a manifest that the client has. `cached` holds the
-    /// entries of that manifest, which are dropped as soon as new ones arrive.
-    ///
-    /// Returns `None` if the server has sent a delta that does not turn the cached entries into a valid manifest.
-    fn receive_manifest(
-        &mut self,
-        id: u32,
-        has_sent_digest: bool,
-        cached: &mut Option<Manifest>,
-    ) -> Result<Option<Listing>, SourceError> {
-        let mut manifest = ManifestReceiver::new(has_sent_digest);
-        loop {
-            let reply = self.reply(id)?;
-            if let Reply::Error { code, text } = reply {
-                return Err(self.params.server_error(code, &text));
-            }
-            // A delta against the cached manifest may come instead of the entries, but not after some of them.
-            if let Reply::Delta(removed) = &reply
-                && has_sent_digest
-                && manifest.is_empty()
-            {
-                return self.receive_delta(id, removed.clone(), cached.take());
-            }
-            if matches!(reply, Reply::Entries(_)) {
-                *cached = None;
-            }
-
-            match manifest.take(reply) {
-                Ok(None) => {}
-                Ok(Some(listing)) => {
-                    self.unread = manifest.unread;
-                    return Ok(Some(listing));
-                }
-                Err(what) => return Err(self.broken(&what.to_string())),
-            }
-        }
-    }
-
-    /// Receives the rest of a delta whose first frame had the paths `removed`, and applies it to `base`.
-    fn receive_delta(
-        &mut self,
-        id: u32,
-        removed: Vec<BString>,
-        base: Option<Manifest>,
-    ) -> Result<Option<Listing>, SourceError> {
-        let mut delta = Delta {
-            removed,
-            changed: Manifest::default(),
-        };
-        let end = loop {
-            match self.reply(id)? {
-                Reply::Delta(removed) => delta.removed.extend(removed),
-                Reply::Entries(entries) => {
-                    for entry in &entries {
-                        delta.changed.push(entry.as_ref())?;
-                    }
-                }
-                end @ Reply::ManifestEnd { .. } => break end,
-                _ => return Err(self.broken("an unexpected reply during a delta transfer")),
-            }
-            if delta.len() > wire::MAX_DELTA {
-                return Err(self.broken("a delta that is too long"));
-            }
-        };
-
-        let patched = base.and_then(|base| ManifestReceiver::patched(base, &delta).ok());
-        // The end frame has the digest, against which the result is checked.
-        Ok(patched.and_then(|mut receiver| receiver.take(end).ok()?))
     }
 
     /// Starts the agent of the server if one of these classes is defined there, or if there are none. Calls `line` for each
@@ -298,6 +211,9 @@ impl Remote {
                 pin(&self.params, &mut session, self.revision.as_ref())?;
                 self.notes.extend(session.notes);
                 self.features = session.features;
+                if let Some(guesses) = &mut self.guesses {
+                    guesses.forget_answers();
+                }
                 session.stream
             }
         };
@@ -310,10 +226,15 @@ impl Remote {
         self.features & wire::CHUNKS != 0
     }
 
-    /// Appends a request to the output buffer, and returns its ID. The ID 0 is left to messages that belong to no request.
-    pub(super) fn send(&mut self, request: Request) -> Result<u32, SourceError> {
+    /// The ID for a request. The ID 0 is left to messages that belong to no request.
+    pub(super) fn next_id(&mut self) -> u32 {
         self.id = self.id.wrapping_add(1).max(1);
-        let id = self.id;
+        self.id
+    }
+
+    /// Appends a request to the output buffer, and returns its ID.
+    pub(super) fn send(&mut self, request: Request) -> Result<u32, SourceError> {
+        let id = self.next_id();
         self.stream()?.queue(id, &request)?;
         Ok(id)
     }
@@ -511,39 +432,7 @@ impl Source for Remote {
         select: &Select,
         meanwhile: &mut dyn FnMut(&Manifest),
     ) -> Result<Manifest, SourceError> {
-        let name = manifest_cache::name(&self.params.server, self.params.address.port(), root, select);
-        let stored = self
-            .manifest_cache
-            .as_ref()
-            .and_then(|manifest_cache| manifest_cache.find(&name));
-        let id = self.request_manifest(root, select, stored.as_ref().map(|(_, digest)| *digest))?;
-        let has_sent_digest = stored.is_some();
-
-        // Most trees are unchanged, so the caller works on the cached entries while the server compares the digest.
-        let mut cached = stored.and_then(|(body, _)| wire::take_manifest(body).ok());
-        if let Some(entries) = &cached {
-            meanwhile(entries);
-        }
-
-        let received = match (self.receive_manifest(id, has_sent_digest, &mut cached)?, cached) {
-            (Some(Listing::Unchanged), Some(entries)) => return Ok(entries),
-            // The cached manifest is damaged, or the delta does not fit it.
-            (Some(Listing::Unchanged) | None, _) => self.whole_manifest(root, select)?,
-            (Some(received), _) => received,
-        };
-        match received {
-            Listing::Unchanged => Err(self.broken("an unrequested reply")),
-            Listing::Entries(entries, digest) => {
-                // Caches only complete manifests that are long enough to save time.
-                if let Some(manifest_cache) = &self.manifest_cache
-                    && self.unread.is_empty()
-                    && entries.len() >= manifest_cache::MIN_ENTRIES
-                {
-                    manifest_cache.keep(&name, entries.as_bytes(), &digest);
-                }
-                Ok(entries)
-            }
-        }
+        self.listing(root, select, meanwhile)
     }
 
     fn revision(&self) -> Option<&Revision> {
@@ -611,6 +500,45 @@ impl Source for Remote {
             FileList::new(wanted.len(), &|number| wanted[number].as_ref()),
             deliver,
         )
+    }
+
+    fn fetch_templates(
+        &mut self,
+        root: &Path,
+        wanted: &[&Entry],
+        deliver: &mut Deliver<'_>,
+    ) -> Result<(), SourceError> {
+        let mut lacking = Vec::new();
+        for &entry in wanted {
+            match Key::of_template(entry).and_then(|key| self.guesses.as_mut()?.content(&key)) {
+                Some(mut content) => deliver(entry, Ok(&mut content))?,
+                None => lacking.push(entry),
+            }
+        }
+
+        let mut received = Vec::new();
+        let fetched = self.fetch(
+            root,
+            &lacking,
+            &mut |entry, content| match (Key::of_template(entry), content) {
+                (Some(key), Ok(reader)) => {
+                    let mut text = Vec::new();
+                    if let Err(error) = reader.read_to_end(&mut text) {
+                        return deliver(entry, Err(error.into()));
+                    }
+                    deliver(entry, Ok(&mut text.as_slice()))?;
+                    received.push((key, text));
+                    Ok(())
+                }
+                (_, content) => deliver(entry, content),
+            },
+        );
+        if let Some(guesses) = &mut self.guesses {
+            for (key, text) in received {
+                guesses.add(key, &text);
+            }
+        }
+        fetched
     }
 
     fn fetch_over(

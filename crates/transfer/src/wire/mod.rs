@@ -90,6 +90,12 @@ pub const MACHINES: u32 = 1024;
 pub const ROLES: u32 = 2048;
 /// Feature: the agent fetches and obeys `role.toml`.
 pub const ROLE_DESCRIPTIONS: u32 = 4096;
+/// Feature: GUESS.
+pub const GUESSES: u32 = 8192;
+/// The bytes of all GUESS frames that a client sends before it reads an answer.
+pub const MAX_GUESSES: usize = 32 * 1024;
+/// The bytes of the entries in the answer to one GUESS.
+pub const MAX_GUESSED: usize = 32 * 1024;
 /// Names the run that EXEC starts.
 pub const RUN_ID: &str = "--run-id=";
 /// EXEC starts no agent, and sends the output and status of the run with this ID.
@@ -104,6 +110,7 @@ pub const MAX_REMOVED: usize = 16;
 pub const FEATURES: u32 = CHUNKS
     | FLEET
     | GENERATIONS
+    | GUESSES
     | MACHINES
     | OWNERS
     | PACKED

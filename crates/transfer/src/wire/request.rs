@@ -20,6 +20,7 @@ const POLICY: u8 = 0x08;
 const REPORT: u8 = 0x09;
 const PIN: u8 = 0x0b;
 const MACHINE: u8 = 0x0c;
+const GUESS: u8 = 0x0d;
 /// The first bytes of HELLO. They tell another protocol over TLS apart.
 const MAGIC: &[u8; 4] = b"dsau";
 /// Files in one WANT.
@@ -86,6 +87,12 @@ pub enum Request {
         known: Option<[u8; 32]>,
         select: Select,
     },
+    /// As `Manifest`, for a small tree of the revision that the client may need later. A refusal is not logged.
+    Guess {
+        root: BString,
+        known: Option<[u8; 32]>,
+        select: Select,
+    },
     /// Begins a fetch of content below a root.
     Fetch { root: BString },
     /// Asks for files of the fetch with the same id. `last` ends it.
@@ -118,6 +125,7 @@ impl Request {
         let kind = match self {
             Request::Hello(_) => HELLO,
             Request::Manifest { .. } => MANIFEST,
+            Request::Guess { .. } => GUESS,
             Request::Fetch { .. } => FETCH,
             Request::Want { .. } => WANT,
             Request::Exec { .. } => EXEC,
@@ -143,7 +151,7 @@ impl Request {
                 put.text("a user name", &hello.user, MAX_NAME)?;
                 put.text("a program name", &hello.program, MAX_NAME)
             }
-            Request::Manifest { root, known, select } => {
+            Request::Manifest { root, known, select } | Request::Guess { root, known, select } => {
                 put.text("a path", root, MAX_PATH)?;
                 put.maybe_digest(known.as_ref());
                 put_select(select, put)
@@ -212,6 +220,11 @@ impl Request {
                 })
             }
             MANIFEST => Request::Manifest {
+                root: take.text("a path", MAX_PATH)?,
+                known: take.maybe_digest()?,
+                select: take_select(&mut take)?,
+            },
+            GUESS => Request::Guess {
                 root: take.text("a path", MAX_PATH)?,
                 known: take.maybe_digest()?,
                 select: take_select(&mut take)?,

@@ -84,6 +84,7 @@ fn request() -> impl Strategy<Value = Request> {
             })
         ),
         (text(200), digest(), select()).prop_map(|(root, known, select)| Request::Manifest { root, known, select }),
+        (text(200), digest(), select()).prop_map(|(root, known, select)| Request::Guess { root, known, select }),
         text(200).prop_map(|root| Request::Fetch { root }),
         (any::<bool>(), vec(want(), 0..20)).prop_map(|(last, files)| Request::Want { last, files }),
         (vec(text(50), 0..9), vec(text(50), 0..9)).prop_map(|(args, classes)| Request::Exec { args, classes }),

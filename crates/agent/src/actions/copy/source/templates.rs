@@ -33,16 +33,6 @@ pub struct Rendered<'s> {
     unread: Vec<(BString, String)>,
 }
 
-struct InMemory<'a>(&'a [u8]);
-
-impl Read for InMemory<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
-        self.0.read(buffer)
-    }
-}
-
-impl ContentReader for InMemory<'_> {}
-
 impl<'s> Rendered<'s> {
     pub fn new(source: &'s mut dyn Source, context: Context) -> Self {
         Rendered {
@@ -182,7 +172,7 @@ impl Source for Rendered<'_> {
 
         let mut texts: Vec<(Entry, Result<Vec<u8>, String>)> = Vec::new();
         let wanted: Vec<&Entry> = templates.iter().collect();
-        self.source.fetch(root, &wanted, &mut |entry, content| {
+        self.source.fetch_templates(root, &wanted, &mut |entry, content| {
             let text = content.map_err(|error| error.to_string()).and_then(read_template);
             texts.push((entry.clone(), text));
             Ok(())
@@ -236,7 +226,7 @@ impl Source for Rendered<'_> {
         let mut at = 0;
         while let Some(entry) = wanted.get(at) {
             if let Some(content) = self.content(root, &entry) {
-                deliver(&entry.to_entry(), Ok(&mut InMemory(content)))?;
+                deliver(&entry.to_entry(), Ok(&mut content.as_slice()))?;
                 at += 1;
                 continue;
             }
