@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What the benchmarks 'rollout', 'release' and 'rollback' share. Builds the `dist` profile, unless ROOT names an installation.
+# What the benchmarks of pushes share. Builds the `dist` profile, unless ROOT names an installation.
 
 if [ -z "${ROOT-}" ]; then
     ROOT=$PWD/target/bench-root
