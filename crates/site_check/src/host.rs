@@ -468,13 +468,12 @@ impl<'s> Host<'s> {
 
     /// As [`Host::values`], with the derived values evaluated.
     pub fn evaluated_values(&self, assumed: Assumed<'_>) -> Result<Values, Vec<PolicyError>> {
-        let values = self.values(assumed)?;
-        if !values.has_derived_values() {
-            return Ok(values);
-        }
-        match &*self.policy() {
-            Ok(program) => Ok(self.context_with(program, assumed)?.values().clone()),
-            Err(errors) => Err(errors.clone()),
+        match self.values(assumed)? {
+            values if !values.has_derived_values() => Ok(values),
+            _ => match &*self.policy() {
+                Ok(program) => Ok(self.context_with(program, assumed)?.values().clone()),
+                Err(errors) => Err(errors.clone()),
+            },
         }
     }
 

@@ -44,8 +44,8 @@ impl Laptop {
             )
             .unwrap();
         }
-        support::write_program(&bin.join("ssh"), SSH);
-        support::write_program(&bin.join("sudo"), "#!/bin/sh\nshift 4; exec \"$@\"\n");
+        support::write_program(bin.join("ssh"), SSH);
+        support::write_program(bin.join("sudo"), "#!/bin/sh\nshift 4; exec \"$@\"\n");
         Laptop {
             bin,
             clone: repository(site),

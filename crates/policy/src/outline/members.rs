@@ -61,9 +61,11 @@ impl Outline {
         let mut listed = Vec::new();
         self.list_names(group.into(), &mut HashSet::new(), &mut listed);
         hosts.sort_by_cached_key(|host| {
+            // A full name may be written as a class, such as `web1_example_org`.
+            let class = canonify(host.as_bytes());
             let exact = listed
                 .iter()
-                .position(|name| name.eq_ignore_ascii_case(host.as_bytes()));
+                .position(|name| canonify(name).eq_ignore_ascii_case(&class));
             let label = first_class(host.as_bytes());
             let alike = || listed.iter().position(|name| first_class(name) == label);
             exact.or_else(alike).unwrap_or(usize::MAX)
@@ -75,8 +77,12 @@ impl Outline {
         if !visited.insert(group) {
             return;
         }
-        let lines = self.groups.iter().filter(|line| line.assignment.name == group);
-        for value in lines.flat_map(|line| &line.assignment.values) {
+        let values = self
+            .groups
+            .iter()
+            .filter(|line| line.assignment.name == group)
+            .flat_map(|line| &line.assignment.values);
+        for value in values {
             let (Value::Word(word, _) | Value::Text(word, _)) = value else {
                 continue;
             };

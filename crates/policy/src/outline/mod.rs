@@ -330,7 +330,7 @@ mod tests {
     fn members_are_sorted_as_listed() {
         let outline = read(&[(
             "main",
-            "classes: db = ( replica,primary ) all = ( web2.a.b db all IPRange(10.0.0.0/8) web1 )",
+            "classes: db = ( replica_a_b,primary ) all = ( web2.a.b db all IPRange(10.0.0.0/8) web1 )",
         )]);
         let mut hosts = ["other", "primary.a.b", "replica.a.b", "web1", "web2"].map(String::from);
         outline.sort_as_listed("all", &mut hosts);

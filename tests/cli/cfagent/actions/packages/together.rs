@@ -194,5 +194,7 @@ fn service_revert_leaves_the_package_its_files() {
 #[test]
 fn preview_names_an_unknown_package() {
     let script = "package app 1; index; agent 'app action=install'; agent 'ap action=install' -n";
-    with_each_manager(script, |said| said.has(&["(currently: ", "not in the package lists)"]));
+    with_each_manager(script, |said| {
+        said.has(&["installed if the package lists have it after their refresh"])
+    });
 }
