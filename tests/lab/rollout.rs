@@ -158,7 +158,7 @@ fn terminal_shows_each_change_once() {
             [
                 "from revision 3 to",
                 "/etc/release: reverted",
-                "not undone: shellcommands /bin/echo",
+                "not undone: command /bin/echo reloaded",
                 "rollback to revision",
             ],
         ),

@@ -424,7 +424,8 @@ fn repeat(run: &mut Run<'_>, job: &Job) -> bool {
     run.follow_rewrites(&before);
 
     let Err(mut failed) = result else {
-        run.effects.changed(program_of(&line), ChangeKind::Executed, "");
+        run.effects
+            .changed_showing(program_of(&line), ChangeKind::Executed, "", vec![job.object.clone()]);
         owed::conclude(run, job, None);
         return true;
     };

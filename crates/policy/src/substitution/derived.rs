@@ -178,7 +178,11 @@ impl Evaluation<'_> {
             .any(|other| inputs.iter().any(|input| overlap(input, other)));
         let depends_on_host = has_undecided_input || !unknown_names.is_empty();
 
-        let typed = compiled.typed.as_ref().filter(|_| secrets.is_empty());
+        let typed = if secrets.is_empty() {
+            compiled.typed.as_ref()
+        } else {
+            None
+        };
         let text = match self.render(typed.unwrap_or(&compiled.template), &is_unknown) {
             Ok(text) => text,
             Err(

@@ -40,8 +40,10 @@ impl Key {
     /// `None` for a file that is not remembered. That includes all that not everybody may read, and so every secret.
     pub fn of_template(entry: &Entry) -> Option<Key> {
         let is_public = entry.mode & WORLD_READABLE != 0 && !entry.is_secret();
-        let digest = entry.digest.filter(|_digest| is_public && entry.size <= MAX_TEMPLATE)?;
-        Some(Key::Template(digest))
+        if !is_public || entry.size > MAX_TEMPLATE {
+            return None;
+        }
+        entry.digest.map(Key::Template)
     }
 
     /// The GUESS for a listing whose entries were `body`.
