@@ -8,6 +8,7 @@ mod drain;
 mod pause;
 mod pending;
 mod recorder;
+mod streams;
 mod terminal;
 mod transcript;
 

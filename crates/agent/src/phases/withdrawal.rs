@@ -231,6 +231,7 @@ fn report_changes(report: &mut Report<'_>, withdrawal: &Withdrawal, options: &Ru
         report.say(Level::Inform, format_args!("Reverting revision {number}"));
     }
 
+    report.hold_output();
     for (object, kind) in &withdrawal.changes {
         // The files of a download get one summary instead of a line each.
         let is_file_change = matches!(kind, ChangeKind::Removed | ChangeKind::Reverted);
@@ -247,6 +248,7 @@ fn report_changes(report: &mut Report<'_>, withdrawal: &Withdrawal, options: &Ru
         };
         report_finding(report, object, What::Change(change), options.diff);
     }
+    report.release_output();
 
     report.summarize_downloads();
     report.flush_change_log();

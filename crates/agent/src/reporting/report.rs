@@ -27,6 +27,8 @@ pub trait Sink {
     fn out(&mut self, line: &[u8]);
     /// A line for standard error, without its line feed.
     fn err(&mut self, line: &[u8]);
+    /// While `is_holding`, lines may be collected and written together. See [`Report::hold_output`].
+    fn hold(&mut self, _is_holding: bool) {}
     /// A message for the system log with its priority (`LOG_ERR`). Called only if the policy wants it.
     fn syslog(&mut self, priority: &str, line: &str);
     /// Sets the facility for the system log (`LOG_DAEMON`); false if there is none of that name.
@@ -239,6 +241,15 @@ impl<'a> Report<'a> {
             let line = format!("{}: {text}{}", self.head(), self.suffix(level));
             self.sink.out(line.as_bytes());
         }
+    }
+
+    /// Lets the following lines be written together, until [`Report::release_output`]. Nothing in between may wait or start a program.
+    pub fn hold_output(&mut self) {
+        self.sink.hold(true);
+    }
+
+    pub fn release_output(&mut self) {
+        self.sink.hold(false);
     }
 
     /// Reports an error that many rules may have, once in a run. `what` identifies it.

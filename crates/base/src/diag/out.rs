@@ -96,6 +96,10 @@ pub fn relay_line(text: &str) {
 /// Replaces control characters by `?` in text from a peer or a file name, so that it cannot control the terminal. Covers the
 /// C1 range, as UTF-8 and as single bytes.
 pub fn harmless(line: &[u8]) -> Vec<u8> {
+    if line.iter().all(|byte| matches!(byte, b' '..=b'~')) {
+        return line.to_vec();
+    }
+
     let mut out = Vec::new();
     for chunk in line.utf8_chunks() {
         for c in chunk.valid().chars() {

@@ -1,19 +1,19 @@
 //! Where the messages and events of a run go: standard output, standard error, the system log, the report.
 
-use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicI32, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bstr::ByteSlice;
 use nix::syslog::Facility;
 use serde::Serialize;
 
 use super::recorder::Recorder;
+use super::streams::{Stream, Streams};
 use dsau_agent::event::{ActionFinding, PromiseEvent, What};
 use dsau_agent::report::ListingObserver;
 use dsau_agent::report::PolicyFile;
 use dsau_agent::{Event, Sink};
-use dsau_base::diag::{Exit, Fail, harmless};
+use dsau_base::diag::{Exit, Fail};
 use dsau_master::calls::events::{AgentEvent, ReportedChange};
 use dsau_policy::Phase;
 
@@ -35,15 +35,15 @@ static FACILITIES: &[(&str, Facility)] = &[
     ("LOG_LOCAL7", Facility::LOG_LOCAL7),
 ];
 
-/// Standard output and standard error. Lines are written at once, and a reader that has gone does not stop the run.
+/// The [`Sink`] of a run. Clones share their streams.
 #[derive(Clone)]
 pub(super) struct Terminal {
     /// `--json`: standard output has only the events, so all messages go to standard error.
     json: bool,
     /// The current promise, for the message when a signal ends the run.
     doing: Arc<Mutex<String>>,
-    /// Held while an event is written, so that a signal cannot cut it.
-    event_lock: Arc<Mutex<()>>,
+    /// Locked while a line is written, so that a signal cannot cut it.
+    streams: Arc<Mutex<Streams>>,
     facility: Facility,
     /// The number of the signal that arrived last: SIGUSR1 (start debugging) or SIGUSR2 (stop debugging). 0 if neither has arrived.
     debugging: Arc<AtomicI32>,
@@ -57,7 +57,7 @@ impl Terminal {
         Terminal {
             json,
             doing: Arc::new(Mutex::new(String::from("cfagent"))),
-            event_lock: Arc::new(Mutex::new(())),
+            streams: Arc::new(Mutex::new(Streams::new())),
             facility: Facility::LOG_USER,
             debugging: Arc::default(),
             recorder,
@@ -70,40 +70,32 @@ impl Terminal {
         }
     }
 
-    /// Prints a line, and adds it to the transcript. File names may have any bytes, so on a terminal control characters are made harmless.
-    fn line(out: &mut (impl Write + IsTerminal), line: &[u8]) {
-        let mut whole = if out.is_terminal() {
-            bstr::join("\n", line.split(|byte| *byte == b'\n').map(harmless))
-        } else {
-            line.to_vec()
-        };
-        whole.push(b'\n');
-        super::transcript::add(&whole);
-        let _ = out.write_all(&whole).and_then(|()| out.flush());
+    fn streams(&self) -> MutexGuard<'_, Streams> {
+        self.streams.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// An event as one line of JSON.
     fn json(&self, event: &impl Serialize) {
-        let Ok(line) = serde_json::to_vec(event) else { return };
-        let guard = self.event_lock.lock();
-        Terminal::line(&mut std::io::stdout(), &line);
-        drop(guard);
+        if let Ok(line) = serde_json::to_vec(event) {
+            self.streams().line(Stream::Output, &line);
+        }
     }
 }
 
 impl Sink for Terminal {
     fn out(&mut self, line: &[u8]) {
         self.record(|recorder| recorder.line(line));
-        if self.json {
-            Terminal::line(&mut std::io::stderr(), line)
-        } else {
-            Terminal::line(&mut std::io::stdout(), line)
-        }
+        let stream = if self.json { Stream::Error } else { Stream::Output };
+        self.streams().line(stream, line);
     }
 
     fn err(&mut self, line: &[u8]) {
         self.record(|recorder| recorder.line(line));
-        Terminal::line(&mut std::io::stderr(), line);
+        self.streams().line(Stream::Error, line);
+    }
+
+    fn hold(&mut self, is_holding: bool) {
+        self.streams().hold(is_holding);
     }
 
     fn syslog(&mut self, priority: &str, line: &str) {
@@ -250,8 +242,9 @@ pub(super) fn watch_signals(mut terminal: Terminal, prefix: String) -> Result<()
             if terminal.json {
                 terminal.json(&serde_json::json!({ "event": "signal", "signal": name, "doing": what }));
             }
-            // Wait until an event that is being written is complete.
-            let _guard = terminal.event_lock.lock();
+            // The streams stay locked, so that the other thread begins no further line.
+            let mut streams = terminal.streams();
+            streams.hold(false);
             std::process::exit(Exit::Done.code().into());
         }
     });

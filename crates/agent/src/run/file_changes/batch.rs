@@ -206,6 +206,7 @@ impl InstallBatch {
         self.sync_repositories()?;
         let installed = self.rename_all(&backed_up)?;
 
+        run.effects.report.hold_output();
         for ((file, backed_up), installed) in self.files.drain(..).zip(backed_up).zip(installed) {
             match backed_up.and(installed) {
                 Ok(meta) => {
@@ -227,6 +228,7 @@ impl InstallBatch {
                 }
             }
         }
+        run.effects.report.release_output();
 
         match self.sync {
             Sync::Full => self.dirs.iter().try_for_each(|dir| dir.sync()),
