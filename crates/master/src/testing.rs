@@ -21,7 +21,7 @@ pub fn write(path: &Path, text: &str) {
 pub fn restore(log: &PushLog, number: u64) -> std::io::Result<Vec<bstr::BString>> {
     let mut tree = log.tree_at(number)?;
     log.with_site(&mut tree, None)?;
-    log.restore(&tree)
+    log.restore(&log.working_tree()?, &tree)
 }
 
 impl Site {

@@ -133,7 +133,11 @@ impl Site {
 
         // For a push, collect the names of the earlier values, and those that a class has lost although it still has values.
         let mut changes = Changes::default();
-        if let Purpose::Push(Former { values: former, .. }) = purpose {
+        if let Purpose::Push {
+            former: Former { values: former, .. },
+            ..
+        } = purpose
+        {
             changes.former.extend(former.values().flatten().map(String::as_str));
             changes.lost.extend(
                 tree.lost_values(former)

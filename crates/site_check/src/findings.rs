@@ -61,11 +61,15 @@ impl Site {
         // The other checks need readable files: what a broken file defines would seem to be missing everywhere.
         let is_readable = self.judge_hosts(&mut all);
         if is_readable {
+            if let Purpose::Push { harmless, .. } = purpose {
+                self.tree.skip_beginnings(harmless);
+            }
             self.tree.read_beginnings();
+
             let mut replaced = None;
             match purpose {
                 Purpose::Check => self.judge_unlisted_master(&mut all),
-                Purpose::Push(former) => {
+                Purpose::Push { former, .. } => {
                     replaced = Some(former);
                     self.find_removed_values(former.values, &mut all);
                 }

@@ -12,7 +12,11 @@ use dsau_policy::data::ValueNames;
 pub enum Purpose<'a> {
     /// A check without a push. The site may be a clone, and the master may be missing from its list of hosts.
     Check,
-    Push(Former<'a>),
+    Push {
+        former: Former<'a>,
+        /// Files that need not be read, because the push has seen that no check can find anything in their contents.
+        harmless: &'a [BString],
+    },
     /// The site has been pushed before, so a likely mistake must not block the way back.
     Rollback,
 }

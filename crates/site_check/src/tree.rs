@@ -423,9 +423,17 @@ impl Tree {
         known.entry(path.into()).or_insert_with(read).clone()
     }
 
-    /// Reads the beginnings of all golden files, on several threads.
+    /// Takes it as known that no check can find anything in these files.
+    pub fn skip_beginnings(&self, paths: &[BString]) {
+        let empty = paths.iter().map(|path| (path.clone(), Vec::new()));
+        self.beginnings.borrow_mut().extend(empty);
+    }
+
+    /// Reads the beginnings of the golden files that are not known yet, on several threads.
     pub fn read_beginnings(&self) {
-        let files = self.golden_files().filter(|(_, entry)| entry.kind == Kind::File);
+        let files = self
+            .golden_files()
+            .filter(|(_, entry)| entry.kind == Kind::File && !self.beginnings.borrow().contains_key(&entry.path));
         let dir = &self.dir;
         let paths = Vec::from_iter(files.map(|(_, entry)| &entry.path));
         let read = |path: &&BString| {

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bstr::{BString, ByteSlice};
 
+use super::harmless::HarmlessContents;
 use super::stamp::{FileStamp, stamp_of};
 use dsau_transfer::fsx::{self, Dir};
 use dsau_transfer::state::Store;
@@ -43,6 +44,7 @@ impl Retention {
 pub(crate) struct Contents {
     dir: PathBuf,
     added: Arc<Mutex<Added>>,
+    pub harmless: HarmlessContents,
 }
 
 /// What a [`Contents`] and its clones have added. With this list, a push can update the size of the store and remove its own contents
@@ -77,6 +79,7 @@ impl Contents {
         Contents {
             dir: dir.join("contents"),
             added: Arc::default(),
+            harmless: HarmlessContents::default(),
         }
     }
 

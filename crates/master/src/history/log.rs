@@ -11,13 +11,13 @@ use std::path::{Path, PathBuf};
 use bstr::{BString, ByteSlice};
 use serde::{Deserialize, Serialize};
 
-use super::content::{Contents, Retention};
+use super::content::Contents;
 use super::diff::diff;
 use super::inputs::outline_in;
 use super::outcome::Outcome;
 use super::recent::RecentTrees;
-use super::restore::{keep_site, restore};
-use super::tree::{MASTER_ONLY, MEMBERS, TreeChange, TreeState};
+use super::restore::keep_site;
+use super::tree::{TreeChange, TreeState};
 use dsau_base::hosts::{self, Host};
 use dsau_base::sys::lock;
 use dsau_transfer::fsx::{Dir, Revision};
@@ -134,7 +134,7 @@ pub struct PushLog {
     pub(crate) store: Store,
     pub(crate) contents: Contents,
     pub(super) tree: PathBuf,
-    recent: RecentTrees,
+    pub(super) recent: RecentTrees,
     /// Held as long as this exists: two pushes at once would have one number.
     _lock: File,
 }
@@ -207,25 +207,6 @@ impl PushLog {
         Ok(last.and_then(|tree| self.tree(tree).ok().flatten()).unwrap_or_default())
     }
 
-    /// Whether the working tree has edits that are in neither the last push nor the wizard's entries since. The list of clients
-    /// does not count.
-    pub fn has_unpushed_edits(&self) -> io::Result<bool> {
-        let pushes = self.pushes()?;
-        let Some(last) = pushes.iter().rposition(|push| !push.outcome.is_amendment()) else {
-            return Ok(!pushes.is_empty());
-        };
-        let now = TreeState::read(&self.tree, &self.newest()?)?;
-        Ok(!pushes[last..]
-            .iter()
-            .filter_map(|push| self.tree(push.tree).ok().flatten())
-            .any(|tree| tree.differs_only_in_clients(&now)))
-    }
-
-    /// Stores the contents of the working tree as it is now.
-    pub fn freeze(&self, retention: Retention) -> io::Result<TreeState> {
-        TreeState::freeze(&self.tree, || self.newest(), &self.contents, retention)
-    }
-
     /// Appends a push of a frozen tree, fills in its numbers and changes, and returns its number. If `push.tree` already names a revision
     /// with this tree, the push keeps that revision.
     pub fn record(&self, mut push: Push, frozen: &TreeState) -> io::Result<u64> {
@@ -293,6 +274,10 @@ impl PushLog {
             self.store.put(&file_of(number), frozen)?;
             self.recent
                 .note_written(&self.store.dir().join(file_of(number)), frozen);
+        }
+        if push.from.is_empty() {
+            // Without the cache, the next push only takes longer.
+            let _ = self.cache_stamps(frozen, &self.tree_or_empty(push.tree));
         }
         self.store.update(LOG, |log: &mut Pushes| log.pushes.push(push))?;
         Ok(number)
@@ -438,32 +423,6 @@ impl PushLog {
             None => outline_in(&self.tree.join("inputs"), file),
         };
         keep_site(tree, &current, &self.contents)
-    }
-
-    /// The working tree as it is, and as a restore of `wanted` would leave it. The restore keeps the files that only the master reads.
-    fn restoration(&self, wanted: &TreeState) -> io::Result<(TreeState, TreeState)> {
-        let now = TreeState::read(&self.tree, &self.newest()?)?;
-        let mut wanted = wanted.clone().without_clients();
-        wanted.objects.extend(
-            MASTER_ONLY
-                .iter()
-                .chain([&MEMBERS])
-                .filter_map(|key| now.objects.get_key_value(*key))
-                .map(|(key, object)| (key.clone(), object.clone())),
-        );
-        Ok((now, wanted))
-    }
-
-    /// The paths that [`PushLog::restore`] would change.
-    pub fn would_restore(&self, wanted: &TreeState) -> io::Result<Vec<BString>> {
-        let (now, wanted) = self.restoration(wanted)?;
-        Ok(now.changes(&wanted).into_iter().map(|(path, _)| path).collect())
-    }
-
-    /// Makes the working tree an earlier one; returns the changed paths.
-    pub fn restore(&self, wanted: &TreeState) -> io::Result<Vec<BString>> {
-        let (now, wanted) = self.restoration(wanted)?;
-        restore(&self.tree, &now, &wanted, &self.contents)
     }
 
     /// The revisions before and after a push, for each group of its hosts. Without staging, the one before is that of the last push.

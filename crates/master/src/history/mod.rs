@@ -6,10 +6,12 @@
 //! | `log`, `outcome` | the list of pushes, [`PushLog`], and what became of each |
 //! | `tree` | the tree as it was at one moment, [`TreeState`], and what differs between two |
 //! | `scan` | reading such a tree from a directory |
+//! | `working_tree` | reading, storing and restoring the master's own directory |
 //! | `inputs`, `outline_cache` | the policy in a tree |
 //! | `classes` | its directories and values of classes |
 //! | `recent`, `stamp` | the trees that were read last; whether a file has been replaced |
 //! | `content` | the contents of files, each kept once |
+//! | `harmless` | the contents that the check need not read |
 //! | `diff` | the changes of a push as text |
 //! | `restore` | making the tree what it was |
 //! | `paths`, `influences` | the pushes that changed a path; what a path of the hosts depends on |
@@ -19,6 +21,7 @@
 mod classes;
 mod content;
 mod diff;
+mod harmless;
 mod import;
 mod influences;
 mod inputs;
@@ -34,6 +37,7 @@ mod stamp;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod working_tree;
 
 pub(crate) use classes::{GOLDEN, VALUES, class_name, class_of, private_files, top_names, value_classes};
 pub(crate) use content::{Contents, Mark, remove_all};
@@ -52,3 +56,4 @@ pub use outcome::Outcome;
 pub use paths::PathChange;
 pub(crate) use snapshot::Snapshot;
 pub use tree::{TreeChange, TreeState};
+pub use working_tree::WorkingTree;

@@ -10,7 +10,7 @@ use super::TreeState;
 use super::stamp::{FileStamp, stamp_of};
 use dsau_transfer::state::Store;
 
-/// Enough for the pushed tree, the newest one before it, and that of the hosts.
+/// Enough for the pushed tree, the newest one before it, and that of the hosts. The cached stamps of the working tree count as a tree.
 const MAX_TREES: usize = 3;
 
 /// Clones share one cache. The tree that was used last comes first.

@@ -75,7 +75,7 @@ impl TreeState {
         let strict = retention == Retention::Revision;
         state.fill(tree, unknown, strict, &|entry, mut file| {
             if retention.keeps(entry.size) {
-                batch.add(&mut file)
+                contents.harmless.inspect(&mut file, |content| batch.add(content))
             } else {
                 hash(file)
             }

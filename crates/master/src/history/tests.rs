@@ -25,7 +25,8 @@ fn earlier_tree_is_restored() {
     site.write("inputs/cf.main", "two\n");
     fs::remove_file(tree.join("motd")).unwrap();
     site.write("new/file", "new\n");
-    assert!(log().has_unpushed_edits().unwrap());
+    let now = log().working_tree().unwrap();
+    assert!(log().has_unpushed_edits(&now).unwrap());
     assert_eq!(site.record(), 2);
 
     // A push without a change is not a step of its own.
@@ -223,7 +224,7 @@ fn large_tree_is_restored_in_batches() {
     let litter = "d1/.dsau-new.99999999-0123456789abcdef";
     site.write(litter, "half");
     let log = site.master.push_log().unwrap();
-    assert!(!log.has_unpushed_edits().unwrap());
+    assert!(!log.has_unpushed_edits(&log.working_tree().unwrap()).unwrap());
     assert_eq!(restore(&log, 1).unwrap().len(), paths.len());
     assert!(paths.iter().all(|path| site.read(path) == format!("{path} one")));
     assert!(!site.master.tree().join(litter).exists());

@@ -3,9 +3,12 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use bstr::BString;
+
 use super::passed_check::CheckInput;
 use super::{ClosedByRules, Kind, Operator, Pace, Prepared, PushError, Replaced, Request, Source};
-use crate::history::{Retention, TreeState};
+use crate::Master;
+use crate::history::{Retention, TreeState, path_of};
 use crate::staging::{Staging, StagingError};
 use dsau_policy::role_paths::ROLES;
 
@@ -42,7 +45,12 @@ impl Prepared<'_> {
             Some(_) => operator.check_access(source.dir(), &source.name()),
             None => {
                 let replaced = Replaced::by_staged_push(staging, source, &frozen, request);
-                operator.check_policy(source.dir(), &source.name(), replaced.as_ref())
+                operator.check_policy(
+                    source.dir(),
+                    &source.name(),
+                    replaced.as_ref(),
+                    &harmless_files(&frozen, self.master),
+                )
             }
         };
 
@@ -85,6 +93,17 @@ impl Prepared<'_> {
         }
         Ok((frozen, closed))
     }
+}
+
+/// The files whose contents were found harmless while this push stored them.
+fn harmless_files(frozen: &TreeState, master: &Master) -> Vec<BString> {
+    let harmless = master.contents().harmless;
+    frozen
+        .objects
+        .iter()
+        .filter(|(_, object)| harmless.contains(&object.digest))
+        .map(|(key, _)| path_of(key))
+        .collect()
 }
 
 /// Whether the directory `dir` below `top` differs from the same part of `frozen`. An empty `dir` means the whole tree.

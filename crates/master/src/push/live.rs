@@ -21,7 +21,7 @@ impl Prepared<'_> {
         let replaced = Replaced::by_live_push(self.master, request);
         // The dry run of a rollback has not restored the working tree, so there is nothing to check.
         let is_dry_rollback = request.pace == Pace::Preview && restores > 0;
-        if !is_dry_rollback && !operator.check_policy(source.dir(), &source.name(), replaced.as_ref()) {
+        if !is_dry_rollback && !operator.check_policy(source.dir(), &source.name(), replaced.as_ref(), &[]) {
             return Err(PushError::Policy);
         }
 

@@ -217,8 +217,8 @@ pub type ClosedByRules = BTreeMap<BString, bool>;
 /// The administrator, as a push sees them.
 pub trait Operator {
     /// Whether the policy in `dir`, which messages call `name`, may be pushed. `replaced` is `None` for a rollback to
-    /// an earlier push.
-    fn check_policy(&mut self, dir: &Path, name: &str, replaced: Option<&Replaced<'_>>) -> bool;
+    /// an earlier push. `harmless` are files of the site in whose contents no check of golden files can find anything.
+    fn check_policy(&mut self, dir: &Path, name: &str, replaced: Option<&Replaced<'_>>, harmless: &[BString]) -> bool;
     /// For a site that has passed before: only the part of that check which depends on this machine, such as whether it could still
     /// reach its clients.
     fn check_access(&mut self, dir: &Path, name: &str) -> bool;
@@ -511,6 +511,11 @@ impl<'a> Prepared<'a> {
         let Some(number) = self.number else { return Ok(()) };
         let is_unfinished = is_stopped || (has_failures && self.is_repeatable);
         let ended = if is_unfinished { Ok(()) } else { self.end_rollback() };
+        if let Some(staging) = &self.staging {
+            // Without the cache, later pushes only take longer.
+            let _ = staging.cache_stopped_changes();
+        }
+
         let in_use = self.staging.as_ref().map(|staging| staging.targets().in_use());
         let log = self.master.push_log()?;
         log.conclude(number, outcome, is_stopped)?;

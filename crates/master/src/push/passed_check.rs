@@ -133,7 +133,7 @@ impl<'a> CheckInput<'a> {
                 .get(path)
                 .filter(|object| object.kind == ObjectKind::File && is_plain(&key_of(path)))?;
             let is_new = newest.get(path).is_none_or(|old| old.digest != object.digest);
-            is_new.then_some(&object.digest)
+            (is_new && !contents.harmless.contains(&object.digest)).then_some(&object.digest)
         };
         let has_suspects = map_parts(changes.chunks(FILES_PER_PART), |changes| {
             let mut text = Vec::with_capacity(LINTED_BYTES as usize);

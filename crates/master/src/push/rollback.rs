@@ -222,12 +222,13 @@ impl Prepared<'_> {
     ) -> Result<(), RollbackError> {
         let mut restore = || -> io::Result<()> {
             let log = self.master.push_log()?;
-            let changed = log.would_restore(tree)?;
+            let mut now = log.working_tree()?;
+            let changed = now.would_restore(tree);
             if request.pace == Pace::Preview || changed.is_empty() {
                 operator.tell(Notice::Restored(number, &changed));
                 return Ok(());
             }
-            if log.has_unpushed_edits()? {
+            if log.has_unpushed_edits(&now)? {
                 let draft = Push {
                     outcome: Outcome::Draft,
                     ..self.lock.entry()
@@ -240,8 +241,10 @@ impl Prepared<'_> {
                 };
                 let edited = log.freeze(retention)?;
                 operator.tell(Notice::DraftSaved(log.record(draft, &edited)?));
+                // The draft may have later edits than the first look has seen.
+                now = log.working_tree()?;
             }
-            operator.tell(Notice::Restored(number, &log.restore(tree)?));
+            operator.tell(Notice::Restored(number, &log.restore(&now, tree)?));
             Ok(())
         };
         restore().map_err(|error| RollbackError::Lost(number, error))

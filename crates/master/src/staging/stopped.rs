@@ -1,6 +1,8 @@
 //! Finds stopped changes in a tree. A change that was stopped or rolled back stays in the working tree or in git, where the next push would
 //! take it along. It is found even in a file that has been edited further.
 
+mod edits;
+
 use std::cell::LazyCell;
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
@@ -9,8 +11,9 @@ use bstr::{BString, ByteSlice};
 
 use super::targets::{StopCause, Stopped};
 use super::{Plan, Staging, StagingError};
-use crate::history::{Contents, MASTER_ONLY, MEMBERS, ObjectKind, PushLog, TreeObject, TreeState};
+use crate::history::{Contents, ObjectKind, PushLog, TreeObject, TreeState, path_of};
 use dsau_base::text::normalized_host_name;
+pub(super) use edits::KnownEdits;
 
 /// The largest file that is compared line by line.
 const MAX_TEXT: u64 = 4 << 20;
@@ -92,44 +95,34 @@ fn has_change([old, new, now]: [Option<&TreeObject>; 3], contents: &Contents) ->
     counts.values().all(is_kept)
 }
 
-impl Stopped {
-    /// What `tree` has of this change. Returns `None` if it has nothing of it, or the revisions are no longer kept.
-    fn found_in(&self, tree: &TreeState, log: &PushLog) -> Option<StoppedChange> {
-        let base = log.tree(self.base).ok()??;
-        let stopped = log.tree(self.revision).ok()??;
-        let mut paths: Vec<BString> = base.changes(&stopped).into_iter().map(|(path, _)| path).collect();
-        paths.retain(|path| path != MEMBERS && MASTER_ONLY.iter().all(|file| path != file));
-        let is_directory = |path: &BString| {
-            [&base, &stopped]
-                .into_iter()
-                .filter_map(|tree| tree.get(path))
-                .all(|object| object.kind == ObjectKind::Dir)
-        };
-
-        // Only the paths that count are kept, or the change would seem partial although `tree` has all that matters. A path that no host
-        // gets does not count. Nor does a directory, which git does not store, unless the change has only directories.
-        let base_delivers = base.delivered(&log.contents);
-        let stopped_delivers = stopped.delivered(&log.contents);
-        paths.retain(|path| base_delivers(path) || stopped_delivers(path));
-        if !paths.iter().all(is_directory) {
-            paths.retain(|path| !is_directory(path));
+impl Staging<'_> {
+    /// What `tree` has of a change. Returns `None` if it has nothing of it, or the revisions are no longer kept.
+    fn found_in(&self, stopped: &Stopped, tree: &TreeState, log: &PushLog) -> Option<StoppedChange> {
+        let edits = self.known_edits.of(stopped, log)?;
+        let mut paths = Vec::new();
+        for edit in edits.iter() {
+            let versions = [edit.old.as_ref(), edit.new.as_ref(), tree.objects.get(&edit.key)];
+            if has_change(versions, &log.contents) {
+                paths.push(path_of(&edit.key));
+            }
         }
 
-        let changed = paths.len();
-        paths.retain(|path| has_change([&base, &stopped, tree].map(|tree| tree.get(path)), &log.contents));
-        let is_whole = paths.len() == changed;
+        let is_whole = paths.len() == edits.len();
         // In a partial change, a directory does not count: it was only made for a file.
         paths.retain(|path| is_whole || tree.get(path).is_none_or(|object| object.kind != ObjectKind::Dir));
         (!paths.is_empty()).then_some(StoppedChange {
-            revision: self.revision,
-            cause: self.cause,
+            revision: stopped.revision,
+            cause: stopped.cause,
             paths,
             is_whole,
         })
     }
-}
 
-impl Staging<'_> {
+    /// Spares later pushes from reading the trees of the stopped changes.
+    pub(crate) fn cache_stopped_changes(&self) -> Result<(), StagingError> {
+        Ok(self.known_edits.save(&self.targets.stopped, &self.master.push_log()?)?)
+    }
+
     /// Finds a stopped change that a push of `tree` would bring to `hosts`. Only the changes that were stopped for one of `causes` count.
     /// If there are several, a change that `tree` has as a whole is preferred to one that it has in part.
     pub fn stopped_change(
@@ -153,10 +146,10 @@ impl Staging<'_> {
         let current_trees =
             LazyCell::new(|| Vec::from_iter(revisions.iter().map(|number| log.tree(*number).ok().flatten())));
         let found = marks.into_iter().filter_map(|stopped| {
-            let mut found = stopped.found_in(tree, &log)?;
+            let mut found = self.found_in(stopped, tree, &log)?;
 
             // A path is left out if all the hosts have its change already.
-            let changed_paths = |tree: &Option<TreeState>| Some(stopped.found_in(tree.as_ref()?, &log)?.paths);
+            let changed_paths = |tree: &Option<TreeState>| Some(self.found_in(stopped, tree.as_ref()?, &log)?.paths);
             let present: Vec<BTreeSet<BString>> = current_trees
                 .iter()
                 .map(|tree| changed_paths(tree).into_iter().flatten().collect())
@@ -187,7 +180,7 @@ impl Staging<'_> {
                 .filter(|host| self.targets.target_of(host).revision == stopped.revision)
                 .map(ToString::to_string)
                 .collect();
-            if !holders.is_empty() && stopped.found_in(tree, &self.master.push_log()?).is_none() {
+            if !holders.is_empty() && self.found_in(stopped, tree, &self.master.push_log()?).is_none() {
                 return Ok(Some((stopped.revision, holders)));
             }
         }
@@ -220,7 +213,7 @@ impl Staging<'_> {
     ) -> Result<(), StagingError> {
         if !plan.wanted.stopped.is_empty() {
             let log = self.master.push_log()?;
-            let is_in_tree = |stopped: &Stopped| stopped.found_in(tree, &log).is_some_and(|found| found.is_whole);
+            let is_in_tree = |stopped: &Stopped| self.found_in(stopped, tree, &log).is_some_and(|found| found.is_whole);
             plan.wanted
                 .stopped
                 .retain(|stopped| !(is_settled(stopped) && is_in_tree(stopped)));

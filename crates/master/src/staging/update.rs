@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bstr::ByteSlice;
 
+use super::stopped::KnownEdits;
 use super::targets::{ACTIVE_LOCK, RolloutState, StopCause, Targets, UnfinishedRollout};
 use super::{CANDIDATE, PREVIEW, Plan, StagingError, mark};
 use crate::history::{HostMove, Outcome, Push, TreeState};
@@ -30,6 +31,7 @@ pub struct Staging<'a> {
     is_offering: bool,
     /// What the last registration of hosts has found.
     pub(super) findings: Findings,
+    pub(super) known_edits: KnownEdits,
 }
 
 impl Drop for Staging<'_> {
@@ -66,6 +68,7 @@ impl<'a> Staging<'a> {
             master,
             lock,
             findings: Findings::default(),
+            known_edits: KnownEdits::default(),
             targets,
             active: None,
             is_offering: false,

@@ -237,7 +237,7 @@ impl<'a> Terminal<'a> {
 }
 
 impl Operator for Terminal<'_> {
-    fn check_policy(&mut self, dir: &Path, name: &str, replaced: Option<&Replaced<'_>>) -> bool {
+    fn check_policy(&mut self, dir: &Path, name: &str, replaced: Option<&Replaced<'_>>, harmless: &[BString]) -> bool {
         // `replaced` describes what the push replaces, and is `None` for a rollback.
         let visit = |visitor: &mut Visitor<'_>| {
             if let Some(replaced) = replaced {
@@ -245,11 +245,14 @@ impl Operator for Terminal<'_> {
             }
         };
         let purpose = match replaced {
-            Some(replaced) => Purpose::Push(Former {
-                values: &replaced.values,
-                removed: &replaced.removed,
-                visit: &visit,
-            }),
+            Some(replaced) => Purpose::Push {
+                former: Former {
+                    values: &replaced.values,
+                    removed: &replaced.removed,
+                    visit: &visit,
+                },
+                harmless,
+            },
             None => Purpose::Rollback,
         };
 
