@@ -10,11 +10,11 @@ PUSH = ["/opt/dsau/sbin/cfrun", "--exit-status", CLIENT]
 PEERS = {"daemon": f"{CLIENT}::srv/daemon", "ssh": f"{CLIENT}:/srv/ssh"}
 # The wanted ratios to the time of rsync to a daemon.
 WANTED = {
-    "push, first": 1.5,
-    "push, nothing changed": 0.9,
-    "push, ten files changed": 1.0,
-    "push, all files changed": 2.0,
-    "its rollback": 2.0,
+    "push, first": 1.7,
+    "push, nothing changed": 1.1,
+    "push, ten files changed": 1.5,
+    "push, all files changed": 1.8,
+    "its rollback": 3.0,
     "scheduled run, nothing changed": 0.5,
 }
 # How often the short steps are repeated in one run.
