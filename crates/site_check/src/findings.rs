@@ -59,7 +59,8 @@ impl Site {
         all.add(self.tree.allowances.iter().filter_map(Allowance::unknown_check), &[]);
 
         // The other checks need readable files: what a broken file defines would seem to be missing everywhere.
-        let is_readable = self.judge_hosts(&mut all);
+        let hosts = Vec::from_iter(self.representatives());
+        let is_readable = self.judge_hosts(&hosts, &mut all);
         if is_readable {
             if let Purpose::Push { harmless, .. } = purpose {
                 self.tree.skip_beginnings(harmless);
@@ -78,7 +79,7 @@ impl Site {
             for (finding, hosts) in self.unusable_files(replaced) {
                 all.add([finding], hosts);
             }
-            for (host, names) in self.representatives().zip(self.kinds()) {
+            for (host, names) in hosts.into_iter().zip(self.kinds()) {
                 all.add(host.reliances_on_commands(), names);
                 all.add(host.release_findings(), names);
             }
@@ -141,9 +142,10 @@ impl Site {
         )
     }
 
-    /// Adds the findings of each kind of host to `all`. Returns whether all hosts can read their policy and values.
-    fn judge_hosts(&self, all: &mut Problems) -> bool {
-        let verdicts = Vec::from_iter(self.representatives().map(|host| host.judge()).zip(self.kinds()));
+    /// Adds the findings of each kind of host to `all`. `hosts` are the representatives. Returns whether all hosts can read their policy
+    /// and values.
+    fn judge_hosts(&self, hosts: &[Host<'_>], all: &mut Problems) -> bool {
+        let verdicts = Vec::from_iter(hosts.iter().map(Host::judge).zip(self.kinds()));
         // A doubt is a finding under a class that the host only may have. It is dropped if the same check passes for another host.
         let passed: BTreeSet<_> = verdicts.iter().flat_map(|(verdict, _)| &verdict.passed).collect();
         for (verdict, names) in &verdicts {

@@ -58,6 +58,12 @@ impl Site {
     /// Finds the unusable files in two steps. A cheap look at each source picks the suspects: files that may have a finding. Only a host
     /// with suspects then has its files installed and judged, which most sites never need. For `removed`, see [`Former::removed`].
     fn find_unusable(&self, removed: &BTreeSet<BString>) -> Vec<(Finding, &[String])> {
+        // Whether a link is suspect depends on its source. Most sites have neither links nor suspect files, and so need no host.
+        let may_be_suspect = |entry: &Entry| entry.kind == Kind::Link || self.is_suspect_file(entry);
+        if !self.tree.entries.values().any(may_be_suspect) {
+            return Vec::new();
+        }
+
         let links = Links::new(&self.tree, removed);
         let mut by_source = BTreeMap::new();
         let mut found = Vec::new();
@@ -81,20 +87,27 @@ impl Site {
         found
     }
 
+    /// Whether an object is a regular file that may have a finding.
+    fn is_suspect_file(&self, entry: &Entry) -> bool {
+        let tree = &self.tree;
+        // A secret is meant to be ciphertext.
+        if entry.kind != Kind::File || (tree.has_secrets && entry.path.ends_with(ENCRYPTED)) {
+            return false;
+        }
+        // A template could print a private key from the values.
+        if tree.has_key_in_values && tree.templates.contains_key(&entry.path) {
+            return true;
+        }
+        let text = tree.beginning(entry.path.as_bstr());
+        Flaw::of(b"", &text).is_some() || has_private_key(&text)
+    }
+
     /// The files of a source that may have a finding.
     fn suspects(&self, source: &Source<'_>, links: &Links<'_>) -> Vec<&BStr> {
         let tree = &self.tree;
-        let has_suspect_text = |path: &BStr| {
-            let text = tree.beginning(path);
-            Flaw::of(b"", &text).is_some() || has_private_key(&text)
-        };
         let is_suspect = |(name, entry): &(&BStr, &Entry)| match entry.kind {
-            // A secret is meant to be ciphertext. A template is suspect if it could print a private key from the values.
-            Kind::File if tree.has_secrets && entry.path.ends_with(ENCRYPTED) => false,
-            Kind::File if tree.has_key_in_values && tree.templates.contains_key(&entry.path) => true,
-            Kind::File => has_suspect_text(entry.path.as_bstr()),
             Kind::Link => links.is_suspect(source, name, entry),
-            _ => false,
+            _ => self.is_suspect_file(entry),
         };
 
         // Look at the source itself, which has an empty name, and at everything below it.

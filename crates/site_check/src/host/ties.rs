@@ -71,16 +71,17 @@ impl Host<'_> {
     }
 
     /// Returns an error for each path with a tie.
-    pub fn ties(&self, prepared: &Prepared) -> Vec<PolicyError> {
+    pub fn ties(&self, prepared: &Prepared, mut sources: Vec<Source<'_>>) -> Vec<PolicyError> {
         let precedence = self.precedence();
         let mut errors = Vec::new();
-        let mut sources = self.sources(prepared);
         // Only directories that the host certainly gets can tie. `master_files/all` is alone in its rank, so it is left out, unless the
         // host has roles: a file in `all` overrides the files of all roles, and so resolves a tie between them.
         let has_roles = sources.iter().any(|source| source.rank == Some(Rank::Role));
         let lowest = if has_roles { Rank::Role } else { Rank::System };
         sources.retain(|source| source.membership == Membership::Yes && source.rank >= Some(lowest));
-        for sources in sources.chunk_by(is_same_copy).filter(|sources| sources.len() > 1) {
+        // Only directories of equal rank can tie, and those are neighbors.
+        let may_tie = |sources: &&[Source<'_>]| sources.windows(2).any(|pair| pair[0].rank == pair[1].rank);
+        for sources in sources.chunk_by(is_same_copy).filter(may_tie) {
             for (path, candidates) in self.candidates_by_path(sources, prepared) {
                 let mut rivals = precedence.rivals(&candidates, |one| (one.rank, one.class)).into_iter();
                 let Some(winner) = candidates.last() else { continue };

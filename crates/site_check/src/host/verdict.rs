@@ -51,6 +51,11 @@ impl Verdict {
 impl Host<'_> {
     /// Examines each rule and template of the host. Rules are examined only if the site has values.
     fn examine(&self, prepared: &Prepared) -> Vec<Examined> {
+        self.examine_with(prepared, &self.sources(prepared))
+    }
+
+    /// As [`Host::examine`], for a caller that has the sources of `prepared` already.
+    fn examine_with(&self, prepared: &Prepared, sources: &[Source<'_>]) -> Vec<Examined> {
         let mut all = Vec::new();
         if !self.site.tree.layers.is_empty() {
             all.extend(prepared.rules.iter().map(|rule| Examined {
@@ -60,10 +65,10 @@ impl Host<'_> {
             }));
         }
 
-        for source in self.sources(prepared) {
-            self.note_copied(&source, &prepared.context);
-            for path in self.templates_of(&source, &prepared.context) {
-                let error = self.template_error(path.as_bstr(), &source, prepared);
+        for source in sources {
+            self.note_copied(source, &prepared.context);
+            for path in self.templates_of(source, &prepared.context) {
+                let error = self.template_error(path.as_bstr(), source, prepared);
                 all.push(Examined {
                     pos: self.site.tree.pos(&path, 1),
                     membership: source.membership,
@@ -86,7 +91,8 @@ impl Host<'_> {
                 };
             }
         };
-        let mut examined = self.examine(&prepared);
+        let sources = self.sources(&prepared);
+        let mut examined = self.examine_with(&prepared, &sources);
 
         // A tie is a path that differs between two classes of which neither takes precedence. The agent of a strict site refuses it, so
         // it is an error there, and a warning elsewhere.
@@ -97,7 +103,9 @@ impl Host<'_> {
                 Finding::new("ambiguous-file", Severity::Warning, what)
             }
         };
-        verdict.findings.extend(self.ties(&prepared).into_iter().map(tie));
+        verdict
+            .findings
+            .extend(self.ties(&prepared, sources).into_iter().map(tie));
         verdict.findings.extend(self.copies_over_golden_files(&prepared));
         self.find_hidden_role_files(&prepared, &mut verdict);
         // A wrong value may cause errors in rules too, and the words of its role explain it best.
