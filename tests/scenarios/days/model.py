@@ -1,4 +1,4 @@
-"""What share/doc/rollout.md promises, without I/O: the content of a revision, its effect on a host, and the stacks of revisions."""
+"""What cfrollout(7) promises, without I/O: the content of a revision, its effect on a host, and the stacks of revisions."""
 
 import copy
 import random

@@ -1,5 +1,5 @@
 //! Staging: each host gets the revision that was pushed to it, never the working tree. A revision is a frozen tree of the
-//! history. See share/doc/rollout.md.
+//! history. See cfrollout(7).
 //!
 //! Only `cfrun` and the wizard write, under the [`crate::PushLock`]. `cfservd` reads, and keeps no file open between requests.
 //!

@@ -1,6 +1,6 @@
 //! The revisions that this host has applied, and the way back. A generation is one revision as one push gave it to the host. It
 //! has a journal of what it changed; a stopped rollout, an expired trial and a rollback all revert that journal. See
-//! share/doc/rollout.md.
+//! cfrollout(7).
 //!
 //! A run that learns that its generation is withdrawn stops, reverts it, and begins again with the restored `update.conf`. A watchdog
 //! process reverts a trial that the master does not confirm in time.
