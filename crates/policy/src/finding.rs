@@ -121,7 +121,7 @@ pub static CHECKS: &[Check] = &[
     ),
     (
         "change-in-release",
-        "use a golden file at that path, shared= or build=; see RELEASES in cfagent.conf(5)",
+        "use a golden file at that path, shared= or build=; see cfreleases(5)",
     ),
     ("hidden-role-file", "rename or remove the file of the site"),
     ("group-is-host", "rename the group"),

@@ -1,4 +1,4 @@
-//! The paths of a built release: a download that a rule of `releases:` installs beside the running one. See cfagent.conf(5).
+//! The paths of a built release: a download that a rule of `releases:` installs beside the running one. See cfreleases(5).
 //!
 //! For the rule `/opt/shop`, that path is a link to `/opt/shop.releases/ID`, and `/opt/shop.shared` has what all releases have in common.
 

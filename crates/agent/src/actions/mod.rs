@@ -1,4 +1,5 @@
-//! The actions of the agent, one file or folder for each. What an action does for its users is in cfagent.conf(5).
+//! The actions of the agent, one file or folder for each. What an action does for its users is in cfagent.conf(5), or in the page that
+//! it refers to.
 //!
 //! An action gets a `Run` and one promise. It asks `run.query` for classes, variables, attributes and options, and changes the machine
 //! through `run.effects`, which handles dry runs, the undo log, backups and messages. `directories.rs` is a typical action.

@@ -1,5 +1,5 @@
 //! Built releases: the directories, shared paths and commands of a rule in `releases:`. The promise itself is in `actions/releases`. See
-//! RELEASES in cfagent.conf(5).
+//! cfreleases(5).
 //!
 //! All of this lies outside of the journals, so no revert takes a build or a shared path away. The owner of a release can write to it, so
 //! it is reached only through descriptors, and no link in it is followed.

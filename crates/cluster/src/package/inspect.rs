@@ -293,7 +293,7 @@ impl Inspector<'_> {
         }
     }
 
-    /// Reports changed files that the node that runs the package has not tried (see cfagent.conf(5)). During a push, every standby
+    /// Reports changed files that the node that runs the package has not tried (see cfservices(5)). During a push, every standby
     /// node has such files for a moment.
     fn provisional_files(&mut self) {
         let services = fs::read_dir(self.paths.state().join("services"))

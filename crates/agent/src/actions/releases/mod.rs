@@ -1,4 +1,4 @@
-//! `releases:`: builds a download beside the running release, and switches a link to it. See RELEASES in cfagent.conf(5).
+//! `releases:`: builds a download beside the running release, and switches a link to it. See cfreleases(5).
 //!
 //! The copy has only listed the download (`copy/members/offers`). This action runs after the services that do not watch a release, and
 //! before those that do. Of its changes, the journals have only the link and the golden files, so that is all that a revert takes back.

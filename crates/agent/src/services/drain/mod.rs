@@ -1,5 +1,5 @@
 //! Draining: the commands of a service's rule take the host out of its load balancer before the service is interrupted, and bring it
-//! back when the service is healthy. See "Draining" in cfagent.conf(5).
+//! back when the service is healthy. See DRAINING in cfservices(5).
 //!
 //! The rule: **while the host may be out of service, the record says so.** Whatever interrupts a service drains it, and none of
 //! these places undrains it. Only the end of a run and `cfagent --undrain` do that, from the record alone. So a good change, a revert,
