@@ -12,7 +12,7 @@
 //! | `changes` | what a plan changes on each host |
 //! | `new_hosts` | the first revision of a host |
 //! | `departures` | the hosts that have left a group without getting a push |
-//! | `stopped` | whether a tree has a change that was stopped or rolled back |
+//! | `stopped`, `stopped_edits` | whether a tree has a change that was stopped or rolled back; the objects of such a change |
 //! | `update` | changing the targets: [`Staging`] |
 //! | `setup` | the changes of the wizard: [`enable`], [`amend`] |
 //! | `mark` | whether missing targets are lost or disabled |
@@ -47,6 +47,7 @@ mod server_policy;
 mod setup;
 mod stack;
 mod stopped;
+mod stopped_edits;
 mod targets;
 mod unpacked;
 mod update;

@@ -1,8 +1,6 @@
 //! Finds stopped changes in a tree. A change that was stopped or rolled back stays in the working tree or in git, where the next push would
 //! take it along. It is found even in a file that has been edited further.
 
-mod edits;
-
 use std::cell::LazyCell;
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
@@ -13,7 +11,6 @@ use super::targets::{StopCause, Stopped};
 use super::{Plan, Staging, StagingError};
 use crate::history::{Contents, ObjectKind, PushLog, TreeObject, TreeState, path_of};
 use dsau_base::text::normalized_host_name;
-pub(super) use edits::KnownEdits;
 
 /// The largest file that is compared line by line.
 const MAX_TEXT: u64 = 4 << 20;

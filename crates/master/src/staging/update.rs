@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bstr::ByteSlice;
 
-use super::stopped::KnownEdits;
+use super::stopped_edits::KnownEdits;
 use super::targets::{ACTIVE_LOCK, RolloutState, StopCause, Targets, UnfinishedRollout};
 use super::{CANDIDATE, PREVIEW, Plan, StagingError, mark};
 use crate::history::{HostMove, Outcome, Push, TreeState};

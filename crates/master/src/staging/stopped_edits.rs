@@ -7,8 +7,8 @@ use std::{fs, io};
 use bstr::BString;
 use serde::{Deserialize, Serialize};
 
+use super::targets::Stopped;
 use crate::history::{MASTER_ONLY, MEMBERS, ObjectKind, PushLog, TreeObject, file_of, stamp_of};
-use crate::staging::targets::Stopped;
 use dsau_transfer::state::key_of;
 
 /// The directory in the history that has one cache file for each stopped change.
@@ -25,7 +25,7 @@ pub(super) struct Edit {
 
 /// The edits that this process has read, by the names of their cache files.
 #[derive(Default)]
-pub(in crate::staging) struct KnownEdits(Mutex<HashMap<String, Arc<[Edit]>>>);
+pub(super) struct KnownEdits(Mutex<HashMap<String, Arc<[Edit]>>>);
 
 impl KnownEdits {
     /// Returns `None` if one of the two revisions is no longer kept.
