@@ -59,6 +59,9 @@ finish() {
 trap finish EXIT
 trap 'exit 130' INT TERM
 
+# guide_script [--plain] FILE SECTION: the commands of a section of that guide, which compare their output with the one that it shows.
+guide_script() { (cd "$PROJECT/share/doc" && "$PROJECT/tests/guide" script "$@"); }
+
 # Checks
 
 current_part='' failed=0
