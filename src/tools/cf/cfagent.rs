@@ -8,6 +8,7 @@ mod drain;
 mod pause;
 mod pending;
 mod recorder;
+mod signals;
 mod streams;
 mod terminal;
 mod transcript;
@@ -25,7 +26,7 @@ use self::drain::DrainOptions;
 use self::pause::PauseOptions;
 use self::pending::PendingOptions;
 use self::recorder::Recorder;
-use self::terminal::{Terminal, watch_signals};
+use self::terminal::Terminal;
 use super::policy_report::PolicyQuery;
 use super::undo_history::UndoOptions;
 use crate::tools::{InstallDir, Tool};
@@ -312,7 +313,7 @@ fn run_agent(cli: &Options) -> Result<Exit, Fail> {
     let recorder = makes_report.then(|| Arc::new(Mutex::new(Recorder::new(&paths, &host))));
     let terminal = Terminal::new(cli.json, recorder.clone());
     let prefix = format!("cfengine:{}", host.short);
-    watch_signals(terminal.clone(), prefix)?;
+    signals::watch(terminal.clone(), prefix, &options)?;
 
     let setup = Setup {
         options: &options,

@@ -187,6 +187,29 @@ fn new_directories_are_taken_back_after_a_power_cut() {
 }
 
 #[test]
+fn agent_that_is_terminated_fails_the_push_and_reports_its_files() {
+    testkit::needs!("strace");
+    let Some((_turn, site)) = agents::site() else { return };
+    let tree = Tree {
+        site: &site,
+        count: 600,
+    };
+    tree.push("one");
+    for path in tree.paths() {
+        site.write(&format!("master_files/all/{path}"), &format!("{path} two"));
+    }
+
+    let hook = site.clients[0].host.root.path().join("bin/hook");
+    let strace = "exec strace -f -o /dev/null -e trace=/^rename -e inject=/^rename:signal=TERM:when=100";
+    site.hook(0, &fs::read_to_string(hook).unwrap().replace("exec", strace));
+    let pushed = site.cfrun(&["--exit-status", "127.0.0.2"]).code(1);
+    let output = String::from_utf8_lossy(&pushed.get_output().stdout);
+    assert!(output.contains("Received signal 15"), "{output}");
+    let reported = output.lines().filter(|line| line.contains("/copy/app/")).count();
+    assert!(reported > 0 && reported == tree.with("two"), "{output}");
+}
+
+#[test]
 fn revert_survives_a_sample_of_faults() {
     testkit::needs!("strace");
     let Some((_turn, site)) = agents::site() else { return };

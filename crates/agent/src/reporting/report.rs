@@ -243,12 +243,14 @@ impl<'a> Report<'a> {
         }
     }
 
-    /// Lets the following lines be written together, until [`Report::release_output`]. Nothing in between may wait or start a program.
+    /// Lets the following lines be written together, until [`Report::release_output`]. A signal that ends the run waits for that, so
+    /// changes that are made in between are also reported. Nothing in between may wait or start a program.
     pub fn hold_output(&mut self) {
         self.sink.hold(true);
     }
 
     pub fn release_output(&mut self) {
+        self.flush_change_log();
         self.sink.hold(false);
     }
 

@@ -67,6 +67,10 @@ impl Streams {
         self.write_pending();
     }
 
+    pub fn is_holding(&self) -> bool {
+        self.is_holding
+    }
+
     fn write_pending(&mut self) {
         if self.pending.is_empty() {
             return;

@@ -1,7 +1,8 @@
 //! Where the messages and events of a run go: standard output, standard error, the system log, the report.
 
 use std::sync::atomic::{AtomicI32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bstr::ByteSlice;
 use nix::syslog::Facility;
@@ -13,13 +14,15 @@ use dsau_agent::event::{ActionFinding, PromiseEvent, What};
 use dsau_agent::report::ListingObserver;
 use dsau_agent::report::PolicyFile;
 use dsau_agent::{Event, Sink};
-use dsau_base::diag::{Exit, Fail};
 use dsau_master::calls::events::{AgentEvent, ReportedChange};
 use dsau_policy::Phase;
 
 /// The most bytes of a diff in one event. cfservd passes the events on to cfrun, and reads only lines of a limited length whole. A piece
 /// of this size fits into such a line even after it has been escaped for JSON.
 const DIFF_PIECE: usize = 8 * 1024;
+
+/// How long a signal waits for the batch of files that is being installed and reported.
+const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Values of `SyslogFacility`.
 static FACILITIES: &[(&str, Facility)] = &[
@@ -44,6 +47,8 @@ pub(super) struct Terminal {
     doing: Arc<Mutex<String>>,
     /// Locked while a line is written, so that a signal cannot cut it.
     streams: Arc<Mutex<Streams>>,
+    /// Notified when lines are no longer held.
+    released: Arc<Condvar>,
     facility: Facility,
     /// The number of the signal that arrived last: SIGUSR1 (start debugging) or SIGUSR2 (stop debugging). 0 if neither has arrived.
     debugging: Arc<AtomicI32>,
@@ -58,6 +63,7 @@ impl Terminal {
             json,
             doing: Arc::new(Mutex::new(String::from("cfagent"))),
             streams: Arc::new(Mutex::new(Streams::new())),
+            released: Arc::default(),
             facility: Facility::LOG_USER,
             debugging: Arc::default(),
             recorder,
@@ -74,6 +80,34 @@ impl Terminal {
         self.streams.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub fn set_debugging(&self, signal: i32) {
+        self.debugging.store(signal, Ordering::Relaxed);
+    }
+
+    /// Ends the process because of a signal. `messages` gets the current action, and returns the last lines of the run.
+    pub fn exit(&self, signal: &str, status: u8, messages: impl FnOnce(&str) -> Vec<String>) -> ! {
+        let what = self.doing.lock().map(|doing| doing.clone()).unwrap_or_default();
+        // The streams stay locked, so that the other thread begins no further line or batch.
+        let (mut streams, _) = self
+            .released
+            .wait_timeout_while(self.streams(), BATCH_TIMEOUT, |streams| streams.is_holding())
+            .unwrap_or_else(PoisonError::into_inner);
+        streams.hold(false);
+
+        for line in messages(&what) {
+            streams.line(self.message_stream(), line.as_bytes());
+        }
+        if self.json {
+            let event = serde_json::json!({ "event": "signal", "signal": signal, "doing": what });
+            streams.line(Stream::Output, event.to_string().as_bytes());
+        }
+        std::process::exit(status.into())
+    }
+
+    fn message_stream(&self) -> Stream {
+        if self.json { Stream::Error } else { Stream::Output }
+    }
+
     /// An event as one line of JSON.
     fn json(&self, event: &impl Serialize) {
         if let Ok(line) = serde_json::to_vec(event) {
@@ -85,8 +119,7 @@ impl Terminal {
 impl Sink for Terminal {
     fn out(&mut self, line: &[u8]) {
         self.record(|recorder| recorder.line(line));
-        let stream = if self.json { Stream::Error } else { Stream::Output };
-        self.streams().line(stream, line);
+        self.streams().line(self.message_stream(), line);
     }
 
     fn err(&mut self, line: &[u8]) {
@@ -96,6 +129,7 @@ impl Sink for Terminal {
 
     fn hold(&mut self, is_holding: bool) {
         self.streams().hold(is_holding);
+        self.released.notify_all();
     }
 
     fn syslog(&mut self, priority: &str, line: &str) {
@@ -207,46 +241,4 @@ impl Sink for Terminal {
             terminal.record(|recorder| recorder.listing(listing))
         }))
     }
-}
-
-/// On SIGTERM, SIGINT or SIGHUP, prints the current action and exits with 0, as cfengine 2 does. The next run removes
-/// unfinished files.
-pub(super) fn watch_signals(mut terminal: Terminal, prefix: String) -> Result<(), Fail> {
-    use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGUSR1, SIGUSR2};
-    let cannot = |error| Fail::new(Exit::Internal, "cannot handle signals").because(error);
-    let mut signals =
-        signal_hook::iterator::Signals::new([SIGINT, SIGTERM, SIGHUP, SIGUSR1, SIGUSR2]).map_err(cannot)?;
-    let began = dsau_policy::facts::now();
-    std::thread::spawn(move || {
-        for signal in signals.forever() {
-            if let SIGUSR1 | SIGUSR2 = signal {
-                terminal.debugging.store(signal, Ordering::Relaxed);
-                continue;
-            }
-
-            let name = match signal {
-                SIGINT => "SIGINT",
-                SIGHUP => "SIGHUP",
-                _ => "SIGTERM",
-            };
-            let what = terminal.doing.lock().map(|doing| doing.clone()).unwrap_or_default();
-            let began = began.strftime("%a %b %e %H:%M:%S %Y");
-            for line in [
-                format!("{prefix}: Received signal {signal} ({name}) while doing [{what}]"),
-                format!("{prefix}: Logical start time {began}"),
-                format!("{prefix}: This sub-task started really at {began}"),
-            ] {
-                terminal.out(line.as_bytes());
-            }
-
-            if terminal.json {
-                terminal.json(&serde_json::json!({ "event": "signal", "signal": name, "doing": what }));
-            }
-            // The streams stay locked, so that the other thread begins no further line.
-            let mut streams = terminal.streams();
-            streams.hold(false);
-            std::process::exit(Exit::Done.code().into());
-        }
-    });
-    Ok(())
 }

@@ -204,9 +204,11 @@ impl InstallBatch {
         let undo = run.effects.undo();
         let backed_up: Vec<io::Result<()>> = self.files.iter_mut().map(|file| file.back_up(&undo)).collect();
         self.sync_repositories()?;
-        let installed = self.rename_all(&backed_up)?;
 
         run.effects.report.hold_output();
+        let installed = self
+            .rename_all(&backed_up)
+            .inspect_err(|_| run.effects.report.release_output())?;
         for ((file, backed_up), installed) in self.files.drain(..).zip(backed_up).zip(installed) {
             match backed_up.and(installed) {
                 Ok(meta) => {
