@@ -17,6 +17,7 @@ mod examples;
 mod fanout;
 mod groups;
 mod install;
+mod interrupted;
 mod logins;
 mod logs;
 mod maintenance;

@@ -69,6 +69,12 @@ fn syncs_of_a_run_are_limited() {
     );
     assert_syncs(&lab, ("master", PUSH), 20);
     lab.ok("client1", "test -d /srv/dirs/300");
+    lab.ok(
+        "master",
+        &format!("mkdir -p {FILES}/all/srv/owned && cd $_ && mkdir $(seq 300) && chown -R www-data: ."),
+    );
+    assert_syncs(&lab, ("master", PUSH), 20);
+    lab.ok("client1", "test $(stat -c %U:%G /srv/owned/300) = www-data:www-data");
 
     lab.write("client1", "/etc/init.d/app", SCRIPT);
     lab.ok("client1", "chmod 755 /etc/init.d/app");

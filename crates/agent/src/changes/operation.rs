@@ -181,7 +181,8 @@ impl<'a> Operation<'a> {
     /// The directory in which the operation creates a temporary name, if it needs one.
     pub fn staging_directory(&self) -> Option<&'a Dir> {
         match self {
-            Self::Directory { .. } | Self::Special { .. } | Self::Rotate { copies: 0, .. } => None,
+            Self::Directory { owner, .. } if *owner == Owner::default() => None,
+            Self::Special { .. } | Self::Rotate { copies: 0, .. } => None,
             _ => self.written().map(|at| at.dir),
         }
     }

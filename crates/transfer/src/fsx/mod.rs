@@ -36,7 +36,7 @@ mod sparse;
 mod temp_files;
 
 pub use backup::{Backup, BackupsMade, Saved, canonical, save, save_unsynced, write_whole};
-pub use create::{make_dir, make_node};
+pub use create::{make_dir, make_node, make_owned_dir};
 pub use digests::{Digested, Digests, Stamp, UnsavedDigests};
 pub use dsau_base::sys::at::{Dir, Meta, Node, Object};
 pub use dsau_base::text::wildcard::{any_matches, matches};

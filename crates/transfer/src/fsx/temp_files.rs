@@ -103,11 +103,11 @@ fn parse_name(name: &BStr) -> Option<(i32, Option<&[u8]>)> {
     Some((pid, is_part.then(|| &random[..8])))
 }
 
-/// Removes what killed runs left in a directory; gives how many files. To be called before a run first writes there.
+/// Removes what killed runs left in a directory; gives how many objects. To be called before a run first writes there.
 pub fn sweep(dir: &Dir) -> io::Result<usize> {
     let mut count = 0;
     let mut remove = |name: &BString| {
-        if dir.unlink(name.as_ref()).is_ok() {
+        if dir.unlink(name.as_ref()).or_else(|_| dir.rmdir(name.as_ref())).is_ok() {
             count += 1;
         }
     };

@@ -9,11 +9,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bstr::{BStr, BString, ByteSlice};
+use nix::unistd::{getegid, geteuid};
 
 use super::destination::{Destination, LastSwept, PrefetchedMetadata};
 use super::options::{Compare, CopyKind, CopyOptions, LinkType};
 use super::source::items::{Item, Items, join};
-use crate::changes::{At, Operation};
+use crate::changes::{At, Operation, Owner};
 use crate::objects::perms::{DesiredPerms, Enforcement};
 use crate::records::ledger::Ledger;
 use crate::reporting::notice::Notice;
@@ -382,13 +383,40 @@ impl<'c> CopyContext<'c> {
     }
 
     /// Makes a directory of the tree. By itself that defines no class.
-    pub fn make_directory(&self, run: &mut Run<'_>, place: &Place, mode: u32) -> io::Result<()> {
+    pub fn make_directory(
+        &self,
+        run: &mut Run<'_>,
+        place: &Place,
+        mode: u32,
+        desired: &DesiredPerms,
+    ) -> io::Result<()> {
         if run.effects.dry {
             run.effects.mark(self.job, Outcome::Repaired);
         }
+        let at = At::of(place);
+        let owner = self.owner_at_creation(place, desired)?;
         run.effects
-            .change(creation(Operation::directory(At::of(place), mode)))
+            .change(creation(Operation::Directory { at, mode, owner }))
             .map(drop)
+    }
+
+    /// No later run repairs a directory of golden files, so it must have its owner from the start. Other copies set the owner afterwards,
+    /// with the messages of cfengine 2.
+    fn owner_at_creation(&self, place: &Place, desired: &DesiredPerms) -> io::Result<Owner> {
+        if !self.options.is_class_dirs() {
+            return Ok(Owner::default());
+        }
+        let parent = place.dir.self_meta()?;
+        let inherits_group = parent.mode() & nix::libc::S_ISGID != 0;
+        let gid = if inherits_group {
+            parent.gid()
+        } else {
+            getegid().as_raw()
+        };
+        Ok(Owner {
+            uid: desired.uid_for(geteuid().as_raw()),
+            gid: desired.gid_for(gid),
+        })
     }
 }
 

@@ -459,7 +459,7 @@ fn open_destination(
             }
 
             let mode = desired.mode_for(top.entry.mode, true);
-            copy.make_directory(run, &place, mode)?;
+            copy.make_directory(run, &place, mode, &desired)?;
             let dir = copy.files.enter(&place.dir, place.name(), &to)?;
             check_held(&mut run.effects, &dir.as_object()?, &to, &desired, FIX)?;
             dir

@@ -17,7 +17,7 @@ use super::compare::{Verdict, differs, judge_rights};
 use super::record::{After, FileState, ObjectChange, ObjectState, OldContent, Perms, RunRecord, bytes};
 use super::{SET_ID_BITS, Undo, UndoStore, content, path_of};
 use dsau_base::sys::at;
-use dsau_transfer::fsx::{Dir, Meta, Place, make_dir, place_symlink};
+use dsau_transfer::fsx::{Dir, Meta, Place, make_dir, place_symlink, sweep};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Restored {
@@ -172,7 +172,7 @@ impl Restore {
         match &change.was {
             ObjectState::Nothing => match now {
                 None => return Ok(Restored::Already),
-                Some(meta) if meta.is_dir() => match dir.rmdir(name) {
+                Some(meta) if meta.is_dir() => match remove_new_directory(dir, name) {
                     Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => return Ok(Restored::Stays),
                     other => other?,
                 },
@@ -433,6 +433,17 @@ fn set_rights(held: &at::Object, meta: &Meta, rights: Perms) -> io::Result<()> {
         held.chmod(rights.mode)?;
     }
     Ok(())
+}
+
+/// Removes a directory that is empty, or has only the temporary files of an interrupted run. No later run would write there to sweep them.
+fn remove_new_directory(dir: &Dir, name: &BStr) -> io::Result<()> {
+    dir.rmdir(name).or_else(|error| {
+        let is_swept = dir
+            .dir(name)
+            .and_then(|inner| sweep(&inner))
+            .is_ok_and(|count| count > 0);
+        if is_swept { dir.rmdir(name) } else { Err(error) }
+    })
 }
 
 #[cfg(test)]

@@ -169,7 +169,7 @@ fn directory(
             }
 
             let mode = desired.mode_for(item.entry.mode, true);
-            copy.make_directory(run, &place, mode)?;
+            copy.make_directory(run, &place, mode, &desired)?;
             let meta = copy.files.look_at(&place)?.ok_or(io::ErrorKind::NotFound)?;
             new_dirs.note(run, copy, item, items, &meta);
             check_object(&mut run.effects, At::of(&place), &meta, &desired, FIX)?;

@@ -39,14 +39,14 @@ impl NewDirs {
                 .symlink_metadata()
                 .is_err_and(|error| error.kind() == ErrorKind::NotFound)
             {
-                let mode = copy.desired_perms(&later.entry).mode_for(later.entry.mode, true);
-                missing.push((
-                    path,
-                    Perms {
-                        mode,
-                        ..Perms::of(meta)
-                    },
-                ));
+                let desired = copy.desired_perms(&later.entry);
+                let mut perms = Perms::of(meta);
+                perms.mode = desired.mode_for(later.entry.mode, true);
+                if copy.options.is_class_dirs() {
+                    perms.uid = desired.uid_for(perms.uid).unwrap_or(perms.uid);
+                    perms.gid = desired.gid_for(perms.gid).unwrap_or(perms.gid);
+                }
+                missing.push((path, perms));
             }
             if missing.len() == PER_SYNC {
                 break;
