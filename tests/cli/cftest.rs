@@ -105,6 +105,7 @@ fn test_that_cannot_run_is_an_error_for_ci_too() {
 #[test]
 fn wrong_calls_name_what_exists() {
     let workspace = Workspace::new();
+    workspace.put("site/roles/bare/defaults.toml", "");
     for (args, message) in [
         ("", "there is no site here"),
         ("-C site web2", "did you mean 'web1'"),
@@ -114,6 +115,7 @@ fn wrong_calls_name_what_exists() {
         ("-C site --allow master:5308", "must not reach a real master"),
         ("--role ngnix", "did you mean 'nginx'"),
         ("--role ./site", "it has no role.cf"),
+        ("-C site --role bare", "it has no role.cf"),
         ("--role redis --case other", "it has fresh, in-use"),
     ] {
         workspace.cftest(args).code(2).stderr(contains(message));

@@ -230,6 +230,8 @@ web.allow_system (string or list)
         .success()
         .stdout(contains("Version: 2.0"));
     workspace.cfrole("show none").code(1);
+    workspace.sh("mkdir roles/bare");
+    workspace.cfrole("show bare").code(1).stderr(contains("role.cf"));
 }
 
 #[test]

@@ -59,9 +59,7 @@ impl Role {
                 .canonicalize()
                 .ok()
                 .filter(|dir| dir.join(ROLE_RULES).exists())
-                .ok_or_else(|| {
-                    TestError::usage(format_args!("{word} is not a role, because it has no {ROLE_RULES}"))
-                })?;
+                .ok_or_else(|| lacks_rules(word))?;
             role.name = role.dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
             role.search_path
                 .insert(0, role.dir.parent().unwrap_or(&role.dir).into());
@@ -89,6 +87,14 @@ impl Role {
             .collect();
         if shipped.contains(&name) {
             return Ok(None);
+        }
+        if let Some(dir) = self
+            .search_path
+            .iter()
+            .map(|top| top.join(name))
+            .find(|dir| dir.is_dir())
+        {
+            return Err(lacks_rules(dir.display()));
         }
         let hint = did_you_mean(name.as_bytes(), shipped).unwrap_or_else(|| format!("for a directory, write ./{name}"));
         Err(TestError::usage(format_args!("neither the site nor the library has a role named {name}")).hinting(hint))
@@ -237,4 +243,8 @@ fn write_values(site: &Path, file: &str, sources: Vec<String>) -> Result<Option<
     write(&site.join(file), 0o644, merged(&texts)?.as_bytes())?;
     let names: Vec<_> = texts.into_iter().map(|(name, _)| name).collect();
     Ok((!names.is_empty()).then(|| (file.into(), names.join(" or "))))
+}
+
+fn lacks_rules(dir: impl std::fmt::Display) -> TestError {
+    TestError::usage(format_args!("{dir} is not a role, because it has no {ROLE_RULES}"))
 }

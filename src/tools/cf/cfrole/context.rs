@@ -139,7 +139,17 @@ impl Context {
         let force = format!("'cfrole update --force {name}' saves the edited copy beside the role, and replaces it");
         let overrides = "your own values and golden files override a role without an edit; see cfroles(5)";
 
+        let has_directory = || {
+            self.optional_site()
+                .is_some_and(|site| site.roles_dir().join(name).is_dir())
+        };
+
         match error {
+            RoleError::NotInLibrary | RoleError::NotInSite if has_directory() => {
+                vec![format!(
+                    "roles/{name} is a role only if it has a file role.cf, which may be empty"
+                )]
+            }
             RoleError::NotInLibrary => similar(self.library.names().unwrap_or_default()),
             RoleError::NotInSite => similar(
                 self.optional_site()
