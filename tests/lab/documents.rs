@@ -7,37 +7,26 @@ use support::lab::Lab;
 
 /// The commands of a document and their hosts.
 fn typed(name: &str) -> Vec<(String, String)> {
-    commands_in(&std::fs::read_to_string(support::project().join("share/doc").join(name)).unwrap())
+    steps_in(&std::fs::read_to_string(support::project().join("share/doc").join(name)).unwrap())
 }
 
-/// A command that ends in `<<'END'` includes its here-document.
-fn commands_in(text: &str) -> Vec<(String, String)> {
-    let (mut lines, mut commands) = (text.lines(), Vec::new());
-    while let Some(line) = lines.next() {
-        let Some((host @ ("master" | "client1"), command)) = line.split_once("# ") else {
-            continue;
-        };
-        let mut command = command.to_string();
-        if line.ends_with("<<'END'") {
-            let body: Vec<&str> = lines.by_ref().take_while(|line| *line != "END").collect();
-            command += &format!("\n{}\nEND", body.join("\n"));
-        }
-        commands.push((host.to_string(), command));
-    }
-    commands
+/// The hosts and the commands of a part of a guide. A command fails if its result is not the one that the guide shows.
+pub fn steps_in(text: &str) -> Vec<(String, String)> {
+    let output = assert_cmd::Command::new(support::project().join("tests/guide"))
+        .args(["steps", "/dev/stdin"])
+        .write_stdin(text)
+        .unwrap();
+    let steps = String::from_utf8(output.stdout).unwrap();
+    let words = Vec::from_iter(steps.split_terminator('\0'));
+    words.chunks(2).map(|step| (step[0].into(), step[1].into())).collect()
 }
 
-/// Runs lines that must succeed, unless they end in `# fails: MESSAGE`. A `cd` applies to the lines after it.
+/// Runs lines that must succeed. A `cd` applies to the lines after it.
 fn type_in(lab: &Lab, lines: &[(String, String)]) {
     let mut places: HashMap<&str, &str> = HashMap::new();
     for (host, line) in lines {
         let place = places.get(host.as_str()).copied().unwrap_or("/root");
-        let ran = lab.sh(host, &format!("cd {place} && {line}"));
-        let as_documented = match line.split_once("# fails: ") {
-            Some((_, message)) => ran.code != 0 && ran.all().contains(message),
-            None => ran.code == 0,
-        };
-        assert!(as_documented, "{host}# {line}\n{}", ran.all());
+        print!("{}", lab.ok(host, &format!("cd {place} && {line}")));
         if let Some(dir) = line.strip_prefix("cd ") {
             places.insert(host, dir.split(' ').next().unwrap_or(dir));
         }
@@ -48,7 +37,7 @@ fn type_in(lab: &Lab, lines: &[(String, String)]) {
 fn quickstart_and_cookbook_work_without_a_root_login() {
     testkit::needs!("age");
     let lines = typed("quickstart.md");
-    let run = |line: &(String, String)| line.1.contains("cfrun");
+    let run = |line: &(String, String)| line.1.contains("cfrun --exit-status");
     let commands = lines.iter().position(run).unwrap() + 1;
     assert!(commands <= 4, "{commands} commands");
     let Some(lab) = Lab::trusted(4) else { return };
@@ -107,10 +96,10 @@ fn cookbook(lab: &Lab) {
     };
     let sections = Vec::from_iter(text.split("\n## ").skip(1).filter(|text| !needs_systemd(text)));
     assert_eq!(sections.len(), results.len());
-    let start = commands_in(sections[0]);
+    let start = steps_in(sections[0]);
     for (number, (section, result)) in sections.iter().zip(results).enumerate() {
         let place = start.last().filter(|_| number > 0).cloned();
-        type_in(lab, &Vec::from_iter(place.into_iter().chain(commands_in(section))));
+        type_in(lab, &Vec::from_iter(place.into_iter().chain(steps_in(section))));
         lab.ok("master", result);
         assert_eq!(
             lab.ok(
@@ -165,7 +154,7 @@ fn master_is_restored_as_written() {
     lab.write("master", motd, "one\n");
     lab.ok("master", "csync_wizard --enable files --enable staging client[1-2]");
     lab.ok("master", &format!("echo two >{motd} && cfrun --exit-status"));
-    let lines = typed("backup.md");
+    let lines = Vec::from_iter(typed("backup.md").into_iter().filter(|(host, _)| host == "master"));
     let (backup, restore) = lines.split_at(1);
     type_in(&lab, backup);
     lab.ok(

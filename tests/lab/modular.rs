@@ -13,12 +13,8 @@ fn section(title: &str) -> String {
 }
 
 fn type_in(lab: &Lab, title: &str) {
-    let text = section(title);
     let mut directory = "/root";
-    for (host, line) in text.lines().filter_map(|line| line.split_once("# ")) {
-        if !["n1", "n2"].contains(&host) {
-            continue;
-        }
+    for (host, line) in &crate::documents::steps_in(&section(title)) {
         let typed = match line.split(' ').next().unwrap() {
             "csshsetup" => line.replace(
                 "csshsetup",
@@ -27,13 +23,9 @@ fn type_in(lab: &Lab, title: &str) {
             "cmquerycl" => {
                 format!("{line} && sed -i 's/^MEMBER_TIMEOUT.*/MEMBER_TIMEOUT 5000000/' /etc/cmcluster/cluster.ascii")
             }
-            "vi" => {
-                let lines = text.split("```\n").find(|block| block.starts_with("fs_name")).unwrap();
-                format!("cat >>app.conf <<'END'\n{lines}END")
-            }
             _ => line.to_string(),
         };
-        lab.ok(host, &format!("cd {directory} && {typed}"));
+        print!("{}", lab.ok(host, &format!("cd {directory} && {typed}")));
         directory = line.strip_prefix("cd ").unwrap_or(directory);
     }
 }

@@ -6,6 +6,9 @@ version=$(apt-cache depends postgresql | sed -n 's/.*Depends: postgresql-//p')
 PACKAGES=(haproxy libsasl2-modules nftables nginx nginx-common nginx-light postfix prometheus-node-exporter redis-server redis-tools postgresql
     "postgresql-$version" postgresql-client "postgresql-client-$version" postgresql-common postgresql-client-common ssl-cert)
 repository=$PROJECT/target/repository-$(cut -d. -f1 /etc/debian_version)
+# The guide shows the output of its four hosts with a single master.
+plain=--plain
+if [ -z "$kind" ] && [ "${hosts[*]}" = 'lb web1 web2 db' ]; then plain=''; fi
 
 in_tree() { must "$master" "set -e; cd $MASTER; $1"; }
 # holds HOST LINE: old processes may outlive a reload for a moment.
@@ -36,7 +39,7 @@ accept_key() {
 
 # set_up [HOST:KIND...]: these further hosts are started too, and are not part of the site.
 set_up() {
-    local host line lines
+    local host line lines=()
     "$PROJECT/tests/lab/repository" "$repository" "${PACKAGES[@]}"
     lab -r "$ROOT" -p "$repository" up "${masters[@]/%/$kind}" "${hosts[@]/%/:systemd}" "$@" >/dev/null
     logins "${masters[@]}"
@@ -52,7 +55,9 @@ set_up() {
     done
     must "$master" 'cd /root; ssh-keygen -q -t ed25519 -N "" -f ops
         openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=lb -keyout site.key -out site.crt && cat site.crt site.key >site.pem'
-    mapfile -t lines < <(sed -n '/^## Set it up/,/^## Everyday/s/^master# //p' "$PROJECT/share/doc/site.md")
+    while IFS= read -r -d '' _ && IFS= read -r -d '' line; do
+        lines+=("$line")
+    done < <("$PROJECT/tests/guide" steps ${plain:+"$plain"} "$PROJECT/share/doc/site.md" 'Set it up')
     [ ${#hosts[@]} != 1 ] || lines[0]=${lines[0]/admin@lb*admin@db/admin@db}
     must "$master" "${lines[0]}"
     golden "$master" servers/etc/apt/sources.list.d/site.list <<<'deb [trusted=yes] file:/packages ./'
