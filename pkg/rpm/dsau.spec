@@ -183,6 +183,9 @@ exit 0
 %defattr(-,root,root,-)
 
 %changelog
+* Mon Jan 04 2027 The dsau developers - 0.7.0-1
+- cftest, cfrole, built releases. Read /usr/share/doc/dsau/CHANGELOG.md.
+
 * Sat Jan 02 2027 The dsau developers - 0.6.0-1
 - Roles, downloads, draining. Read /usr/share/doc/dsau/CHANGELOG.md.
 
