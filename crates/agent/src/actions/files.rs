@@ -402,7 +402,13 @@ fn create_missing(
 
     run.effects.remove_stale_temporaries(at.dir);
     run.effects.change(if as_dir {
-        FileChange::step(Operation::Directory { at, mode, owner }).syncing(at.dir)
+        FileChange::step(Operation::Directory {
+            at,
+            mode,
+            owner,
+            is_atomic: false,
+        })
+        .syncing(at.dir)
     } else {
         FileChange::step(Operation::write(at, b"", &attributes, None))
     })?;

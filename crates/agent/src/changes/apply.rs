@@ -125,8 +125,16 @@ impl Operation<'_> {
                 };
                 staged.commit(at.name, &wanted, None)?;
             }
-            Self::Directory { at, mode, owner } if owner == Owner::default() => fsx::make_dir(at.dir, at.name, mode)?,
-            Self::Directory { at, mode, owner } => fsx::make_owned_dir(at.dir, at.name, mode, owner.uid, owner.gid)?,
+            Self::Directory {
+                at,
+                mode,
+                owner,
+                is_atomic: true,
+            } => fsx::make_owned_dir(at.dir, at.name, mode, owner.uid, owner.gid)?,
+            Self::Directory { at, mode, owner, .. } => {
+                fsx::make_dir(at.dir, at.name, mode)?;
+                set_owner(at, owner)?;
+            }
             Self::Link { at, target, owner } => {
                 fsx::place_symlink(at.dir, at.name, target)?;
                 set_owner(at, owner)?;

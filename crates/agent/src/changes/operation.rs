@@ -56,6 +56,8 @@ pub enum Operation<'a> {
         at: At<'a>,
         mode: u32,
         owner: Owner,
+        /// It gets its name only when it has its mode and owner. Not every file system can rename a directory.
+        is_atomic: bool,
     },
     /// Replaces anything but a directory.
     Link {
@@ -138,8 +140,12 @@ impl<'a> Operation<'a> {
     }
 
     pub fn directory(at: At<'a>, mode: u32) -> Self {
-        let owner = Owner::default();
-        Self::Directory { at, mode, owner }
+        Self::Directory {
+            at,
+            mode,
+            owner: Owner::default(),
+            is_atomic: false,
+        }
     }
 
     /// Removes anything but a directory.
@@ -181,8 +187,7 @@ impl<'a> Operation<'a> {
     /// The directory in which the operation creates a temporary name, if it needs one.
     pub fn staging_directory(&self) -> Option<&'a Dir> {
         match self {
-            Self::Directory { owner, .. } if *owner == Owner::default() => None,
-            Self::Special { .. } | Self::Rotate { copies: 0, .. } => None,
+            Self::Directory { is_atomic: false, .. } | Self::Special { .. } | Self::Rotate { copies: 0, .. } => None,
             _ => self.written().map(|at| at.dir),
         }
     }

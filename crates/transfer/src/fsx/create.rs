@@ -13,8 +13,8 @@ pub fn make_dir(dir: &Dir, name: &BStr, mode: u32) -> io::Result<()> {
     create_labeled(dir, name, Kind::Dir, || dir.mkdir(name, mode))
 }
 
-/// As [`make_dir`], but the directory gets its name only after it has its owner, so that an interrupted run leaves none with the wrong
-/// one. If the file system refuses the owner, the directory is made all the same, and that error is returned.
+/// As [`make_dir`], but the directory gets its name only after it has its mode and owner, so that an interrupted run leaves none with
+/// others. If the file system refuses the owner, the directory is made all the same, and that error is returned.
 pub fn make_owned_dir(dir: &Dir, name: &BStr, mode: u32, uid: Option<u32>, gid: Option<u32>) -> io::Result<()> {
     // A rename would replace an empty directory.
     if dir.look(name)?.is_some() {
@@ -27,6 +27,10 @@ pub fn make_owned_dir(dir: &Dir, name: &BStr, mode: u32, uid: Option<u32>, gid: 
         create_labeled(dir, name, Kind::Dir, || dir.mkdir(temp, mode))?;
         let object = dir.object(temp)?;
         let meta = object.meta()?;
+        // Whoever may write to the parent could have put a hard link to another file there.
+        if !meta.is_dir() {
+            return Err(nix::errno::Errno::ENOTDIR.into());
+        }
         let owned = match (
             uid.filter(|uid| *uid != meta.uid()),
             gid.filter(|gid| *gid != meta.gid()),

@@ -9,7 +9,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bstr::{BStr, BString, ByteSlice};
-use nix::unistd::{getegid, geteuid};
 
 use super::destination::{Destination, LastSwept, PrefetchedMetadata};
 use super::options::{Compare, CopyKind, CopyOptions, LinkType};
@@ -394,29 +393,23 @@ impl<'c> CopyContext<'c> {
             run.effects.mark(self.job, Outcome::Repaired);
         }
         let at = At::of(place);
-        let owner = self.owner_at_creation(place, desired)?;
-        run.effects
-            .change(creation(Operation::Directory { at, mode, owner }))
-            .map(drop)
-    }
-
-    /// No later run repairs a directory of golden files, so it must have its owner from the start. Other copies set the owner afterwards,
-    /// with the messages of cfengine 2.
-    fn owner_at_creation(&self, place: &Place, desired: &DesiredPerms) -> io::Result<Owner> {
-        if !self.options.is_class_dirs() {
-            return Ok(Owner::default());
-        }
-        let parent = place.dir.self_meta()?;
-        let inherits_group = parent.mode() & nix::libc::S_ISGID != 0;
-        let gid = if inherits_group {
-            parent.gid()
+        // No later run repairs a directory of golden files, so it must be right from the start. Other copies set the owner afterwards,
+        // with the messages of cfengine 2.
+        let operation = if self.options.is_class_dirs() {
+            let owner = Owner {
+                uid: desired.owners.first().copied(),
+                gid: desired.groups.first().copied(),
+            };
+            Operation::Directory {
+                at,
+                mode,
+                owner,
+                is_atomic: true,
+            }
         } else {
-            getegid().as_raw()
+            Operation::directory(at, mode)
         };
-        Ok(Owner {
-            uid: desired.uid_for(geteuid().as_raw()),
-            gid: desired.gid_for(gid),
-        })
+        run.effects.change(creation(operation)).map(drop)
     }
 }
 

@@ -43,8 +43,8 @@ impl NewDirs {
                 let mut perms = Perms::of(meta);
                 perms.mode = desired.mode_for(later.entry.mode, true);
                 if copy.options.is_class_dirs() {
-                    perms.uid = desired.uid_for(perms.uid).unwrap_or(perms.uid);
-                    perms.gid = desired.gid_for(perms.gid).unwrap_or(perms.gid);
+                    perms.uid = desired.owners.first().copied().unwrap_or(perms.uid);
+                    perms.gid = desired.groups.first().copied().unwrap_or(perms.gid);
                 }
                 missing.push((path, perms));
             }
