@@ -483,7 +483,9 @@ fn main() {
             clients.iter().for_each(|count| bench.reports(*count));
         }
         "staged" => clients.iter().take(1).for_each(|count| bench.staged_crowd(*count)),
-        "fleet" | "pushes" => fleet::run(&bench.cfservd, clients[0], rounds, part == "fleet"),
+        "fleet" => fleet::run(&bench.cfservd, clients[0], rounds, fleet::Commands::All),
+        "pushes" => fleet::run(&bench.cfservd, clients[0], rounds, fleet::Commands::Pushes),
+        "check" => fleet::run(&bench.cfservd, clients[0], rounds, fleet::Commands::Check),
         "delta" => bench.staged_delta(),
         "content" => {
             bench.prepare(1);

@@ -149,8 +149,16 @@ impl Fleet {
     }
 }
 
+/// Which commands are measured.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Commands {
+    All,
+    Pushes,
+    Check,
+}
+
 /// Runs as `master.example.com`, with an empty `/var/opt` and this machine as its name server.
-pub fn run(cfservd: &Path, count: usize, rounds: usize, has_all_commands: bool) {
+pub fn run(cfservd: &Path, count: usize, rounds: usize, commands: Commands) {
     let _dnsmasq = prepare(count);
     let log = fs::File::create("/var/opt/log").unwrap();
     let dsau = PathBuf::from(std::env::var_os("SCALE_DSAU").unwrap());
@@ -174,6 +182,10 @@ pub fn run(cfservd: &Path, count: usize, rounds: usize, has_all_commands: bool) 
     fleet.hosts.finish("");
     let title = format!("{count} hosts, median of {rounds}");
     println!("{title:44}    wall s     CPU s     MiB cfservd CPU s cfservd MiB");
+    let check = format!("cfrun --check {TREE}");
+    if commands == Commands::Check {
+        return fleet.measure(&check, 0);
+    }
     fleet.measure("cfrun --exit-status --batch 1,25%", count);
     let (overview, _) = fleet.run("cfshow --fleet");
     assert!(overview.contains(&format!("{count} in sync")), "{overview}");
@@ -182,13 +194,13 @@ pub fn run(cfservd: &Path, count: usize, rounds: usize, has_all_commands: bool) 
     fleet.changes_policy = true;
     fleet.measure("cfrun --exit-status h1", 1);
     fleet.changes_policy = false;
-    if !has_all_commands {
+    if commands == Commands::Pushes {
         return;
     }
     fleet.measure("cfshow --fleet", 0);
     fleet.measure("cfshow --fleet --page /var/opt/page.html", 0);
     fleet.measure("cfshow --directories", 0);
-    fleet.measure(&format!("cfrun --check {TREE}"), 0);
+    fleet.measure(&check, 0);
     fleet.measure("cfrun --preview", 0);
     fleet.measure("cfrun --exit-status", count);
     fleet.measure("cfrun --exit-status --rollback", 0);
