@@ -48,17 +48,29 @@ fn quickstart_and_cookbook_work_without_a_root_login() {
     }
     let lines: Vec<(String, String)> = lines.into_iter().filter(|(_, line)| !line.contains(".deb")).collect();
     let (sync, rest) = lines.split_at(lines.iter().position(run).unwrap() + 1);
-    type_in(&lab, sync);
+    let (wizard, push) = sync.split_at(1);
+    type_in(&lab, wizard);
+    // A scheduled run could make a change before the command whose output shows it.
+    signal_schedulers(&lab, "STOP");
+    type_in(&lab, push);
     for client in ["client1", "client2", "client3"] {
         assert_eq!(lab.read(client, "/etc/motd"), "the same everywhere\n");
         lab.ok(client, "/sbin/init.d/cfservd status");
     }
     type_in(&lab, rest);
     cookbook(&lab);
+    signal_schedulers(&lab, "CONT");
     lab.ok("master", "csync_wizard --undo");
     for host in ["master", "client1", "client2", "client3"] {
         assert_eq!(lab.sh(host, "/sbin/init.d/cfservd status").code, 3, "{host}");
         assert_eq!(lab.sh(host, "/sbin/init.d/cfexecd status").code, 3, "{host}");
+    }
+}
+
+fn signal_schedulers(lab: &Lab, signal: &str) {
+    let line = format!("kill -{signal} $(cat /var/opt/dsau/cfengine/cfexecd.pid)");
+    for host in ["master", "client1", "client2", "client3"] {
+        lab.ok(host, &line);
     }
 }
 

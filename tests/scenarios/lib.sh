@@ -62,6 +62,12 @@ trap 'exit 130' INT TERM
 # guide_script [--plain] FILE SECTION: the commands of a section of that guide, which compare their output with the one that it shows.
 guide_script() { (cd "$PROJECT/share/doc" && "$PROJECT/tests/guide" script "$@"); }
 
+# signal_schedulers STOP|CONT HOST...: a scheduled run could make a change before the command of a guide whose output shows it.
+signal_schedulers() {
+    local host
+    for host in "${@:2}"; do must "$host" "kill -$1 \$(cat /var/opt/dsau/cfengine/cfexecd.pid)"; done
+}
+
 # Checks
 
 current_part='' failed=0
