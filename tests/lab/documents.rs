@@ -1,4 +1,4 @@
-//! The quick start, the cookbook and the manual setup, typed line by line on real hosts.
+//! The guides that need no cluster, typed line by line on real hosts.
 
 use std::collections::HashMap;
 
@@ -157,6 +157,27 @@ fn manual_setup_works_as_written() {
     lab.write("master", "/root/answers", "CLIENT=client1\n");
     lab.ok("master", "csync_wizard -f /root/answers && csync_wizard --check");
     assert_eq!(lab.ok("master", state), before);
+}
+
+#[test]
+fn logs_are_collected_as_written() {
+    let Some(lab) = Lab::of(&["master:systemd", "client1:systemd"]) else {
+        return;
+    };
+    lab.install_askpass("master");
+    lab.ok(
+        "master",
+        "SSH_ASKPASS=/root/ask SSH_ASKPASS_REQUIRE=force csshsetup --yes-host-keys client1 && csync_wizard --quick client1",
+    );
+    let text = std::fs::read_to_string(support::project().join("share/doc/logging.md")).unwrap();
+    let lines = steps_in(text.split("\n## ").find(|text| text.starts_with("Set up")).unwrap());
+    let (setup, searches) = lines.split_at(2);
+    type_in(&lab, setup);
+    assert_eq!(searches.len(), 2);
+    for (host, line) in searches {
+        lab.wait(host, line);
+    }
+    lab.ok("master", "grep 'database timeout' /clog/client1*/*.log");
 }
 
 #[test]

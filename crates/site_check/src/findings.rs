@@ -116,7 +116,8 @@ impl Site {
             return true;
         }
         // A strict site may be older than the advisory checks and those of `unusable`, and must still be accepted, so their findings
-        // stay warnings. No role is older than these checks, so a finding in a role is raised.
+        // stay warnings. A finding in a role is raised, because no released role can have one that its release accepted. A new check
+        // that such a role can fail must be exempted above.
         let is_lenient = finding.is_advisory() || unusable::CHECKS.contains(&finding.check);
         is_lenient && self.tree.role_path(finding.what.pos.file.as_bytes()).is_none()
     }
