@@ -393,23 +393,28 @@ impl<'c> CopyContext<'c> {
             run.effects.mark(self.job, Outcome::Repaired);
         }
         let at = At::of(place);
-        // No later run repairs a directory of golden files, so it must be right from the start. Other copies set the owner afterwards,
-        // with the messages of cfengine 2.
-        let operation = if self.options.is_class_dirs() {
-            let owner = Owner {
-                uid: desired.owners.first().copied(),
-                gid: desired.groups.first().copied(),
-            };
-            Operation::Directory {
+        let operation = match self.initial_owner(desired) {
+            Some(owner) => Operation::Directory {
                 at,
                 mode,
                 owner,
                 is_atomic: true,
-            }
-        } else {
-            Operation::directory(at, mode)
+            },
+            None => Operation::directory(at, mode),
         };
         run.effects.change(creation(operation)).map(drop)
+    }
+
+    /// The owner with which a directory is created. No later run repairs a directory of golden files, so it must be right from the start.
+    /// Other copies get `None`: they set the owner afterwards, with the messages of cfengine 2.
+    pub fn initial_owner(&self, desired: &DesiredPerms) -> Option<Owner> {
+        if !self.options.is_class_dirs() {
+            return None;
+        }
+        Some(Owner {
+            uid: desired.owners.first().copied(),
+            gid: desired.groups.first().copied(),
+        })
     }
 }
 

@@ -42,9 +42,9 @@ impl NewDirs {
                 let desired = copy.desired_perms(&later.entry);
                 let mut perms = Perms::of(meta);
                 perms.mode = desired.mode_for(later.entry.mode, true);
-                if copy.options.is_class_dirs() {
-                    perms.uid = desired.owners.first().copied().unwrap_or(perms.uid);
-                    perms.gid = desired.groups.first().copied().unwrap_or(perms.gid);
+                if let Some(owner) = copy.initial_owner(&desired) {
+                    perms.uid = owner.uid.unwrap_or(perms.uid);
+                    perms.gid = owner.gid.unwrap_or(perms.gid);
                 }
                 missing.push((path, perms));
             }
