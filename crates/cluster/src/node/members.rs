@@ -55,6 +55,11 @@ impl ClusterNodes {
     /// A node on which Pacemaker answers, and what it says. This is for waiting and for showing; decisions use a
     /// [`crate::control::Survey`].
     pub fn running(&self) -> Option<(&Member, EngineState)> {
+        self.states().into_iter().next()
+    }
+
+    /// What Pacemaker says on each node where it answers. The first is the answer of [`ClusterNodes::running`].
+    pub fn states(&self) -> Vec<(&Member, EngineState)> {
         let states = std::thread::scope(|scope| {
             let asked: Vec<_> = self
                 .members
@@ -74,7 +79,7 @@ impl ClusterNodes {
             .collect();
         // Prefers a node with a DC and quorum: a node that is still joining knows only itself.
         answered.sort_by_key(|(_, state)| (state.dc.is_none(), !state.quorate));
-        answered.into_iter().next()
+        answered
     }
 
     /// As [`ClusterNodes::running`], but closes the other connections. If Pacemaker answers nowhere, the error has all connections.

@@ -204,6 +204,28 @@ fn missing_nodes(state: &EngineState) -> Vec<String> {
         .collect()
 }
 
+/// Whether a node is in the same cluster according to its `own` Pacemaker, which may not have answered.
+///
+/// The others list a node that was reset as online until `MEMBER_TIMEOUT` has passed. A virtual machine can boot sooner. Its new Pacemaker
+/// then hears of the fencing and terminates, so the start has to go on until the node itself has joined.
+fn confirms_join(cluster: &EngineState, own: Option<&EngineState>) -> bool {
+    !cluster.quorate || own.is_some_and(|own| own.quorate && own.dc == cluster.dc)
+}
+
+/// The nodes of `wanted` that have not joined yet, according to the answers of [`ClusterNodes::states`].
+fn late_nodes<'a>(nodes: &ClusterNodes, wanted: &[&'a str], states: &[(&Member, EngineState)]) -> Vec<&'a str> {
+    let Some((_, cluster)) = states.first() else {
+        return wanted.to_vec();
+    };
+
+    let has_joined = |name: &str| {
+        let own = states.iter().find(|(member, _)| member.name == name);
+        let is_listed = cluster.node(name).is_some_and(|node| node.online);
+        is_listed && (nodes.member(name).is_none() || confirms_join(cluster, own.map(|(_, state)| state)))
+    };
+    wanted.iter().copied().filter(|name| !has_joined(name)).collect()
+}
+
 /// Waits until a quorate cluster has these nodes, and decides when it need not wait for others.
 fn form(
     nodes: &ClusterNodes,
@@ -217,18 +239,12 @@ fn form(
     let mut last_reason = String::new();
     let mut started = Instant::now();
     loop {
-        let running = nodes.running();
-        let present = running
-            .as_ref()
-            .map_or_else(Vec::new, |(_, state)| present_nodes(state));
-        let late: Vec<&str> = wanted
-            .iter()
-            .copied()
-            .filter(|node| !present.iter().any(|name| name == node))
-            .collect();
+        let states = nodes.states();
+        let running = states.first();
+        let late = late_nodes(nodes, wanted, &states);
 
         // Takes the next step, and finds the reason why the cluster has not formed yet.
-        let why = match &running {
+        let why = match running {
             None => "Pacemaker is not responding".to_string(),
             Some((_, state)) if state.dc.is_none() => "no DC has been elected".to_string(),
             // The cluster must learn of the detached packages before it gets a quorum, or it would start them a second time.
@@ -270,6 +286,7 @@ fn form(
 
         if patience.begun.elapsed() >= patience.limit {
             let seconds = patience.limit.as_secs();
+            let present = running.map_or_else(Vec::new, |(_, state)| present_nodes(state));
             return Err(ControlError::NotFormed { seconds, why, present });
         }
         if !late.is_empty() && started.elapsed() >= RESTART {
@@ -445,5 +462,30 @@ mod tests {
         );
         state.quorate = true;
         assert_eq!(waiting(&state), None);
+    }
+
+    #[test]
+    fn node_has_joined_only_if_its_own_pacemaker_agrees() {
+        let state = |dc: Option<&str>, quorate| EngineState {
+            dc: dc.map(String::from),
+            quorate,
+            ..EngineState::default()
+        };
+        let cluster = state(Some("n1"), true);
+        assert!(confirms_join(&cluster, Some(&cluster)));
+        assert!(!confirms_join(&cluster, None));
+        for own in [
+            state(None, false),
+            state(None, true),
+            state(Some("n2"), false),
+            state(Some("n2"), true),
+        ] {
+            assert!(!confirms_join(&cluster, Some(&own)), "{own:?}");
+        }
+        // The node that was reset may have been the DC.
+        assert!(!confirms_join(
+            &state(Some("n2"), true),
+            Some(&state(Some("n2"), false))
+        ));
     }
 }
