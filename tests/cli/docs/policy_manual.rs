@@ -1,7 +1,8 @@
 //! The manual of the policy language: every example in it is run, and says what the manual says it does.
 //!
 //! A block `cf` is a policy, written to `example.cf` (or the name after `cf`) in a directory of its own; a block `console`
-//! after it is typed there. A line `...` stands for any lines, `…` in a line for any text.
+//! after it is typed there. A line `...` stands for any lines, `…` in a line for any text. A block `text` below a line that has only a
+//! path is written to that file before the next command.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -26,8 +27,12 @@ struct Typed {
 fn examples(text: &str) -> Vec<Example> {
     let mut examples = vec![Example::default()];
     let mut lines = text.lines().enumerate();
+    let mut caption = "";
     while let Some((at, line)) = lines.next() {
         let Some(kind) = line.strip_prefix("```").filter(|kind| !kind.is_empty()) else {
+            if !line.is_empty() {
+                caption = line;
+            }
             continue;
         };
         let body: Vec<(usize, &str)> = lines.by_ref().take_while(|(_, line)| *line != "```").collect();
@@ -46,6 +51,17 @@ fn examples(text: &str) -> Vec<Example> {
                     typed: Vec::new(),
                 });
             }
+        } else if kind == "text" {
+            let path = caption
+                .strip_prefix('`')
+                .and_then(|path| path.strip_suffix('`'))
+                .unwrap();
+            let text: String = body.iter().map(|(_, line)| format!("{line}\n")).collect();
+            last.typed.push(Typed {
+                line: at + 1,
+                command: format!("mkdir -p $(dirname {path}) && cat >{path} <<'END'\n{text}END"),
+                said: Vec::new(),
+            });
         } else if kind == "console" {
             for (at, line) in body {
                 if let Some(command) = line.strip_prefix("$ ") {
