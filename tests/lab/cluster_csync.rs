@@ -192,13 +192,18 @@ fn master_survives_power_cut_and_new_member_takes_over() {
     lab.ok("n1", "cmhaltpkg csync && cmrunpkg -n n4 csync && cmmodpkg -e csync");
     assert_eq!(master(&lab, "n1"), "n4");
     converges(&lab, "client1", "two");
-    // As the manual has it: a client that lacks the new member's key refuses its cfrun, until it gets a copy of another member's.
-    lab.ok("client1", "rm -f /var/opt/dsau/cfengine/ppkeys/root-10.78.1.4.pub");
+    // Hosts that were set up before the new member accept its push, but only with a key that they have for the package.
+    lab.ok("client1", &format!("test ! -e {key}"));
+    lab.ok("n4", "cfrun --exit-status client1 n2");
+    let package_key = "/var/opt/dsau/cfengine/ppkeys/root-10.78.1.100.pub";
+    lab.ok("client1", &format!("mv {package_key} /root/package.pub"));
     let refused = lab.sh("n4", "cfrun --exit-status client1");
-    assert_eq!(refused.code, 1, "{}", refused.all());
-    let copy = "cd /var/opt/dsau/cfengine/ppkeys; cp root-10.78.1.1.pub root-10.78.1.4.pub";
-    lab.ok("client1", copy);
-    lab.ok("n4", "cfrun --exit-status client1");
+    assert!(
+        refused.code == 1 && refused.err.contains("not accepted"),
+        "{}",
+        refused.all()
+    );
+    lab.ok("client1", &format!("mv /root/package.pub {package_key}"));
     lab.ok(
         "n1",
         "h=$(sed 's/\\(n1.lab.example.com\\) n1/n1 \\1/' /etc/hosts); echo \"$h\" >/etc/hosts; [ $(hostname -f) = n1 ]",

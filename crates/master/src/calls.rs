@@ -250,10 +250,8 @@ impl Run<'_> {
             known_addresses: self.connector.addresses_of(host),
             credentials: self.connector.credentials.clone(),
         };
-        let mut remote = sync::connect(
-            &host.own_address.map_or(host.name.clone(), |own| own.to_string()),
-            &options,
-        )?;
+        let name = host.own_address.map_or(host.name.clone(), |own| own.to_string());
+        let mut remote = connector::connect(&name, options)?;
         for note in &remote.take_notes() {
             (self.note)(host, note);
         }

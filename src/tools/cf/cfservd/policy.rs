@@ -19,6 +19,8 @@ use dsau_transfer::state;
 
 /// File name of the last valid policy in the state directory.
 const LAST_GOOD: &str = "last_good.server";
+/// The template of `cfservd.conf` reads the nodes of a cluster from this file, to let them start the agent.
+const NODE_LIST: &str = "/etc/corosync/corosync.conf";
 
 /// Where the policy of cfservd comes from, and which files must be watched for its changes.
 pub struct Policy {
@@ -34,6 +36,8 @@ pub struct Policy {
     last_good_dir: Option<PathBuf>,
     /// The files of the policy, with their stamps when it was read. Empty if there is no policy.
     pub watched: Vec<(PathBuf, Option<Stamp>)>,
+    /// The stamp of [`NODE_LIST`] when the policy was read.
+    node_list: Option<Stamp>,
     /// When the policy in force was loaded.
     since: Zoned,
 }
@@ -79,6 +83,7 @@ impl Policy {
                 .into_iter()
                 .collect(),
             watched: Vec::new(),
+            node_list: None,
             since: Zoned::now(),
         }
     }
@@ -171,10 +176,12 @@ impl Policy {
         for (path, known) in &mut self.watched {
             *known = stamp(path);
         }
+        self.node_list = stamp(&self.paths.at(NODE_LIST));
     }
 
     pub fn changed(&self) -> bool {
         self.watched.iter().any(|(path, known)| stamp(path) != *known)
+            || stamp(&self.paths.at(NODE_LIST)) != self.node_list
     }
 
     /// Reloads a changed policy. A broken or missing one changes nothing.
