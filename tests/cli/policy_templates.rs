@@ -216,6 +216,30 @@ fn only_the_master_may_start_cfagent() {
 }
 
 #[test]
+fn members_are_all_addresses_of_the_present_cluster() {
+    let dir = rendered();
+    let cluster = dir.path().join("cmcluster");
+    let path = dir.path().join("cfservd.conf");
+    let policy = fs::read_to_string(&path).unwrap();
+    let policy = policy.replace("/var/opt/dsau/cfengine/bin/cfagent", env!("CARGO_BIN_EXE_cfagent"));
+    fs::write(&path, policy.replace("/etc/cmcluster", cluster.to_str().unwrap())).unwrap();
+    let members = || {
+        let program = read(dir.path(), "cfservd.conf", Phase::Server, &["linux"]);
+        program.context.get("members").map(ToString::to_string)
+    };
+
+    fs::create_dir_all(cluster.join("csync")).unwrap();
+    fs::write(cluster.join("csync/csync"), "").unwrap();
+    assert_eq!(members(), None);
+
+    let text = "NODE_NAME n1\r\n  HEARTBEAT_IP 10.0.0.1\r\n\tSTATIONARY_IP\t10.1.0.1 # data\n  # HEARTBEAT_IP 10.2.0.1\n\
+                stationary_ip \"fd00::1\"\n";
+    let applied = serde_json::json!({ "cluster": text, "packages": { "web": "\nip_address 10.1.0.9\n" } });
+    fs::write(cluster.join("cmclconfig"), applied.to_string()).unwrap();
+    assert_eq!(members().unwrap(), "10.0.0.1,10.1.0.1,fd00::1");
+}
+
+#[test]
 fn the_list_of_clients_is_read() {
     let dir = rendered();
     let path: PathBuf = dir.path().join("cfrun.hosts");

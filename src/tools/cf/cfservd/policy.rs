@@ -19,8 +19,8 @@ use dsau_transfer::state;
 
 /// File name of the last valid policy in the state directory.
 const LAST_GOOD: &str = "last_good.server";
-/// The template of `cfservd.conf` reads the nodes of a cluster from this file, to let them start the agent.
-const NODE_LIST: &str = "/etc/corosync/corosync.conf";
+/// `cfservd.conf` reads the nodes of a cluster from one of these files, to let them start the agent. Templates up to 0.6.0 use the second.
+const NODE_LISTS: [&str; 2] = ["/etc/cmcluster/cmclconfig", "/etc/corosync/corosync.conf"];
 
 /// Where the policy of cfservd comes from, and which files must be watched for its changes.
 pub struct Policy {
@@ -36,8 +36,8 @@ pub struct Policy {
     last_good_dir: Option<PathBuf>,
     /// The files of the policy, with their stamps when it was read. Empty if there is no policy.
     pub watched: Vec<(PathBuf, Option<Stamp>)>,
-    /// The stamp of [`NODE_LIST`] when the policy was read.
-    node_list: Option<Stamp>,
+    /// The stamps of [`NODE_LISTS`] when the policy was read.
+    node_lists: [Option<Stamp>; 2],
     /// When the policy in force was loaded.
     since: Zoned,
 }
@@ -83,7 +83,7 @@ impl Policy {
                 .into_iter()
                 .collect(),
             watched: Vec::new(),
-            node_list: None,
+            node_lists: [None; 2],
             since: Zoned::now(),
         }
     }
@@ -176,12 +176,15 @@ impl Policy {
         for (path, known) in &mut self.watched {
             *known = stamp(path);
         }
-        self.node_list = stamp(&self.paths.at(NODE_LIST));
+        self.node_lists = self.stamp_node_lists();
+    }
+
+    fn stamp_node_lists(&self) -> [Option<Stamp>; 2] {
+        NODE_LISTS.map(|file| stamp(&self.paths.at(file)))
     }
 
     pub fn changed(&self) -> bool {
-        self.watched.iter().any(|(path, known)| stamp(path) != *known)
-            || stamp(&self.paths.at(NODE_LIST)) != self.node_list
+        self.watched.iter().any(|(path, known)| stamp(path) != *known) || self.stamp_node_lists() != self.node_lists
     }
 
     /// Reloads a changed policy. A broken or missing one changes nothing.
