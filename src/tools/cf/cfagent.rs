@@ -354,6 +354,7 @@ fn servers(paths: &Paths, host: &HostFacts, options: &RunOptions, candidate: Opt
     let own_addresses = host.interfaces.iter().map(|interface| interface.address).collect();
     let master_paths = paths.clone();
     Servers::new(paths, own_addresses, options.force_net_copy)
+        .with_waiting(options.uses_locks())
         .with_candidate(candidate.clone())
         .with_own_revision(move || {
             let revision = LocalRevision::open(&master_paths, candidate.as_deref(), Local::new(false))?;

@@ -76,10 +76,11 @@ impl AgentRun<'_> {
         let mut may_terminate = true;
         loop {
             let now = jiff::Timestamp::now().as_second();
-            // A run without locks, such as a dry run, takes none. It only looks for a holder if it is the preview of a push.
+            // A run without locks, such as a dry run, takes none. It only looks for a holder if it is the preview of a push,
+            // and only before it has connected to the master. A later holder would be waiting for that connection.
             let holder = if options.uses_locks() {
                 self.admission.try_lock(store.dir(), now)
-            } else if options.pushed && !options.no_locks {
+            } else if options.pushed && !options.no_locks && !self.admission.has_begun {
                 // Without waiting, the preview would show the changes that the other run is about to make.
                 AgentLock::holder(store.dir())
             } else {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bstr::{BStr, ByteSlice};
 
@@ -15,8 +15,9 @@ use dsau_transfer::state::{CurrentPolicy, Direction, Sighting, Store};
 use dsau_transfer::sync::{self, ManifestCache, Remote};
 use dsau_transfer::wire::{self, RunningPolicy};
 
-/// How long a busy server is tried again.
+/// How long a server is tried again while it is busy, or has the connection of another run of this machine.
 const PATIENCE: Duration = Duration::from_secs(60);
+const OTHER_RUN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a server may take to accept a connection for a report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -28,6 +29,7 @@ pub struct Servers {
     /// The addresses of this machine.
     own: Vec<IpAddr>,
     force_net: bool,
+    waits_for_other_runs: bool,
     open: BTreeMap<String, Remote>,
     /// Servers that did not answer, and the error: many copies from a dead server wait for it only once.
     unreachable: BTreeMap<String, String>,
@@ -56,6 +58,7 @@ impl Servers {
             port,
             own,
             force_net,
+            waits_for_other_runs: true,
             open: BTreeMap::new(),
             unreachable: BTreeMap::new(),
             sightings: Vec::new(),
@@ -70,6 +73,14 @@ impl Servers {
     /// Asks the master for this unpushed tree instead of the revision of this host.
     pub fn with_candidate(self, candidate: Option<String>) -> Self {
         Servers { candidate, ..self }
+    }
+
+    /// Whether to wait while a server has the connection of another run of this machine. That is the default.
+    pub fn with_waiting(self, waits_for_other_runs: bool) -> Self {
+        Servers {
+            waits_for_other_runs,
+            ..self
+        }
     }
 
     /// Where a server is this machine, copies read what `open` returns instead of the working tree. `None`: no staging.
@@ -133,6 +144,25 @@ impl Servers {
                 .all(|a| a.ip().is_loopback() || self.own.contains(&a.ip()))
     }
 
+    /// A server accepts one connection from each host. The lock of the agent does not ensure that it is free: a dry run takes no lock, and
+    /// a run sends its report after it has released the lock.
+    fn connect_in_turn(&self, name: &str, options: &sync::Options) -> Result<Remote, SourceError> {
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            match sync::connect(name, options) {
+                Err(SourceError::Refused(why))
+                    if self.waits_for_other_runs && why.ends_with(wire::REPEATED_CONNECTION) =>
+                {
+                    if Instant::now() >= deadline {
+                        return Err(SourceError::Unreachable(why));
+                    }
+                    std::thread::sleep(OTHER_RUN_INTERVAL);
+                }
+                result => return result,
+            }
+        }
+    }
+
     /// Opens the connection to a server, and notes the contact or its failure.
     fn connect(&mut self, name: &str, options: &OpenOptions) -> Result<(), SourceError> {
         let defaults = sync::Options::default();
@@ -156,7 +186,7 @@ impl Servers {
             ..defaults
         };
 
-        let remote = sync::connect(name, &connection).inspect_err(|error| {
+        let remote = self.connect_in_turn(name, &connection).inspect_err(|error| {
             if let SourceError::Unreachable(why) = error {
                 self.unreachable.insert(name.to_string(), why.clone());
             }

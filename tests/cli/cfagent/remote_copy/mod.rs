@@ -4,4 +4,5 @@ mod change_detection;
 mod compression;
 mod faults;
 mod large_files;
+mod other_runs;
 mod system_calls;
