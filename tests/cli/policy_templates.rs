@@ -225,7 +225,7 @@ fn members_are_all_addresses_of_the_present_cluster() {
     fs::write(&path, policy.replace("/etc/cmcluster", cluster.to_str().unwrap())).unwrap();
     let members = || {
         let program = read(dir.path(), "cfservd.conf", Phase::Server, &["linux"]);
-        program.context.get("members").map(ToString::to_string)
+        program.context.get("members")
     };
 
     fs::create_dir_all(cluster.join("csync")).unwrap();
