@@ -230,7 +230,13 @@ fn new_policy_applies_in_both_processes() {
     fs::write(master.host.work("inputs/cfservd.conf"), text).unwrap();
     master.signal(Signal::SIGHUP);
     master.says("reloaded the policy");
-    let mut held = call(&master, &client);
+    // The first connection may still be closing.
+    let mut held = None;
+    support::wait_for("a free connection", || {
+        held = connect("127.0.0.1", &master.options(&client)).ok();
+        held.is_some()
+    });
+    let mut held = held.unwrap();
     let root = master.host.root.path().join("srv");
     assert!(held.manifest(&root, &Select::default()).is_err());
     assert!(
