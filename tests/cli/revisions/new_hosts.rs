@@ -52,3 +52,56 @@ fn host_waits_again_after_a_stopped_rollout() {
             .is_waiting("127.0.0.5")
     );
 }
+
+/// Makes a past, gives all hosts the same revision, adds a second host to `prod`, and rolls back. Returns what each host then has.
+fn motds_after_rollback(past: impl FnOnce(&Site)) -> Vec<String> {
+    let site = Site::live(3, "");
+    let hosts = fs::read_to_string(site.path("inputs/cfrun.hosts")).unwrap();
+    site.write("inputs/cfrun.hosts", &hosts[..hosts.find("127.0.0.4").unwrap()]);
+    site.write("inputs/cfagent.conf", &format!("{STRICT}{GROUPS}"));
+    staging::enable(&site.master()).unwrap();
+    site.push("old", &["--no-check"]);
+    past(&site);
+
+    site.push("new", &["--no-check"]);
+    site.write("inputs/cfrun.hosts", &hosts);
+    site.cfrun(&["--no-freeze"]).success();
+    assert_eq!(site.motds(), ["new"; 3]);
+
+    site.cfrun(&["--rollback"]).success();
+    site.motds()
+}
+
+#[test]
+fn new_host_goes_back_to_what_only_its_group_has_had() {
+    let motds = motds_after_rollback(|site| site.push("prod", &["--no-check", "@prod"]));
+    assert_eq!(motds, ["old", "prod", "prod"]);
+}
+
+#[test]
+fn new_host_does_not_go_back_to_what_its_group_has_withdrawn() {
+    let motds = motds_after_rollback(|site| {
+        site.push("bad", &["--no-check"]);
+        site.cfrun(&["--rollback", "@prod"]).success();
+    });
+    assert_eq!(motds, ["bad", "old", "old"]);
+}
+
+#[test]
+fn new_host_can_go_back_although_its_peers_have_no_common_past() {
+    let site = Site::live(3, "");
+    let hosts = fs::read_to_string(site.path("inputs/cfrun.hosts")).unwrap();
+    site.write("inputs/cfrun.hosts", &hosts[..hosts.find("127.0.0.4").unwrap()]);
+    staging::enable(&site.master()).unwrap();
+    site.push("old", &[]);
+    // These fill the stack of one host.
+    for number in 1..=16 {
+        site.push(&format!("trial {number}"), &["127.0.0.2"]);
+    }
+
+    site.push("new", &[]);
+    site.write("inputs/cfrun.hosts", &hosts);
+    site.cfrun(&["--no-freeze"]).success();
+    site.cfrun(&["--rollback"]).success();
+    assert_eq!(site.motds(), ["trial 16", "old", "old"]);
+}

@@ -1,5 +1,5 @@
-//! Chooses the first revision of a new host: that of its *peers*, the established clients in the same groups. A new host never gets a
-//! revision that was chosen only for other hosts.
+//! Chooses the first revision of a new host, and the earlier ones to which a rollback returns: those of its *peers*, the established
+//! clients in the same groups. A new host never gets a revision that was chosen only for other hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -72,6 +72,12 @@ impl<'a> Grouping<'a> {
     }
 }
 
+/// Whether a new host can keep the default target in the place of what its peers have in common. If they share only their present
+/// revision, the default target at least lets it go back.
+fn can_stand_for(default: &Target, common: &Target) -> bool {
+    common.revision == default.revision && (common.has_history_of(default) || common.previous().is_none())
+}
+
 impl Staging<'_> {
     /// Gives the hosts that the last registration has found to be new their targets. A dry run records no revision for those that wait.
     pub(super) fn place_new_hosts(&mut self, is_dry: bool) -> Result<Vec<NewHosts>, StagingError> {
@@ -103,7 +109,7 @@ impl Staging<'_> {
 
             // The new hosts may have run the default revision already. So they get their first revision as a return from the default
             // one, which makes them revert what that has changed.
-            if let Some(first) = first.filter(|first| first.revision != self.targets.default.revision) {
+            if let Some(first) = first.filter(|first| !can_stand_for(&self.targets.default, first)) {
                 for name in &names {
                     self.targets.target_mut(name).return_to(&first);
                 }
@@ -142,8 +148,9 @@ impl Staging<'_> {
         let groups_in =
             |outline: &Outline, name: &str| groups_of(outline, &targets.registry, targets.registry.known_host(name));
         let mut groupings = Vec::new();
-        // With one revision the groups make no difference.
-        if revisions.len() > 1 {
+        // The groups make no difference if all clients have had the same revisions.
+        let is_alike = |pair: &[&str]| targets.target_of(pair[0]).has_history_of(targets.target_of(pair[1]));
+        if revisions.len() > 1 || !clients.windows(2).all(is_alike) {
             for number in revisions.iter().rev() {
                 let outline = self.outline(&log.tree_or_empty(*number));
                 let clients = clients.iter().map(|name| (*name, groups_in(&outline, name))).collect();

@@ -103,6 +103,12 @@ impl Target {
         self.stack.iter().rev().nth(1).filter(|entry| !entry.is_placeholder)
     }
 
+    /// Whether both stacks have the same revisions in the same order, apart from amendments.
+    pub fn has_history_of(&self, other: &Target) -> bool {
+        let origin = |entry: &Entry| entry.origin;
+        self.stack.iter().map(origin).eq(other.stack.iter().map(origin))
+    }
+
     /// A generation that follows all that the host knows, even if the clock has gone back.
     fn next_generation(&self, proposed: u64) -> u64 {
         let last = self
