@@ -261,3 +261,10 @@ fn records_survive_a_power_cut() {
     disk.cut_power(Loss::Everything);
     assert_eq!(site.motds(), ["two"; 2]);
 }
+
+/// Removes this host and all later ones from `cfrun.hosts`, and returns the whole list.
+fn unlist_from(site: &Site, host: &str) -> String {
+    let hosts = fs::read_to_string(site.path("inputs/cfrun.hosts")).unwrap();
+    site.write("inputs/cfrun.hosts", &hosts[..hosts.find(host).unwrap()]);
+    hosts
+}

@@ -7,8 +7,7 @@ const GROUPS: &str = "classes: test = ( IPRange(127.0.0.2) ) prod = ( IPRange(12
 /// The hosts at .2 and .3 are listed, and differ. The one at .4 will be in `prod`, and the one at .5 in no group.
 fn site() -> Site {
     let site = Site::live(4, "");
-    let hosts = fs::read_to_string(site.path("inputs/cfrun.hosts")).unwrap();
-    site.write("inputs/cfrun.hosts", &hosts[..hosts.find("127.0.0.4").unwrap()]);
+    let hosts = unlist_from(&site, "127.0.0.4");
     site.write("inputs/cfagent.conf", &format!("{STRICT}{GROUPS}"));
     staging::enable(&site.master()).unwrap();
     site.push("two", &["--no-check", "@test"]);
@@ -56,8 +55,7 @@ fn host_waits_again_after_a_stopped_rollout() {
 /// Makes a past, gives all hosts the same revision, adds a second host to `prod`, and rolls back. Returns what each host then has.
 fn motds_after_rollback(past: impl FnOnce(&Site)) -> Vec<String> {
     let site = Site::live(3, "");
-    let hosts = fs::read_to_string(site.path("inputs/cfrun.hosts")).unwrap();
-    site.write("inputs/cfrun.hosts", &hosts[..hosts.find("127.0.0.4").unwrap()]);
+    let hosts = unlist_from(&site, "127.0.0.4");
     site.write("inputs/cfagent.conf", &format!("{STRICT}{GROUPS}"));
     staging::enable(&site.master()).unwrap();
     site.push("old", &["--no-check"]);
@@ -90,8 +88,7 @@ fn new_host_does_not_go_back_to_what_its_group_has_withdrawn() {
 #[test]
 fn new_host_can_go_back_although_its_peers_have_no_common_past() {
     let site = Site::live(3, "");
-    let hosts = fs::read_to_string(site.path("inputs/cfrun.hosts")).unwrap();
-    site.write("inputs/cfrun.hosts", &hosts[..hosts.find("127.0.0.4").unwrap()]);
+    let hosts = unlist_from(&site, "127.0.0.4");
     staging::enable(&site.master()).unwrap();
     site.push("old", &[]);
     // These fill the stack of one host.

@@ -116,8 +116,7 @@ fn dry_runs_write_nothing() {
 #[test]
 fn new_host_gets_what_all_have_had() {
     let site = Site::live(3, "");
-    let hosts = fs::read_to_string(site.path("inputs/cfrun.hosts")).unwrap();
-    site.write("inputs/cfrun.hosts", &hosts[..hosts.find("127.0.0.4").unwrap()]);
+    let hosts = unlist_from(&site, "127.0.0.4");
     staging::enable(&site.master()).unwrap();
     site.push("two", &["127.0.0.2", "127.0.0.3"]);
     site.push("trial", &["127.0.0.2"]);
