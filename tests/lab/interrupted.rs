@@ -17,7 +17,11 @@ fn kill_run(lab: &Lab, tree: &str, owner: &str, call: &str, number: usize) {
     lab.ok("client1", "mv /opt/dsau/sbin/cfagent /root");
     lab.sh("master", PUSH);
     lab.ok("client1", "mv /root/cfagent /opt/dsau/sbin");
-    let strace = format!("strace -f -o /dev/null -e trace={call} -e inject={call}:signal=KILL:when={number}");
+    // strace counts the calls of each thread separately. With one processor, the agent makes them all on one thread.
+    let processor = "$(awk '/^Cpus_allowed_list/ { print $2 + 0 }' /proc/self/status)";
+    let strace = format!(
+        "taskset -c {processor} strace -f -o /dev/null -e trace={call} -e inject={call}:signal=KILL:when={number}"
+    );
     lab.ok("client1", &format!("! {strace} cfagent -qK && test -d /srv/{tree}"));
 }
 
