@@ -102,3 +102,34 @@ fn new_host_can_go_back_although_its_peers_have_no_common_past() {
     site.cfrun(&["--rollback"]).success();
     assert_eq!(site.motds(), ["trial 16", "old", "old"]);
 }
+
+/// Adds a host while the others differ, so that it waits. Pushes `groups`, which put it in `prod`, and rolls that back.
+fn motds_after_rollback_of_first_push(groups_before: &str, groups: &str) -> Vec<String> {
+    let site = Site::live(4, "");
+    let hosts = unlist_from(&site, "127.0.0.5");
+    site.write("inputs/cfagent.conf", &format!("{STRICT}{groups_before}"));
+    staging::enable(&site.master()).unwrap();
+    site.push("old", &["--no-check"]);
+    site.push("prod", &["--no-check", "@prod"]);
+    site.push("canary", &["--no-check", "127.0.0.3"]);
+    site.write("inputs/cfrun.hosts", &hosts);
+    site.cfrun(&["--no-freeze"])
+        .success()
+        .stderr(contains("nothing is applied until a push"));
+
+    site.write("inputs/cfagent.conf", &format!("{STRICT}{groups}"));
+    site.push("new", &["--no-check"]);
+    assert_eq!(site.motds(), ["new"; 4]);
+    site.cfrun(&["--rollback"]).success();
+    site.motds()
+}
+
+#[test]
+fn host_that_has_waited_goes_back_with_its_group() {
+    let groups = GROUPS.replace("3-4", "3-5");
+    // The push may be the one that puts it in the group.
+    for before in [&groups, GROUPS] {
+        let motds = motds_after_rollback_of_first_push(before, &groups);
+        assert_eq!(motds, ["old", "canary", "prod", "prod"], "{before}");
+    }
+}

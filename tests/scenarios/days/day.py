@@ -293,7 +293,6 @@ def add_client(day: Day) -> bool:
         day.site.must(NEW_CLIENT, f"cfagent --no-splay --exit-status && test ! -e {APP}")
         if NEW_CLIENT in day.site.in_sync():
             raise Broken(f'cfshow calls {NEW_CLIENT} "in sync", although it waits for a push')
-        common[:] = [tree for tree in common if tree in day.hosts[day.site.master].stack]
         day.edit()
         day.push()
     host.run()

@@ -10,7 +10,7 @@
 //! | `stack` | the revisions that one host has been given |
 //! | `plan`, `push`, `rollback` | the targets after a push or a rollback: [`Plan`], [`Rollback`] |
 //! | `changes` | what a plan changes on each host |
-//! | `new_hosts` | the first revision of a host |
+//! | `new_hosts`, `peers` | the first revision of a host; the hosts that it follows |
 //! | `departures` | the hosts that have left a group without getting a push |
 //! | `stopped`, `stopped_edits` | whether a tree has a change that was stopped or rolled back; the objects of such a change |
 //! | `update` | changing the targets: [`Staging`] |
@@ -37,6 +37,7 @@ mod listing;
 mod local;
 mod mark;
 mod new_hosts;
+mod peers;
 mod persons;
 mod plan;
 mod push;

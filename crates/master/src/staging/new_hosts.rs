@@ -1,15 +1,13 @@
-//! Chooses the first revision of a new host, and the earlier ones to which a rollback returns: those of its *peers*, the established
-//! clients in the same groups. A new host never gets a revision that was chosen only for other hosts.
+//! Chooses the first revision of a new host, and the earlier ones to which a rollback returns: those of its peers, which the module
+//! `peers` finds. A new host never gets a revision that was chosen only for other hosts.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::Arc;
 
 use super::stack::{Entry, Target};
+use super::targets::{KEPT_REVISIONS, Targets};
 use super::{Staging, StagingError};
-use crate::history::{ObjectKind, Outcome};
-use crate::registry::access::groups_of;
-use dsau_policy::Outline;
+use crate::history::{ObjectKind, Outcome, TreeState};
 
 /// The whole policy of a host that waits.
 const EMPTY_POLICY: &str = "\
@@ -45,37 +43,22 @@ impl fmt::Display for NewHosts {
     }
 }
 
-/// The groups of the established clients in one revision.
-struct Grouping<'a> {
-    outline: Arc<Outline>,
-    clients: Vec<(&'a str, Vec<String>)>,
-}
-
-impl<'a> Grouping<'a> {
-    /// The clients that are in all of these groups; if there are none, those in any of them; if there are none, all.
-    fn peers(&self, groups: &[String]) -> Vec<&'a str> {
-        // The clients that are in at least `least` of the groups.
-        let sharing = |least: usize| {
-            let shares =
-                |client_groups: &[String]| groups.iter().filter(|group| client_groups.contains(group)).count() >= least;
-            self.clients
-                .iter()
-                .filter(|(_, client_groups)| shares(client_groups))
-                .map(|(name, _)| *name)
-                .collect::<Vec<_>>()
-        };
-        [groups.len(), 1, 0]
-            .into_iter()
-            .map(sharing)
-            .find(|peers| !peers.is_empty())
-            .unwrap_or_default()
-    }
-}
-
 /// Whether a new host can keep the default target in the place of what its peers have in common. If they share only their present
 /// revision, the default target at least lets it go back.
 fn can_stand_for(default: &Target, common: &Target) -> bool {
     common.revision == default.revision && (common.has_history_of(default) || common.previous().is_none())
+}
+
+/// The common earlier revisions of those `hosts` that have the revision `origin`; `None` if none of them has it.
+fn history_before(origin: u64, hosts: &[String], targets: &Targets) -> Option<Vec<Entry>> {
+    let holders: Vec<_> = hosts
+        .iter()
+        .map(|name| targets.target_of(name))
+        .filter(|target| target.origin() == origin)
+        .collect();
+    let mut stack = Target::common(&holders)?.stack;
+    stack.retain(|entry| entry.origin != origin);
+    Some(stack.split_off(stack.len().saturating_sub(KEPT_REVISIONS)))
 }
 
 impl Staging<'_> {
@@ -87,7 +70,7 @@ impl Staging<'_> {
         }
 
         let mut in_doubt = Vec::new();
-        for (peers, names) in self.by_peers(&new)? {
+        for (peers, names) in self.by_peers(&new, None)? {
             let peers: Vec<_> = peers.iter().map(|name| self.targets.target_of(name)).collect();
             // The new hosts get the newest revision that all their peers have had. If the peers differ, the site may have them wait
             // instead.
@@ -123,69 +106,41 @@ impl Staging<'_> {
         Ok(in_doubt)
     }
 
-    /// Groups the new hosts by their peers. The peers of a master are the other masters. For a client, the groups are those of the newest
-    /// revision that puts it in any.
-    fn by_peers(&self, new: &[String]) -> Result<BTreeMap<Vec<String>, Vec<String>>, StagingError> {
-        let targets = &self.targets;
-        let masters = self.targets.registry.masters();
-        let is_new: BTreeSet<_> = new.iter().map(String::as_str).collect();
-        let (established_masters, clients): (Vec<&str>, Vec<&str>) = targets
+    /// Fills the stack of each host that has waited, and that gets its first revision, the tree `pushed`, in `wanted`.
+    ///
+    /// Such a host has no earlier revision for a rollback to return to. So it borrows the common history of its peers that have the same
+    /// revision: if `web1` went from 7 to 8, the new `web2` gets the stack 7, 8, and a rollback takes both to 7. If no peer has that
+    /// revision, the other established hosts that have it take their place.
+    pub(super) fn give_history(&self, wanted: &mut Targets, pushed: &TreeState) -> Result<(), StagingError> {
+        let before = &self.targets;
+        let has_stopped_waiting = |name: &&String| before.is_waiting(name) && !wanted.is_waiting(name);
+        let new: Vec<_> = before.hosts.keys().filter(has_stopped_waiting).cloned().collect();
+        let Some(origin) = new.first().map(|name| wanted.target_of(name).origin()) else {
+            return Ok(());
+        };
+
+        let is_established = |name: &&String| !before.is_waiting(name);
+        let established: Vec<_> = before
             .registry
             .identities
             .keys()
-            .map(String::as_str)
-            .filter(|name| !is_new.contains(name) && !targets.is_waiting(name))
-            .partition(|name| masters.contains(name));
-        // The first client of a site has only the masters as its peers.
-        let clients = if clients.is_empty() {
-            &established_masters
-        } else {
-            &clients
-        };
-        let log = self.master.push_log()?;
-        let revisions: BTreeSet<_> = clients.iter().map(|name| targets.target_of(name).revision).collect();
-
-        let groups_in =
-            |outline: &Outline, name: &str| groups_of(outline, &targets.registry, targets.registry.known_host(name));
-        let mut groupings = Vec::new();
-        // The groups make no difference if all clients have had the same revisions.
-        let is_alike = |pair: &[&str]| targets.target_of(pair[0]).has_history_of(targets.target_of(pair[1]));
-        if revisions.len() > 1 || !clients.windows(2).all(is_alike) {
-            for number in revisions.iter().rev() {
-                let outline = self.outline(&log.tree_or_empty(*number));
-                let clients = clients.iter().map(|name| (*name, groups_in(&outline, name))).collect();
-                groupings.push(Grouping { outline, clients });
+            .filter(is_established)
+            .cloned()
+            .collect();
+        for (peers, names) in self.by_peers(&new, Some(pushed))? {
+            let history = history_before(origin, &peers, wanted)
+                .or_else(|| history_before(origin, &established, wanted))
+                .unwrap_or_default();
+            for name in &names {
+                // The history goes below the entry of this push.
+                let target = wanted.target_mut(name);
+                let top = target.stack.pop();
+                for entry in history.iter().copied().chain(top) {
+                    target.stack_up(entry);
+                }
             }
         }
-
-        // Collect the new hosts that are alike, so that their peers are searched only once. The groups come with the index of
-        // their revision.
-        let mut by_groups = BTreeMap::<_, Vec<String>>::new();
-        for name in new {
-            let newest_groups = groupings
-                .iter()
-                .map(|grouping| groups_in(&grouping.outline, name))
-                .enumerate()
-                .find(|(_, groups)| !groups.is_empty());
-            by_groups
-                .entry((masters.contains(name.as_str()), newest_groups))
-                .or_default()
-                .push(name.clone());
-        }
-
-        let mut by_peers = BTreeMap::<_, Vec<String>>::new();
-        for ((is_master, newest_groups), names) in by_groups {
-            let peers = match newest_groups {
-                _ if is_master => established_masters.clone(),
-                Some((index, groups)) => groupings[index].peers(&groups),
-                None => clients.clone(),
-            };
-            by_peers
-                .entry(peers.into_iter().map(String::from).collect())
-                .or_default()
-                .extend(names);
-        }
-        Ok(by_peers)
+        Ok(())
     }
 
     /// A target that keeps a host in touch with the master as the revision `base` does, and changes nothing on it.

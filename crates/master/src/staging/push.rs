@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use super::stack::{Entry, Target};
-use super::targets::{KEPT_REVISIONS, Targets};
 use super::{Plan, Staging, StagingError};
 use crate::history::TreeState;
 use dsau_transfer::fsx::Revision;
@@ -72,42 +71,9 @@ impl Staging<'_> {
                 }
             }
         }
-        wanted.give_history(&self.targets);
+        self.give_history(wanted, frozen)?;
         // A revision that is pushed again does not count as rolled back.
         wanted.rolled_back.retain(|origin| Some(*origin) != plan.pushed);
         Ok(plan)
-    }
-}
-
-impl Targets {
-    /// Fills the stack of each new host that gets its first revision by this push.
-    ///
-    /// Such a host has no earlier revision for a rollback to return to. So it borrows the common history of the established hosts that
-    /// have the same revision: if `web1` went from 7 to 8, the new `web2` gets the stack 7, 8, and a rollback takes both to 7.
-    fn give_history(&mut self, before: &Targets) {
-        let has_stopped_waiting = |name: &&String| before.is_waiting(name) && !self.is_waiting(name);
-        let mut histories = BTreeMap::<u64, Vec<Entry>>::new();
-        for name in Vec::from_iter(before.hosts.keys().filter(has_stopped_waiting)) {
-            let origin = self.target_of(name).origin();
-            let history = histories.entry(origin).or_insert_with(|| {
-                let others = self
-                    .registry
-                    .identities
-                    .keys()
-                    .filter(|other| !before.is_waiting(other))
-                    .map(|other| self.target_of(other))
-                    .filter(|other| other.origin() == origin);
-                let mut stack = Target::common(&Vec::from_iter(others)).unwrap_or_default().stack;
-                stack.retain(|entry| entry.origin != origin);
-                stack.split_off(stack.len().saturating_sub(KEPT_REVISIONS))
-            });
-
-            // The history goes below the entry of this push.
-            let target = self.target_mut(name);
-            let top = target.stack.pop();
-            for entry in history.iter().copied().chain(top) {
-                target.stack_up(entry);
-            }
-        }
     }
 }
