@@ -68,8 +68,18 @@ class Day:
             self.switch_on(name)
         self.run_agents(self.site.hosts)
         self.check()
-        if missing := set(self.hosts) - self.site.in_sync():
+        if missing := set(self.hosts) - self.departed() - self.site.in_sync():
             raise Broken(f"not in sync after a run: {', '.join(sorted(missing))}")
+
+    def departed(self) -> set[str]:
+        """The hosts that a newer revision on other hosts has taken out of a group. They count as behind until they get a push."""
+        trees = {name: host.stack[-1] for name, host in self.hosts.items()}
+        return {
+            name
+            for name, own in trees.items()
+            for other in trees.values()
+            if other.serial > own.serial and set(own.groups(name)) - set(other.groups(name))
+        }
 
     def on(self, names: Sequence[str] = ()) -> list[str]:
         return [name for name in names or self.hosts if self.hosts[name].is_on]
