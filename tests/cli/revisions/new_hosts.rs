@@ -4,19 +4,30 @@ use super::*;
 
 const GROUPS: &str = "classes: test = ( IPRange(127.0.0.2) ) prod = ( IPRange(127.0.0.3-4) )\n";
 
-/// The hosts at .2 and .3 are listed, and differ. The one at .4 will be in `prod`, and the one at .5 in no group.
-fn site() -> Site {
-    let site = Site::live(4, "");
-    let hosts = unlist_from(&site, "127.0.0.4");
-    site.write("inputs/cfagent.conf", &format!("{STRICT}{GROUPS}"));
+/// A strict site with staging, on which `first_new` and the hosts after it are not listed yet. Also returns the whole list.
+fn strict_site(clients: usize, first_new: &str, groups: &str) -> (Site, String) {
+    let site = Site::live(clients, "");
+    let hosts = unlist_from(&site, first_new);
+    site.write("inputs/cfagent.conf", &format!("{STRICT}{groups}"));
     staging::enable(&site.master()).unwrap();
-    site.push("two", &["--no-check", "@test"]);
-    site.push("two", &["--no-check", "@prod"]);
-    site.push("three", &["--no-check", "@test"]);
-    site.write("inputs/cfrun.hosts", &hosts);
+    (site, hosts)
+}
+
+/// Lists all hosts, of which some have to wait.
+fn add_waiting(site: &Site, hosts: &str) {
+    site.write("inputs/cfrun.hosts", hosts);
     site.cfrun(&["--no-freeze"])
         .success()
         .stderr(contains("nothing is applied until a push"));
+}
+
+/// The hosts at .2 and .3 are listed, and differ. The one at .4 will be in `prod`, and the one at .5 in no group.
+fn site() -> Site {
+    let (site, hosts) = strict_site(4, "127.0.0.4", GROUPS);
+    site.push("two", &["--no-check", "@test"]);
+    site.push("two", &["--no-check", "@prod"]);
+    site.push("three", &["--no-check", "@test"]);
+    add_waiting(&site, &hosts);
     site
 }
 
@@ -54,10 +65,7 @@ fn host_waits_again_after_a_stopped_rollout() {
 
 /// Makes a past, gives all hosts the same revision, adds a second host to `prod`, and rolls back. Returns what each host then has.
 fn motds_after_rollback(past: impl FnOnce(&Site)) -> Vec<String> {
-    let site = Site::live(3, "");
-    let hosts = unlist_from(&site, "127.0.0.4");
-    site.write("inputs/cfagent.conf", &format!("{STRICT}{GROUPS}"));
-    staging::enable(&site.master()).unwrap();
+    let (site, hosts) = strict_site(3, "127.0.0.4", GROUPS);
     site.push("old", &["--no-check"]);
     past(&site);
 
@@ -105,17 +113,11 @@ fn new_host_can_go_back_although_its_peers_have_no_common_past() {
 
 /// Adds a host while the others differ, so that it waits. Pushes `groups`, which put it in `prod`, and rolls that back.
 fn motds_after_rollback_of_first_push(groups_before: &str, groups: &str) -> Vec<String> {
-    let site = Site::live(4, "");
-    let hosts = unlist_from(&site, "127.0.0.5");
-    site.write("inputs/cfagent.conf", &format!("{STRICT}{groups_before}"));
-    staging::enable(&site.master()).unwrap();
+    let (site, hosts) = strict_site(4, "127.0.0.5", groups_before);
     site.push("old", &["--no-check"]);
     site.push("prod", &["--no-check", "@prod"]);
     site.push("canary", &["--no-check", "127.0.0.3"]);
-    site.write("inputs/cfrun.hosts", &hosts);
-    site.cfrun(&["--no-freeze"])
-        .success()
-        .stderr(contains("nothing is applied until a push"));
+    add_waiting(&site, &hosts);
 
     site.write("inputs/cfagent.conf", &format!("{STRICT}{groups}"));
     site.push("new", &["--no-check"]);
