@@ -19,5 +19,5 @@ pub use dsau_policy::facts;
 pub use dsau_roles as roles;
 pub use dsau_server as serve;
 pub use dsau_setup as setup;
-pub use dsau_transfer::{dns, fsx, keys, state, sync, tls, wire};
+pub use dsau_transfer::{dns, fsx, keys, route, state, sync, tls, wire};
 pub use dsau_wizard as wizard;

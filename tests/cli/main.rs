@@ -5,6 +5,7 @@
 mod cfagent;
 mod cfexecd;
 mod cfkey;
+mod cflink;
 mod cfrole;
 mod cfrun;
 mod cfservd;

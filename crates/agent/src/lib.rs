@@ -67,7 +67,7 @@ pub use rules::promise::{BadAttr, BytesPath, Job, boolean};
 pub use run::{Query, Run};
 pub use schedule::no_effect::names as without_effect;
 pub use services::{cluster, dismiss_rejections, drain, owe_reloads, package_files};
-pub use sources::servers::Servers;
+pub use sources::servers::{Choice, Servers};
 pub use sources::{OpenOptions, Sources};
 
 pub use changes::undo;

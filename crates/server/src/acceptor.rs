@@ -26,9 +26,9 @@ const MAX_BATCHES: usize = 64;
 /// How often silent connections are looked for.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How soon connections that wait for a slot are tried again.
-const SLOT_RETRY: Duration = Duration::from_millis(20);
+pub(super) const SLOT_RETRY: Duration = Duration::from_millis(20);
 /// How long to wait after accept(2) has failed, perhaps for want of descriptors.
-const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+pub(super) const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 /// Serves one connection on its own thread.
 pub(super) type ServeConnection = Arc<dyn Fn(ConnectionSlot, TcpStream, IpAddr) + Send + Sync>;
@@ -68,6 +68,10 @@ impl Acceptor {
 
     pub fn listener(&self) -> &TcpListener {
         &self.listener
+    }
+
+    pub fn limiter(&self) -> Arc<ConnectionLimiter> {
+        Arc::clone(&self.limiter)
     }
 
     /// Readable when [`Acceptor::accept`] has work.

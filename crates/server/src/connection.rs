@@ -9,7 +9,7 @@ mod revision;
 mod transfer;
 
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, TcpStream};
+use std::net::IpAddr;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,9 +27,13 @@ use super::reject::log_failed_handshake;
 use super::rules::{Peer, grants};
 use super::session::{RequestRefusal, Session, SessionAction, is_agent_user};
 use super::timeouts::{LINGER, REJECT};
+use crate::identity::identify_linked;
+use crate::links::LinkPeer;
 use dsau_base::sys::{Paths, clock};
 use dsau_master::fleet::{Archive, ReportedRevision, RunReport};
 use dsau_transfer::keys::{NamedKey, PublicKey};
+use dsau_transfer::route::Route;
+use dsau_transfer::tls::Socket;
 use dsau_transfer::tls::{Deadline, TlsError, refuse};
 use dsau_transfer::wire::{self, Code, Reply, Request};
 
@@ -41,7 +45,7 @@ const RETRY_AFTER: u16 = 5;
 
 /// A connection before the handshake.
 pub(super) enum IncomingConnection {
-    Direct(TcpStream),
+    Direct(Socket),
     /// The stream of messages with the network process.
     Proxied(UnixStream),
 }
@@ -51,7 +55,7 @@ impl IncomingConnection {
     fn reject(self) {
         let is_full = false;
         match self {
-            IncomingConnection::Direct(tcp) => refuse(tcp, is_full, REJECT),
+            IncomingConnection::Direct(socket) => refuse(socket, is_full, REJECT),
             IncomingConnection::Proxied(stream) => privsep::reject(&stream, is_full),
         }
     }
@@ -59,9 +63,9 @@ impl IncomingConnection {
     /// Returns the channel and the key that the client has proved to hold.
     fn handshake(self, context: &ServerContext) -> Result<(ClientChannel, PublicKey), TlsError> {
         match self {
-            IncomingConnection::Direct(tcp) => {
+            IncomingConnection::Direct(socket) => {
                 let deadline = Deadline::after(context.timeouts.handshake);
-                let (stream, key) = context.identity.accept(tcp, deadline)?;
+                let (stream, key) = context.identity.accept(socket, deadline)?;
                 Ok((ClientChannel::Direct(Box::new(stream)), key))
             }
             IncomingConnection::Proxied(stream) => {
@@ -119,18 +123,31 @@ pub(super) fn serve(context: &ServerContext, mut slot: ConnectionSlot, incoming:
         peer.names.push(config.own_name.clone());
     }
 
+    Connection::new(context, &mut slot, channel, peer, key, named).run();
+}
+
+/// As [`serve`], for a connection that a link has carried.
+pub(super) fn serve_link(
+    context: &ServerContext,
+    mut slot: ConnectionSlot,
+    incoming: IncomingConnection,
+    link: LinkPeer,
+) {
+    let client = format!("{} (route ssh)", link.key.name);
+    let peer = Peer::new(link.address, vec![link.key.name.clone()]);
+    if let Some(why) = context.config().refuses_connection(&peer) {
+        ::log::warn!("{client}: refused: {why}");
+        return incoming.reject();
+    }
+
+    let (channel, key) = match incoming.handshake(context) {
+        Ok(connected) => connected,
+        Err(error) => return ::log::warn!("{client}: refused: {error}"),
+    };
     let connection = Connection {
-        context,
-        slot: &mut slot,
-        channel,
-        client: peer.address.to_string(),
-        peer,
-        key,
-        named,
-        key_address: address,
-        served: revision::Served::default(),
-        session: Session::default(),
-        fetched_tree: None,
+        route: Route::Ssh,
+        client,
+        ..Connection::new(context, &mut slot, channel, peer, key, Some(link.key))
     };
     connection.run();
 }
@@ -161,7 +178,8 @@ struct Connection<'a> {
     channel: ClientChannel,
     peer: Peer,
     key: PublicKey,
-    /// Set if the client's key is stored under a host name.
+    route: Route,
+    /// Set if the client's key is stored under a host name. On the route ssh, this is the key that the client must have.
     named: Option<NamedKey>,
     /// The address under which the key is trusted.
     key_address: IpAddr,
@@ -173,7 +191,32 @@ struct Connection<'a> {
     client: String,
 }
 
-impl Connection<'_> {
+impl<'a> Connection<'a> {
+    /// A connection on the route direct.
+    fn new(
+        context: &'a ServerContext,
+        slot: &'a mut ConnectionSlot,
+        channel: ClientChannel,
+        peer: Peer,
+        key: PublicKey,
+        named: Option<NamedKey>,
+    ) -> Self {
+        Connection {
+            context,
+            slot,
+            channel,
+            client: peer.address.to_string(),
+            key_address: peer.address,
+            peer,
+            key,
+            route: Route::Direct,
+            named,
+            served: revision::Served::default(),
+            session: Session::default(),
+            fetched_tree: None,
+        }
+    }
+
     /// Handles requests until the client closes the connection, is refused, or exceeds a timeout.
     fn run(mut self) {
         loop {
@@ -245,6 +288,7 @@ impl Connection<'_> {
         let action = self.session.handle(config, now, id, request, &mut |user| {
             claimed_user = Some(user.to_string());
             let client = match &self.named {
+                Some(named) if self.route == Route::Ssh => identify_linked(&context.keys, named, user, key),
                 Some(named) if user == "root" => identify_named(config, &context.keys, peer, named, now),
                 _ => identify(config, &context.keys, peer, user, key),
             };
@@ -255,7 +299,9 @@ impl Connection<'_> {
         if let Some(recognized) = recognized {
             let file = recognized.file.file_name().unwrap_or_default().to_string_lossy();
             self.key_address = recognized.address;
-            self.client = format!("{} ({file})", self.peer.address);
+            if self.route == Route::Direct {
+                self.client = format!("{} ({file})", self.peer.address);
+            }
             if let Some(note) = recognized.note {
                 ::log::warn!("{}: {note}", self.client);
             }
@@ -287,7 +333,9 @@ impl Connection<'_> {
             SessionAction::Exec { argv, announce, run } => self.run_agent(config, id, argv, announce, run)?,
             SessionAction::Irrelevant => self.send_nothing_to_do(id)?,
             SessionAction::Refuse(refusal) => {
-                if let Some(user) = claimed_user {
+                if let Some(user) = claimed_user
+                    && self.route == Route::Direct
+                {
                     record_refusal(context, self.peer.address, &user, &refusal.log, now);
                 }
                 let close = refusal.close;

@@ -8,6 +8,7 @@ use super::config::{Config, ConnectionRefusal};
 use super::rules::{Peer, denies, grants};
 use dsau_base::sys::Paths;
 use dsau_transfer::keys::{KeyError, KeyStore, Location, NamedKey, PublicKey};
+use dsau_transfer::sync::MasterAddress;
 
 /// Keys of one address that TrustKeysFrom may store, one for each user name. A client that invents names must not fill
 /// the disk.
@@ -48,6 +49,25 @@ pub enum IdentityError {
     NotStored(KeyError),
     #[error("its key {fingerprint} is unknown: there is no {file} and that address is not in TrustKeysFrom")]
     Unknown { fingerprint: String, file: String },
+    #[error("a link accepts only root with the key of {0}")]
+    NotOfLink(String),
+}
+
+/// Accepts the client of a link, which must be root with the key `expected`.
+pub fn identify_linked(
+    store: &KeyStore,
+    expected: &NamedKey,
+    user: &str,
+    key: &PublicKey,
+) -> Result<RecognizedClient, IdentityError> {
+    if expected.key != *key || !crate::session::is_agent_user(user) {
+        return Err(IdentityError::NotOfLink(expected.name.clone()));
+    }
+    Ok(RecognizedClient {
+        file: store.named_file(&expected.name).unwrap_or_default(),
+        address: Ipv4Addr::UNSPECIFIED.into(),
+        note: None,
+    })
 }
 
 /// Accepts root on a host whose key is stored by name, and records the address that the host has connected from.
@@ -63,7 +83,13 @@ pub fn identify_named(
         return Err(IdentityError::Refused(ConnectionRefusal::Denied));
     }
 
-    let note = match Location::update(&Paths::from_env(), named, peer.address, now) {
+    // The master has no location: it may call from any of its nodes, and from an address at which it does not answer.
+    let paths = Paths::from_env();
+    let moved = match MasterAddress::of(&paths, &named.name) {
+        Some(_) => Ok(None),
+        None => Location::update(&paths, named, peer.address, now),
+    };
+    let note = match moved {
         Ok(moved) => moved.map(|moved| {
             let change = || format!("its address has changed from {}", moved.previous);
             format!("{}: {}", named.name, moved.suspicion(now).unwrap_or_else(change))

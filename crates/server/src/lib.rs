@@ -23,6 +23,7 @@
 //! | `server` | the listening port and the configuration in force |
 //! | `context` | the state that all connections share |
 //! | `acceptor` | the accept loop |
+//! | `links` | connections that come over a link instead of the port |
 //! | `pending` | connections whose first TLS record is incomplete |
 //! | `admission` | connection limits |
 //! | `connection` | the life of one connection: access, handshake, requests, replies |
@@ -51,6 +52,7 @@ mod descriptors;
 mod exec;
 mod files;
 mod identity;
+mod links;
 mod named_keys;
 mod pending;
 mod privsep;
@@ -68,6 +70,7 @@ mod trees;
 
 pub use config::{AgentRefusal, Config, ConnectionRefusal};
 pub use exec::changes_task;
+pub use links::LinkEnd;
 pub use rules::Peer;
 pub use session::{RequestRefusal, Session, SessionAction};
 

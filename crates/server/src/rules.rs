@@ -9,12 +9,15 @@
 
 use std::cell::OnceCell;
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, LazyLock};
 
 use bstr::{BStr, BString, ByteSlice};
 
 use dsau_base::hosts::AddrRange;
+
+/// Stands for a machine on a link that has no recorded address.
+pub(crate) const NO_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
 type NameLookup = Box<dyn FnOnce() -> Vec<String> + Send>;
 

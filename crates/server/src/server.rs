@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use nix::sys::socket::{
@@ -21,14 +22,26 @@ use super::exec;
 use super::privsep::{self, NetworkProcess, UnprivilegedUser};
 use super::threads;
 use super::timeouts::Timeouts;
+use crate::acceptor::{ACCEPT_RETRY, SLOT_RETRY};
+use crate::links::{LinkEnd, LinkListener, LinkPeer};
+use crate::rules::NO_ADDRESS;
+use crate::timeouts::REJECT;
+use dsau_base::sys::{Paths, wait};
 use dsau_transfer::keys::KeyStore;
 use dsau_transfer::state::Sighting;
 use dsau_transfer::tls::Identity;
+use dsau_transfer::tls::{Socket, refuse};
+
+/// Connections of links that are accepted in one call, so that the caller has time for its other work during a flood too.
+const LINK_BATCH: usize = 64;
 
 /// A listening server.
 pub struct Server {
     context: Arc<ServerContext>,
     frontend: Frontend,
+    links: OnceLock<LinkListener>,
+    /// Counts the connections that do not come from an [`Acceptor`] of this process.
+    limiter: Arc<ConnectionLimiter>,
 }
 
 /// Binds the port for IPv6 and IPv4, whatever the sysctl net.ipv6.bindv6only says.
@@ -44,34 +57,56 @@ fn bind_both_families(port: u16) -> io::Result<TcpListener> {
     Ok(TcpListener::from(fd))
 }
 
+fn bind_port(address: Option<IpAddr>, port: u16) -> io::Result<TcpListener> {
+    let listener = match address {
+        Some(address) => TcpListener::bind((address, port))?,
+        // Where the kernel has no IPv6, bind IPv4 alone.
+        None => bind_both_families(port).or_else(|_| TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)))?,
+    };
+    // The largest backlog: a client whose SYN is dropped retries only after a second.
+    listen(&listener, Backlog::MAXALLOWABLE)?;
+    Ok(listener)
+}
+
 /// Where connections are accepted.
 enum Frontend {
-    InProcess(Acceptor, ServeConnection),
-    /// The limiter counts the connections that the network process has handed over.
-    NetworkProcess(NetworkProcess, Arc<ConnectionLimiter>),
+    /// There is no acceptor without a port.
+    InProcess(Option<Acceptor>, ServeConnection),
+    NetworkProcess(Arc<NetworkProcess>),
 }
 
 impl Server {
-    /// Binds the port; port 0 picks a free one.
-    pub fn bind(config: Config, identity: Identity, keys: KeyStore, port: u16, timeouts: Timeouts) -> io::Result<Self> {
+    /// Binds the port, if there is one; port 0 picks a free one.
+    pub fn bind(
+        config: Config,
+        identity: Identity,
+        keys: KeyStore,
+        port: Option<u16>,
+        timeouts: Timeouts,
+    ) -> io::Result<Self> {
         descriptors::raise_limit();
-        let listener = match config.bind {
-            Some(address) => TcpListener::bind((address, port))?,
-            // Where the kernel has no IPv6, bind IPv4 alone.
-            None => bind_both_families(port).or_else(|_| TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)))?,
-        };
-        // The largest backlog: a client whose SYN is dropped retries only after a second.
-        listen(&listener, Backlog::MAXALLOWABLE)?;
+        let listener = port.map(|port| bind_port(config.bind, port)).transpose()?;
+        let acceptor = listener.map(Acceptor::new).transpose()?;
 
         let context = Arc::new(ServerContext::new(config, identity, keys, timeouts));
         let serving = Arc::clone(&context);
         let serve: ServeConnection = Arc::new(move |slot, tcp, address| {
-            connection::serve(&serving, slot, IncomingConnection::Direct(tcp), address);
+            connection::serve(&serving, slot, IncomingConnection::Direct(tcp.into()), address);
         });
         Ok(Server {
             context,
-            frontend: Frontend::InProcess(Acceptor::new(listener)?, serve),
+            links: OnceLock::new(),
+            limiter: acceptor.as_ref().map(Acceptor::limiter).unwrap_or_default(),
+            frontend: Frontend::InProcess(acceptor, serve),
         })
+    }
+
+    /// Accepts the connections of links from now on. Further calls do nothing.
+    pub fn listen_for_links(&self, paths: &Paths, end: LinkEnd) -> io::Result<()> {
+        if self.links.get().is_none() {
+            let _ = self.links.set(LinkListener::bind(paths, end)?);
+        }
+        Ok(())
     }
 
     /// Starts the network process, which accepts connections from now on as `user`. Logs the parts of its
@@ -83,7 +118,10 @@ impl Server {
         };
 
         // The acceptor has no connections yet; only its listener is still needed.
-        let listener = acceptor.listener().try_clone()?;
+        let listener = acceptor
+            .as_ref()
+            .map(|acceptor| acceptor.listener().try_clone())
+            .transpose()?;
         drop((acceptor, serve));
         let key = self.context.identity.public().ok_or(ErrorKind::InvalidInput)?;
         let max_connections = self.context.config().max_connections;
@@ -93,8 +131,8 @@ impl Server {
         }
 
         Ok(Server {
-            context: self.context,
-            frontend: Frontend::NetworkProcess(process, Arc::default()),
+            frontend: Frontend::NetworkProcess(Arc::new(process)),
+            ..self
         })
     }
 
@@ -113,26 +151,30 @@ impl Server {
         descriptors::warn_if_too_few(self.context.config().max_connections);
     }
 
-    /// The address it listens on.
-    pub fn address(&self) -> io::Result<SocketAddr> {
-        match &self.frontend {
-            Frontend::InProcess(acceptor, _) => acceptor.listener().local_addr(),
-            Frontend::NetworkProcess(process, _) => process.listener().local_addr(),
-        }
+    /// The address it listens on; `None` without a port.
+    pub fn address(&self) -> Option<SocketAddr> {
+        let listener = match &self.frontend {
+            Frontend::InProcess(acceptor, _) => acceptor.as_ref().map(Acceptor::listener),
+            Frontend::NetworkProcess(process) => process.listener(),
+        };
+        listener?.local_addr().ok()
     }
 
-    /// A descriptor to poll: readable when [`Server::accept`] has work.
-    pub fn readiness_fd(&self) -> BorrowedFd<'_> {
-        match &self.frontend {
-            Frontend::InProcess(acceptor, _) => acceptor.readiness_fd(),
-            Frontend::NetworkProcess(process, _) => process.readiness_fd(),
-        }
+    /// The descriptors to poll: one is readable when [`Server::accept`] has work.
+    pub fn readiness_fds(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        let frontend = match &self.frontend {
+            Frontend::InProcess(acceptor, _) => acceptor.as_ref().map(Acceptor::readiness_fd),
+            Frontend::NetworkProcess(process) => Some(process.readiness_fd()),
+        };
+        frontend
+            .into_iter()
+            .chain(self.links.get().map(LinkListener::readiness_fd))
     }
 
     /// Puts another configuration in force; requests that are being handled end with the old one.
     pub fn reconfigure(&self, config: Config) {
         descriptors::warn_if_too_few(config.max_connections);
-        if let Frontend::NetworkProcess(process, _) = &self.frontend {
+        if let Frontend::NetworkProcess(process) = &self.frontend {
             process.set_max_connections(config.max_connections);
         }
         self.context.set_config(config);
@@ -147,31 +189,59 @@ impl Server {
     #[cfg(test)]
     pub fn connected(&self) -> usize {
         match &self.frontend {
-            Frontend::InProcess(acceptor, _) => acceptor.connected(),
-            Frontend::NetworkProcess(_, limiter) => limiter.connected(),
+            Frontend::InProcess(Some(acceptor), _) => acceptor.connected(),
+            _ => self.limiter.connected(),
         }
     }
 
     /// Connections that have a thread; the others have not sent a whole TLS record yet.
     #[cfg(test)]
     pub fn served(&self) -> usize {
-        match &self.frontend {
-            Frontend::InProcess(acceptor, _) => acceptor.served(),
-            Frontend::NetworkProcess(_, limiter) => limiter.connected(),
-        }
+        self.limiter.connected()
     }
 
     /// Accepts the waiting connections and starts serving those that are ready. Returns the time after which it must be
     /// called again even if the descriptor is not readable.
     pub fn accept(&self) -> Option<Duration> {
+        self.accept_links();
         match &self.frontend {
             Frontend::InProcess(acceptor, serve) => {
                 let max_connections = self.context.config().max_connections;
-                acceptor.accept(max_connections, &self.context.timeouts, serve)
+                acceptor
+                    .as_ref()?
+                    .accept(max_connections, &self.context.timeouts, serve)
             }
-            Frontend::NetworkProcess(process, limiter) => {
-                process.handle_messages(&|address, stream| self.accept_proxied(limiter, address, stream))
+            Frontend::NetworkProcess(process) => {
+                process.handle_messages(&|address, stream| self.accept_proxied(&self.limiter, address, stream))
             }
+        }
+    }
+
+    /// Serves the connections that links have carried. `cflink` limits their number for each link.
+    fn accept_links(&self) {
+        let Some(links) = self.links.get() else { return };
+        for _ in 0..LINK_BATCH {
+            let stream = match links.accept() {
+                Ok(Some(stream)) => stream,
+                Ok(None) => return,
+                Err(error) => {
+                    ::log::warn!("cannot accept a connection of a link: {error}");
+                    return std::thread::sleep(ACCEPT_RETRY);
+                }
+            };
+
+            let context = Arc::clone(&self.context);
+            let limiter = Arc::clone(&self.limiter);
+            let process = match &self.frontend {
+                Frontend::InProcess(..) => None,
+                Frontend::NetworkProcess(process) => Some(Arc::clone(process)),
+            };
+            let end = links.end;
+            threads::spawn(NO_ADDRESS, move || {
+                if let Err(why) = serve_link(&context, &limiter, process.as_deref(), end, stream) {
+                    ::log::warn!("route ssh: refused: {why}");
+                }
+            });
         }
     }
 
@@ -188,6 +258,35 @@ impl Server {
             connection::serve(&context, slot, IncomingConnection::Proxied(stream), address);
         });
     }
+}
+
+/// Takes a connection of a link through the limits, and serves it. The error is for the log.
+fn serve_link(
+    context: &ServerContext,
+    limiter: &Arc<ConnectionLimiter>,
+    process: Option<&NetworkProcess>,
+    end: LinkEnd,
+    mut stream: UnixStream,
+) -> Result<(), String> {
+    let peer = LinkPeer::of(context, end, &mut stream)?;
+    let max_connections = context.config().max_connections;
+    let request_slot = || limiter.request_slot(max_connections, peer.address, None, Instant::now());
+    let is_final = |admission: &Admission| !matches!(admission, Admission::Retry);
+    let Admission::Granted(slot) = wait::poll(context.timeouts.slot, SLOT_RETRY, request_slot, is_final) else {
+        let is_full = true;
+        refuse(Socket::Link(stream), is_full, REJECT);
+        return Err(format!("{}: the server is full (MaxConnections)", peer.key.name));
+    };
+
+    let incoming = match process {
+        Some(process) => process
+            .hand_over(stream)
+            .map(IncomingConnection::Proxied)
+            .map_err(|error| format!("cannot pass the connection to the network process: {error}"))?,
+        None => IncomingConnection::Direct(Socket::Link(stream)),
+    };
+    connection::serve_link(context, slot, incoming, peer);
+    Ok(())
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 
-use super::rules::Peer;
+use super::rules::{NO_ADDRESS, Peer};
 use dsau_transfer::state::{CurrentPolicy, Direction, Sighting, key_of};
 use dsau_transfer::wire::RunningPolicy;
 
@@ -40,7 +40,7 @@ impl Sightings {
     /// Applies `change` to the entry of an address. A new entry starts with the time `at`.
     fn change(&self, address: IpAddr, name: Option<&String>, at: i64, change: impl FnOnce(&mut Sighting)) {
         let mut sightings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if sightings.len() >= MAX_CLIENTS && !sightings.contains_key(&address) {
+        if address == NO_ADDRESS || (sightings.len() >= MAX_CLIENTS && !sightings.contains_key(&address)) {
             return;
         }
 
@@ -71,7 +71,7 @@ mod tests {
     #[test]
     fn clients_are_recorded_once_up_to_limit() {
         let sightings = Sightings::default();
-        let address = |n: u32| IpAddr::from(n.to_be_bytes());
+        let address = |n: u32| IpAddr::from((n + 1).to_be_bytes());
         sightings.add(address(0), None, 1);
         sightings.add(address(0), Some(&"c1".to_string()), 2);
         let [one] = sightings.take().try_into().unwrap();

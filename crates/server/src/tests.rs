@@ -49,7 +49,7 @@ impl Running {
         });
         change(&mut config);
 
-        let server = Arc::new(Server::bind(config, Identity::new(&key).unwrap(), store, 0, limits).unwrap());
+        let server = Arc::new(Server::bind(config, Identity::new(&key).unwrap(), store, Some(0), limits).unwrap());
         let stop = Arc::new(AtomicBool::new(false));
         let running = server.clone();
         let stopped = stop.clone();

@@ -12,12 +12,15 @@ use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::process::Stdio;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub use crate::process::ScriptOutput;
 use crate::process::run_with_input;
 use calls::{SshCall, fan_out};
 use dsau_base::hosts::{Host, HostName};
+use dsau_base::sys::child;
 use dsau_base::sys::names::{addresses_of, canonical_name};
 use dsau_base::text::same_host;
 use dsau_fanout::ssh::known_hosts::{HostConfig, Pinned, alias_option};
@@ -128,6 +131,11 @@ pub trait ScriptRunner {
         None
     }
 
+    /// How ssh reaches a host with all that was set for it.
+    fn ssh_config(&self, _host: &str) -> Option<HostConfig> {
+        None
+    }
+
     /// Whether [`ScriptRunner::set_up_logins`] can ask somebody.
     fn can_set_up_logins(&self) -> bool {
         false
@@ -156,6 +164,8 @@ pub struct SshRemote {
     addresses: RefCell<HashMap<String, IpAddr>>,
     aliases: RefCell<HashMap<String, String>>,
     config: OnceCell<ssh::user_config::UserConfig>,
+    /// The hosts for which [`SshRemote::let_proxy_ask`] has logged in.
+    asked: RefCell<HashSet<String>>,
     sudo: Sudo,
     /// csshsetup(1), if there is a terminal to ask on.
     csshsetup: Option<PathBuf>,
@@ -177,6 +187,7 @@ impl SshRemote {
 
     /// Offers to set up missing logins with this csshsetup(1).
     pub fn with_csshsetup(mut self, program: Option<PathBuf>) -> Self {
+        self.ssh.waits_for_prompts = program.is_some();
         self.csshsetup = program;
         self
     }
@@ -250,6 +261,24 @@ impl SshRemote {
         *self.namesakes.borrow_mut().entry(host.into()).or_insert_with(look_up)
     }
 
+    /// Steps run in the background, where a jump host or proxy cannot ask for a code. So the connection that they share is opened in the
+    /// foreground first. If that fails, the step reports why.
+    fn let_proxy_ask(&self, call: &SshCall<'_>) {
+        let is_due = call.ssh.multiplex.is_some() && call.ssh.may_be_asked(&call.host.name);
+        if !is_due || !self.asked.borrow_mut().insert(call.host.to_string()) {
+            return;
+        }
+
+        let argv = call.ssh.launch(&call.host, &["true".into()]).with_master().argv;
+        let mut command = Command::new(&call.ssh.program);
+        command
+            .args(argv.iter().skip(1))
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
+        let _ = child::status(&mut command, 2 * Duration::from_secs(ssh::PROMPT_SECONDS.into()));
+    }
+
     /// Runs one batch. Hosts whose sudo wants a password are tried once more. `before` and `total` are only for the progress display:
     /// `before` of `total` hosts were done in earlier batches.
     fn run_batch(&self, scripts: &[ScriptCall], before: usize, total: usize) -> Vec<Result<ScriptOutput, RemoteError>> {
@@ -279,6 +308,9 @@ impl SshRemote {
                 progress(before + done, total);
             }
         };
+        for call in &calls {
+            self.let_proxy_ask(call);
+        }
         // The progress is shown at once, because a host that is down reports only after the time-out of the connection.
         on_done(0);
         let mut results = fan_out(&calls, &on_done);
@@ -384,6 +416,19 @@ impl ScriptRunner for SshRemote {
         let config = HostConfig::parse(&String::from_utf8_lossy(&output.stdout), Path::new("/"));
         let is_other_name = !config.hostname.eq_ignore_ascii_case(host);
         is_other_name.then_some(config.hostname)
+    }
+
+    fn ssh_config(&self, host: &str) -> Option<HostConfig> {
+        let call = ScriptCall {
+            host: host.into(),
+            ..ScriptCall::default()
+        };
+        let SshCall { host, mut ssh, .. } = self.ssh_call(&call, self.short_first(host));
+        ssh.multiplex = None;
+        let argv = ssh.launch(&host, &[]).argv;
+        let output = run_with_input(Command::new(&ssh.program).arg("-G").args(argv.iter().skip(1)), b"").ok()?;
+        let config = HostConfig::parse(&String::from_utf8_lossy(&output.stdout), Path::new("/"));
+        (!config.hostname.is_empty()).then_some(config)
     }
 
     fn can_set_up_logins(&self) -> bool {

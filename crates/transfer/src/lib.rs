@@ -6,6 +6,7 @@
 pub mod dns;
 pub mod fsx;
 pub mod keys;
+pub mod route;
 pub mod state;
 pub mod sync;
 pub mod tls;

@@ -1,5 +1,7 @@
 //! The wizard's connections to the outside, and its options.
 
+use std::net::IpAddr;
+
 use dsau_base::sys::Paths;
 use dsau_setup::dialog::Dialog;
 use dsau_setup::remote::ScriptRunner;
@@ -7,6 +9,7 @@ use dsau_setup::remote::ScriptRunner;
 use crate::names::NameService;
 use crate::remote::installation::Package;
 use crate::this_node::ClusterHost;
+use dsau_transfer::route::Route;
 
 /// Everything that a command works with: the files of this system, the name service, other hosts over ssh, the cluster, and the
 /// administrator. Tests replace each of them.
@@ -48,4 +51,8 @@ pub struct Options {
     pub packages: Vec<Package>,
     /// Leave out the first run of cfagent.
     pub no_run: bool,
+    /// The route of all these clients. Without one, a client keeps its route, and a new one gets the one that works.
+    pub route: Option<Route>,
+    /// The address at which clients on the route direct reach the master. Without one, the wizard looks for it.
+    pub master_address: Option<IpAddr>,
 }

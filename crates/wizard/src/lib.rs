@@ -13,7 +13,7 @@
 //! | `operations` | setting up, adding, removing, new keys, recovery |
 //! | `transaction` | the steps of a run, its journal and its rollback |
 //! | `csync` | the service of the package, and members that come and go |
-//! | `clients` | resolving, installing, checking, retrying and releasing clients; collecting their logs |
+//! | `clients` | resolving, installing, checking, retrying and releasing clients; their routes; collecting their logs |
 //! | `role` | whether this system is the master |
 //! | `cluster` | the members, their storage and their shared files |
 //! | `context`, `this_node` | the connections to the outside, and the options |
@@ -47,7 +47,7 @@ pub use context::{Options, Wizard};
 pub use error::{ClientError, ClusterError, FilesError, WizardError};
 pub use names::{NameError, NameService, SystemNameService};
 pub use remote::installation::Package;
-pub use remote::logins::remembered_logins;
+pub use remote::logins::{logins_in, recorded_logins, remembered_logins};
 pub use remote::push::PushFailure;
 pub use site::answers::{Action, Answers};
 pub use site::clog::{LogCoverage, is_clog_enabled, log_coverage, log_site, log_store, package_log_dir};

@@ -12,7 +12,7 @@ use dsau_base::text::same_host;
 pub struct ResolvedHost {
     /// In lower case: fully qualified if the host has such a name, otherwise a short name or an address.
     pub name: String,
-    /// Without loopback and link-local addresses. Never empty if it comes from [`find`].
+    /// Without loopback and link-local addresses. Never empty if it comes from [`find`]; a client that only ssh can find has none.
     pub addresses: Vec<IpAddr>,
 }
 
@@ -84,6 +84,11 @@ pub enum NameError {
         "{name} has the address of the client {client}: run 'csync_wizard --rename {client} {name}', or remove that client first if this is another machine"
     )]
     ListedByAddress { name: String, client: String },
+    /// One name was given with two ssh ports.
+    #[error(
+        "{0} is named with two ports: give each machine a name of its own, with Host, HostName and Port in root's ssh_config"
+    )]
+    TwoPorts(String),
     /// This system has no host name.
     #[error("this system has no host name")]
     Nameless,

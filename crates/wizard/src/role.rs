@@ -49,16 +49,32 @@ pub(crate) fn own_master(
     wanted: Option<&str>,
 ) -> Result<ResolvedHost, WizardError> {
     let own = names::find(names, &own_name(names)?, true);
-    let Some(wanted) = wanted else { return Ok(own?) };
+    let Some(wanted) = wanted else {
+        return Ok(with_interfaces(names, own?));
+    };
     let host = names::find(names, wanted, true)?;
     // The name of another interface of this system is valid too.
     let interfaces = names.interfaces();
     let has_own_name = own.as_ref().is_ok_and(|own| own.name == host.name);
     if has_own_name || host.addresses.iter().any(|address| interfaces.contains(address)) {
-        return Ok(membership::master_with_nodes(paths, names, host));
+        let master = membership::master_with_nodes(paths, names, host);
+        return Ok(if has_own_name {
+            with_interfaces(names, master)
+        } else {
+            master
+        });
     }
     Err(WizardError::AnswersForOtherMaster {
         master: host.name,
         this_system: own.map_or_else(|_| own_name(names).unwrap_or_default(), |own| own.name),
     })
+}
+
+/// If the name of this system resolves only to addresses that a router translates, those of its interfaces are added.
+fn with_interfaces(names: &dyn NameService, mut master: ResolvedHost) -> ResolvedHost {
+    let interfaces = names.interfaces();
+    if !master.addresses.iter().any(|address| interfaces.contains(address)) {
+        master.addresses.extend(interfaces);
+    }
+    master
 }

@@ -308,6 +308,11 @@ fn run_agent(cli: &Options) -> Result<Exit, Fail> {
     }
 
     let mut servers = servers(&paths, &host, &options, cli.candidate.clone());
+    if !options.dry_run && options.method.is_none() {
+        let state = paths.state();
+        let is_pushed = options.pushed;
+        servers = servers.with_trials(move |offered| dsau_agent::trial::choose(&state, offered, is_pushed));
+    }
     // A method, which runs as a child of another agent, sends no report of its own.
     let makes_report = !options.looks_only() && options.method.is_none();
     let recorder = makes_report.then(|| Arc::new(Mutex::new(Recorder::new(&paths, &host))));
@@ -334,12 +339,20 @@ fn run_agent(cli: &Options) -> Result<Exit, Fail> {
         };
     }
 
-    let ending = agent::run(setup);
+    let mut ending = agent::run(setup);
     if options.checks_health {
         return condition::health(&paths, &ending);
     }
+    let failure = pending::settle_own_trial(&paths, &host, &mut servers, &mut terminal.clone());
+    if failure.is_some() {
+        ending.status = exit_status::FAILED;
+        ending.counts.failed += 1;
+    }
     if let Some(recorder) = recorder {
-        let recorder = recorder.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut recorder = recorder.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if let Some(why) = &failure {
+            recorder.add_revert(why);
+        }
         recorder.finish(&options, &ending, &mut servers);
         // Update the hosts whose logs are collected. A master leaves that to cfrun.
         if !options.dry_run && dsau_master::Master::find(&paths).is_err() {

@@ -1,5 +1,6 @@
 //! `cfservd`: serves files to agents and starts the agent for cfrun.
 
+mod keeper;
 mod policy;
 
 use std::ffi::OsString;
@@ -23,12 +24,15 @@ use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::sys::accounts::UNPRIVILEGED_USERS;
 use dsau_base::sys::pid_file::PidFile;
-use dsau_base::sys::{Paths, memory, wait};
+use dsau_base::sys::{memory, wait};
 use dsau_policy::PolicyError;
 use dsau_server::{Server, Timeouts, UnprivilegedUser};
-use dsau_transfer::keys::{KeyError, KeyStore};
+use dsau_transfer::keys::KeyStore;
 use dsau_transfer::state;
-use dsau_transfer::tls::Identity;
+
+use dsau_server::LinkEnd;
+use dsau_transfer::route::Uplink;
+use keeper::Keeper;
 
 /// Interval between checks for a changed policy while no client connects.
 const POLICY_POLL: Duration = Duration::from_secs(2);
@@ -125,15 +129,28 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     }
     super::check_configured("cfservd", "CSYNC_CONFIGURED")?;
 
-    let identity = identity(&policy.paths)?;
+    let identity = super::identity(&policy.paths)?;
     let pid_file = super::take_pid_file(&policy.paths, "cfservd")?;
-    let port = options.port.unwrap_or_else(dsau_transfer::sync::port);
+    // A host on the route ssh has no port, unless the option asks for one.
+    let is_linked = Uplink::read(&policy.paths).is_some();
+    let port = options.port.or_else(|| (!is_linked).then(dsau_transfer::sync::port));
     let store = KeyStore::at(policy.paths.ppkeys());
     let bound = config
         .bind
         .map_or("all addresses".to_string(), |address| address.to_string());
-    let server = Server::bind(config, identity, store, port, Timeouts::default())
-        .map_err(|e| Fail::new(Exit::Failed, format!("cannot listen on TCP port {port} of {bound}")).because(e))?;
+    let server = Server::bind(config, identity, store, port, Timeouts::default()).map_err(|e| {
+        let port = port.unwrap_or_default();
+        Fail::new(Exit::Failed, format!("cannot listen on TCP port {port} of {bound}")).because(e)
+    })?;
+    if is_linked {
+        let failed = Fail::new(
+            Exit::Failed,
+            format!("cannot listen in {}", policy.paths.link().display()),
+        );
+        server
+            .listen_for_links(&policy.paths, LinkEnd::Host)
+            .map_err(|e| failed.because(e))?;
+    }
     if !options.no_fork && !options.debug {
         nix::unistd::daemon(false, false).map_err(|e| Fail::new(Exit::Internal, "cannot daemonize").because(e))?;
         dsau_base::log::to_syslog();
@@ -180,18 +197,10 @@ fn report(errors: &[PolicyError]) -> Fail {
     Fail::silent(Exit::Policy)
 }
 
-fn identity(paths: &Paths) -> Result<Identity, Fail> {
-    let store = KeyStore::at(paths.ppkeys());
-    let key = store.load_local().map_err(|fault| match fault {
-        KeyError::Missing(_) => Fail::new(Exit::Unreachable, dsau_transfer::sync::NO_KEYS),
-        other => Fail::new(Exit::Unreachable, other),
-    })?;
-    Identity::new(&key).map_err(|e| Fail::new(Exit::Internal, e))
-}
-
 struct Daemon {
     policy: Policy,
     server: Server,
+    keeper: Keeper,
     pid_file: PidFile,
     /// Becomes readable when a signal arrives.
     wake: UnixStream,
@@ -222,6 +231,7 @@ impl Daemon {
         Ok(Daemon {
             policy,
             server,
+            keeper: Keeper::default(),
             pid_file,
             wake,
             stop,
@@ -234,10 +244,13 @@ impl Daemon {
 
     fn run(mut self) -> Result<Exit, Fail> {
         use std::io::Read;
-        let address = self.server.address().map_err(|e| Fail::new(Exit::Internal, e))?;
+
         // The warnings come here because the destination of the log is not known when the server is made.
         self.server.warn_about_limits();
-        info!("listening on {address}");
+        match self.server.address() {
+            Some(address) => info!("listening on {address}"),
+            None => info!("listening for the link of the master"),
+        }
 
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
         // A revision on trial is reverted unless the master confirms it. The agent that waits for the confirmation does not
@@ -250,10 +263,13 @@ impl Daemon {
 
         let mut wait = POLICY_POLL;
         loop {
-            let mut fds = [
-                PollFd::new(self.server.readiness_fd(), PollFlags::POLLIN),
-                PollFd::new(self.wake.as_fd(), PollFlags::POLLIN),
-            ];
+            self.keeper.supervise(&self.policy.paths, &self.server);
+            let mut fds: Vec<_> = self
+                .server
+                .readiness_fds()
+                .chain([self.wake.as_fd()])
+                .map(|fd| PollFd::new(fd, PollFlags::POLLIN))
+                .collect();
             let _ = poll(&mut fds, PollTimeout::try_from(wait).unwrap_or(PollTimeout::NONE));
             // Discard the bytes that the signal handlers have written.
             while matches!((&self.wake).read(&mut [0; 64]), Ok(n) if n > 0) {}
@@ -269,6 +285,7 @@ impl Daemon {
 
             if self.reread.swap(0, Ordering::Relaxed) != 0 || self.policy.changed() {
                 self.policy.reload(&self.server);
+                self.keeper.hurry();
             }
             // `accept` may ask to be called again after some time. The loop wakes up then, or sooner to check the policy.
             wait = self.server.accept().unwrap_or(POLICY_POLL).min(POLICY_POLL);

@@ -3,6 +3,7 @@
 pub mod cfagent;
 pub mod cfexecd;
 pub mod cfkey;
+pub mod cflink;
 pub mod cfrole;
 pub mod cfrun;
 pub mod cfservd;
@@ -23,11 +24,14 @@ use crate::tools::Tool;
 use dsau_base::diag::{Exit, Fail};
 use dsau_base::sys::Paths;
 use dsau_base::sys::pid_file::{PidFile, PidFileError};
+use dsau_transfer::keys::{KeyError, KeyStore};
+use dsau_transfer::tls::Identity;
 
 pub static TOOLS: &[&Tool] = &[
     &cfagent::TOOL,
     &cfexecd::TOOL,
     &cfkey::TOOL,
+    &cflink::TOOL,
     &cfrole::TOOL,
     &cfrun::TOOL,
     &cfservd::TOOL,
@@ -52,4 +56,14 @@ fn check_configured(service: &str, variable: &str) -> Result<(), Fail> {
             .hint(format!("set {variable}=1 in /etc/rc.config.d/{service}"))),
         _ => Ok(()),
     }
+}
+
+/// The key of this machine, for TLS.
+fn identity(paths: &Paths) -> Result<Identity, Fail> {
+    let store = KeyStore::at(paths.ppkeys());
+    let key = store.load_local().map_err(|fault| match fault {
+        KeyError::Missing(_) => Fail::new(Exit::Unreachable, dsau_transfer::sync::NO_KEYS),
+        other => Fail::new(Exit::Unreachable, other),
+    })?;
+    Identity::new(&key).map_err(|e| Fail::new(Exit::Internal, e))
 }

@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Write};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueHint};
@@ -19,6 +20,7 @@ use dsau_fanout::ssh::MultiplexOptions;
 use dsau_setup::dialog::{Dialog, ReplayDialog, TextDialog};
 use dsau_setup::remote::{Progress, SshRemote};
 use dsau_site_check::Purpose;
+use dsau_transfer::route::Route;
 use dsau_wizard::{
     Action, Answers, CurrentConfig, Package, STRICT, SystemClusterHost, SystemNameService, Wizard, WizardError,
     is_strict_policy,
@@ -90,6 +92,12 @@ struct Options {
     /// Add the clients without applying the policy, so that 'cfrun --preview' can come first
     #[arg(long, conflicts_with_all = NOT_ADDING)]
     no_run: bool,
+    /// Give the clients this route, instead of the one that they have or that works
+    #[arg(long, value_name = "ROUTE", value_parser = ["direct", "ssh"], conflicts_with_all = NOT_ADDING)]
+    route: Option<String>,
+    /// The address at which the clients reach the master on the route direct
+    #[arg(long, value_name = "ADDRESS", conflicts_with_all = NOT_ADDING)]
+    master_address: Option<IpAddr>,
     /// Make this system the master of these clients, or add them to it, without asking; USER@CLIENT uses sudo
     #[arg(value_name = "CLIENT", conflicts_with = "what")]
     clients: Vec<String>,
@@ -132,6 +140,10 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         return Err(Fail::usage("--install needs clients").hint("name them, or use @cfrun for all that are managed"));
     }
 
+    if (options.route.is_some() || options.master_address.is_some()) && answers.is_none() && !options.retry {
+        return Err(Fail::usage("--route and --master-address need clients")
+            .hint("name them, or use @cfrun for all that are managed"));
+    }
     let packages = options
         .package
         .iter()
@@ -140,6 +152,11 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         install,
         packages: packages.collect::<Result<_, _>>()?,
         no_run: options.no_run,
+        route: options
+            .route
+            .as_deref()
+            .map(|route| if route == "ssh" { Route::Ssh } else { Route::Direct }),
+        master_address: options.master_address,
     };
 
     // Below `DSAU_ROOT`, any user may run the wizard.

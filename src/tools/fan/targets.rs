@@ -151,6 +151,7 @@ impl Targets {
             .collect::<Result<Vec<String>, Fail>>()?;
         let mut ssh = Ssh {
             connect_seconds: options.connect_timeout.filter(|&n| n > 0).unwrap_or(10),
+            waits_for_prompts: options.connect_timeout.is_none() && super::password_prompt::terminal().is_ok(),
             user,
             options: ssh_options,
             ..Ssh::default()
@@ -229,7 +230,7 @@ impl Targets {
             sudo,
         };
         let paths = Paths::from_env();
-        let chosen = prober.choose(&self.hosts, &dsau_wizard::remembered_logins(&paths), &paths);
+        let chosen = prober.choose(&self.hosts, &super::master::recorded_logins(&paths), &paths);
         self.logins.replace(chosen.map_err(super::cannot_run)?);
         Ok(())
     }

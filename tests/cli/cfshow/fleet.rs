@@ -476,6 +476,7 @@ fn overview_names_revisions_and_rollout() {
     let overview = Overview {
         hosts: vec![host("a", 8), host("b", 7)],
         rollout: Some(UnfinishedRollout {
+            is_untouched: false,
             revision: 8,
             state: RolloutState::Interrupted,
         }),

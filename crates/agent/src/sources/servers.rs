@@ -1,23 +1,30 @@
 //! Connections to servers over the csync protocol: one for each server, kept for the whole run.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bstr::{BStr, ByteSlice};
 
 use super::{OpenOptions, Sources, is_local};
+
+use dsau_base::hosts::HostName;
 use dsau_base::hosts::kernel_host_name;
 use dsau_base::sys::Paths;
-use dsau_transfer::fsx::{Local, Source, SourceError};
+use dsau_transfer::fsx::{Local, Revision, Source, SourceError};
+use dsau_transfer::keys::KeyStore;
+use dsau_transfer::route::{Route, Uplink};
 use dsau_transfer::state::{CurrentPolicy, Direction, Sighting, Store};
 use dsau_transfer::sync::{self, ManifestCache, Remote};
 use dsau_transfer::wire::{self, RunningPolicy};
 
 /// How long a server is tried again while it is busy, or has the connection of another run of this machine.
 const PATIENCE: Duration = Duration::from_secs(60);
-const OTHER_RUN_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The pause before the next attempt doubles between these two.
+const MIN_INTERVAL: Duration = Duration::from_millis(20);
+const MAX_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a server may take to accept a connection for a report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -44,7 +51,24 @@ pub struct Servers {
     own_revision: Option<Box<dyn Source>>,
     /// The name of the master, if the master is this machine. In a cluster, another node may have that name by the next report.
     own_master: Option<String>,
+    /// Set for a run that applies its revision.
+    choose: Option<Choose>,
+    /// The number of the revision that this run has put on trial.
+    own_trial: Option<u64>,
 }
+
+/// What a run makes of the revision that the master offers over the link.
+#[derive(Debug)]
+pub enum Choice {
+    /// The revision is kept already, or is on the trial of a rollout.
+    AsOffered,
+    /// The offered revision, on a trial that the run must end.
+    OnTrial(Revision),
+    /// The revision that this host has.
+    Present(Revision),
+}
+
+type Choose = Box<dyn Fn(&Revision) -> Choice>;
 
 type OpenRevision = Box<dyn Fn() -> Result<Option<Box<dyn Source>>, SourceError>>;
 
@@ -67,7 +91,22 @@ impl Servers {
             open_own: None,
             own_revision: None,
             own_master: None,
+            choose: None,
+            own_trial: None,
         }
+    }
+
+    /// For a run that applies its revision. On the route ssh, `choose` is asked about the revision that the master offers.
+    pub fn with_trials(self, choose: impl Fn(&Revision) -> Choice + 'static) -> Self {
+        Servers {
+            choose: Some(Box::new(choose)),
+            ..self
+        }
+    }
+
+    /// The revision whose trial the caller must end after the run.
+    pub fn own_trial(&self) -> Option<u64> {
+        self.own_trial
     }
 
     /// Asks the master for this unpushed tree instead of the revision of this host.
@@ -116,8 +155,7 @@ impl Servers {
                     timeout: REPORT_TIMEOUT,
                     ..sync::Options::default()
                 };
-                let addresses = sync::addresses_of_server(name, self.port, &self.paths);
-                if addresses.is_ok_and(|addresses| self.is_here(&addresses)) {
+                if self.is_here(name).unwrap_or(false) {
                     self.own_master = Some(name.clone());
                 } else if let Ok(remote) = sync::connect(name, &options) {
                     self.open.insert(name.clone(), remote);
@@ -136,18 +174,52 @@ impl Servers {
         masters
     }
 
-    /// Whether a server with these addresses is this machine, and is read without a connection.
-    fn is_here(&self, addresses: &[SocketAddr]) -> bool {
-        !self.force_net
-            && addresses
-                .iter()
-                .all(|a| a.ip().is_loopback() || self.own.contains(&a.ip()))
+    /// Whether a server is this machine, and is read without a connection.
+    fn is_here(&self, name: &str) -> Result<bool, SourceError> {
+        // The name at the other end of a link need not resolve here, or may resolve to the loopback.
+        let store = KeyStore::at(self.paths.ppkeys());
+        if self.force_net || Uplink::to(&self.paths, name).is_some() || store.route(name) == Route::Ssh {
+            return Ok(false);
+        }
+
+        let own_name = kernel_host_name();
+        let addresses = match sync::addresses_of_server(name, self.port, &self.paths) {
+            // The name of this machine need not resolve.
+            Err(_) if own_name.eq_ignore_ascii_case(name) => Vec::new(),
+            resolved => resolved?,
+        };
+
+        // The name of this machine may resolve to an address that a router translates. Its own key is then trusted there.
+        let is_translated = |address: IpAddr| {
+            HostName::new(name).is_alike(&own_name)
+                && store
+                    .load_local()
+                    .is_ok_and(|key| store.trusted("root", address).ok().flatten() == Some(key.public()))
+        };
+        let is_own = |address: IpAddr| address.is_loopback() || self.own.contains(&address) || is_translated(address);
+        Ok(addresses.iter().all(|address| is_own(address.ip())))
+    }
+
+    /// Decides which revision a run copies over the link.
+    fn choose_revision(&mut self, remote: &mut Remote) -> Result<(), SourceError> {
+        let (Some(offered), Some(choose)) = (remote.revision(), &self.choose) else {
+            return Ok(());
+        };
+        match choose(offered) {
+            Choice::AsOffered => Ok(()),
+            Choice::OnTrial(revision) => {
+                self.own_trial = Some(revision.number);
+                remote.choose_revision(revision)
+            }
+            Choice::Present(revision) => remote.choose_revision(revision),
+        }
     }
 
     /// A server accepts one connection from each host. The lock of the agent does not ensure that it is free: a dry run takes no lock, and
     /// a run sends its report after it has released the lock.
     fn connect_in_turn(&self, name: &str, options: &sync::Options) -> Result<Remote, SourceError> {
         let deadline = Instant::now() + PATIENCE;
+        let mut interval = MIN_INTERVAL;
         loop {
             match sync::connect(name, options) {
                 Err(SourceError::Refused(why))
@@ -156,7 +228,8 @@ impl Servers {
                     if Instant::now() >= deadline {
                         return Err(SourceError::Unreachable(why));
                     }
-                    std::thread::sleep(OTHER_RUN_INTERVAL);
+                    std::thread::sleep(interval);
+                    interval = MAX_INTERVAL.min(interval * 2);
                 }
                 result => return result,
             }
@@ -186,13 +259,15 @@ impl Servers {
             ..defaults
         };
 
-        let remote = self.connect_in_turn(name, &connection).inspect_err(|error| {
+        let mut remote = self.connect_in_turn(name, &connection).inspect_err(|error| {
             if let SourceError::Unreachable(why) = error {
                 self.unreachable.insert(name.to_string(), why.clone());
             }
         })?;
 
-        if options.is_master {
+        if remote.is_uplink() {
+            self.choose_revision(&mut remote)?;
+        } else if options.is_master {
             // After an error the next run tries again.
             let _ = sync::MasterAddress::record(&self.paths, name, remote.address().ip());
         }
@@ -228,13 +303,7 @@ impl Sources for Servers {
             return Err(SourceError::Unreachable(why.clone()));
         }
         if !self.open.contains_key(name) {
-            let is_own_name = || kernel_host_name().eq_ignore_ascii_case(name);
-            let addresses = match sync::addresses_of_server(name, self.port, &self.paths) {
-                // The name of this machine need not resolve. Without addresses, `is_here` takes it for this machine.
-                Err(_) if is_own_name() => Vec::new(),
-                resolved => resolved?,
-            };
-            if self.is_here(&addresses) {
+            if self.is_here(name)? {
                 if options.is_master {
                     self.own_master = Some(name.into());
                 }

@@ -110,6 +110,17 @@ impl Paths {
         self.work().join("master-address")
     }
 
+    /// On a host on the route ssh: the home of the link's account, and the sockets of the link.
+    pub fn link(&self) -> PathBuf {
+        // The relay is not root, so this does not depend on the user.
+        self.at("/var/opt/dsau/cfengine/link")
+    }
+
+    /// On a master: the sockets of its links, and the files that ssh reads for them.
+    pub fn links(&self) -> PathBuf {
+        self.state().join("links")
+    }
+
     /// The last known full name of this host.
     pub fn host_name(&self) -> PathBuf {
         self.work().join("host-name")

@@ -18,6 +18,9 @@ use super::{Input, Job, Options, Report, Sink, Start, State, StopSignals, Stream
 use crate::ssh::{Cause, Ssh, known_hosts};
 use cache::Cache;
 pub use cache::forget;
+pub use recorded::{Recorded, with_recorded};
+pub mod remote;
+use crate::ssh::PROMPT_SECONDS;
 use dsau_base::hosts::{Host, HostName};
 use dsau_base::sys::Paths;
 
@@ -33,6 +36,9 @@ pub struct Login {
     port: Option<u16>,
     /// The host key is pinned only under the short name, which the wizard accepts too.
     has_key_alias: bool,
+    /// The name under which ssh_config(5) knows the host, if that is another one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    alias: Option<String>,
 }
 
 impl Login {
@@ -42,13 +48,14 @@ impl Login {
             user: host.user.clone(),
             port: host.port,
             has_key_alias: false,
+            alias: None,
         }
     }
 
-    /// The host with this user and port.
+    /// The host as ssh gets it.
     pub fn destination(&self, host: &Host) -> Host {
         Host {
-            name: host.name.clone(),
+            name: self.alias.as_ref().unwrap_or(&host.name).clone(),
             user: self.user.clone(),
             port: self.port,
         }
@@ -58,9 +65,10 @@ impl Login {
     pub fn job(&self, ssh: &Arc<Ssh>, host: &Host, command: &Arc<[OsString]>, input: Input) -> Job {
         let mut ssh = Arc::clone(ssh);
         if self.has_key_alias {
-            Arc::make_mut(&mut ssh)
-                .options
-                .push(known_hosts::alias_option(HostName::new(&host.name).short(), self.port));
+            Arc::make_mut(&mut ssh).options.push(known_hosts::alias_option(
+                HostName::new(self.alias.as_ref().unwrap_or(&host.name)).short(),
+                self.port,
+            ));
         }
         let destination = (*self != Login::of(host)).then(|| Box::new(self.destination(host)));
         Job {
@@ -118,8 +126,8 @@ impl<'a> Search<'a> {
         let has_domain = HostName::new(&self.host.name).short() != self.host.name;
         match cause {
             // Another login would not help with these.
-            Cause::Busy | Cause::Lost | Cause::Resolve | Cause::Setup => Progress::Failed,
-            // The host may listen on the other port.
+            Cause::Lost | Cause::Resolve | Cause::Setup => Progress::Failed,
+            // The host may listen on the other port. Through a jump host, a closed port looks like a busy sshd.
             _ if self.login.port != self.fallback.port => {
                 self.login = Login::of(&self.fallback);
                 Progress::ProbeAgain
@@ -171,8 +179,24 @@ pub struct Prober<'a> {
 }
 
 impl Prober<'_> {
-    /// The logins of those hosts that have a user or port in `clients`. No other host is contacted.
-    pub fn choose(&self, hosts: &[Host], clients: &[Host], paths: &Paths) -> io::Result<HashMap<Host, Login>> {
+    /// The logins of those hosts that have an alias, a user or a port in `clients`. Only those with a user or port are contacted.
+    pub fn choose(&self, hosts: &[Host], clients: &[Recorded], paths: &Paths) -> io::Result<HashMap<Host, Login>> {
+        let (aliased, clients) = recorded::by_alias(hosts, clients);
+        let found = self.choose_among(&aliased, &clients, paths)?;
+
+        let mut chosen = HashMap::new();
+        for (host, aliased) in hosts.iter().zip(&aliased) {
+            let alias = (aliased != host).then(|| aliased.name.clone());
+            if alias.is_some() || found.contains_key(aliased) {
+                let login = found.get(aliased).cloned().unwrap_or_else(|| Login::of(host));
+                chosen.insert(host.clone(), Login { alias, ..login });
+            }
+        }
+        Ok(chosen)
+    }
+
+    /// As [`Prober::choose`], for hosts under the names that ssh gets.
+    fn choose_among(&self, hosts: &[Host], clients: &[Host], paths: &Paths) -> io::Result<HashMap<Host, Login>> {
         let mut chosen = HashMap::new();
         let candidates = recorded::candidates(hosts, clients, self.ssh);
         if candidates.is_empty() {
@@ -249,8 +273,14 @@ impl Prober<'_> {
         let command = [command.into()].into();
         let job = |search: &Search<'_>| search.login.job(self.ssh, search.host, &command, Input::Nothing);
         let jobs: Vec<Job> = searches.iter().map(job).collect();
+        let may_be_asked = searches.iter().any(|search| self.ssh.may_be_asked(&search.host.name));
+        let connect_seconds = if may_be_asked {
+            PROMPT_SECONDS
+        } else {
+            self.ssh.connect_seconds
+        };
         let options = Options {
-            command_timeout: Some(Duration::from_secs(self.ssh.connect_seconds.into()) + PROBE_TIME),
+            command_timeout: Some(Duration::from_secs(connect_seconds.into()) + PROBE_TIME),
             end_marker: None,
             own_commands: true,
             ..self.options.clone()

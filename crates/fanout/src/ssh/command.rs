@@ -2,12 +2,18 @@
 
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
+use std::sync::LazyLock;
 
 use super::interactive_settings::InteractiveSettings;
 use super::multiplex::{Login, MultiplexOptions, MuxTarget};
 use super::user_config;
 use super::version::version;
 use dsau_base::hosts::Host;
+
+/// The time for a login during which somebody may have to type a code.
+pub const PROMPT_SECONDS: u32 = 120;
+
+static CONFIG: LazyLock<user_config::UserConfig> = LazyLock::new(user_config::read);
 
 /// How ssh is called. [`Ssh::launch`] makes the command line for a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,6 +22,9 @@ pub struct Ssh {
     pub program: PathBuf,
     /// Seconds until a host that does not answer is given up (`ConnectTimeout`). The key exchange counts.
     pub connect_seconds: u32,
+    /// Somebody is at a terminal, where a jump host or proxy may ask for a code. ssh counts that time too, so a host behind one gets the
+    /// `ConnectTimeout` of ssh_config(5), or else [`PROMPT_SECONDS`].
+    pub waits_for_prompts: bool,
     /// The login name for hosts that name none.
     pub user: Option<String>,
     /// Never ask for a password or passphrase (`BatchMode`).
@@ -35,6 +44,7 @@ impl Default for Ssh {
         Ssh {
             program: program("DSAU_SSH", "ssh"),
             connect_seconds: 10,
+            waits_for_prompts: false,
             user: None,
             batch: true,
             options: Vec::new(),
@@ -148,6 +158,12 @@ impl Ssh {
             .or_else(|| Some(local()?.name))
     }
 
+    /// Whether the way to this host may ask the user something; see [`Ssh::waits_for_prompts`].
+    pub fn may_be_asked(&self, host: &str) -> bool {
+        let is_proxy = |keyword: &&str| self.has_option(keyword) || CONFIG.sets(keyword, host);
+        self.waits_for_prompts && ["proxyjump", "proxycommand"].iter().any(is_proxy)
+    }
+
     pub(crate) fn has_option(&self, key: &str) -> bool {
         let sets_key = |option: &String| {
             option
@@ -189,7 +205,11 @@ impl Ssh {
         let mut argv: Vec<OsString> = vec![self.program.clone().into()];
         let mut option = |text: String| argv.extend([OsString::from("-o"), text.into()]);
         option(format!("BatchMode={}", if self.batch { "yes" } else { "no" }));
-        option(format!("ConnectTimeout={}", self.connect_seconds.max(1)));
+        if !self.may_be_asked(&host.name) {
+            option(format!("ConnectTimeout={}", self.connect_seconds.max(1)));
+        } else if !CONFIG.sets("connecttimeout", &host.name) {
+            option(format!("ConnectTimeout={PROMPT_SECONDS}"));
+        }
         option("LogLevel=ERROR".into());
 
         // ssh takes the first value of an option. So the caller's options cannot override the three above, but do override those below.

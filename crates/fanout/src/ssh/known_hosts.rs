@@ -154,6 +154,8 @@ pub fn keys_by_name(text: &str) -> HashMap<String, Vec<PublicKey>> {
 /// The configuration of ssh for a host (`ssh -G`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HostConfig {
+    /// The name that ssh was given. Old versions of ssh do not print it.
+    pub given_name: String,
     /// The name or address to connect to.
     pub hostname: String,
     pub port: u16,
@@ -173,6 +175,9 @@ pub struct HostConfig {
     pub exchanges: Vec<String>,
     /// Whether ssh connects through a proxy (`ProxyCommand`, `ProxyJump`).
     pub proxied: bool,
+    pub proxy_command: Option<String>,
+    /// The jump hosts, each as `[USER@]HOST[:PORT]`.
+    pub jumps: Vec<String>,
 }
 
 impl HostConfig {
@@ -189,19 +194,22 @@ impl HostConfig {
         for line in output.lines() {
             let (key, value) = line.split_once(' ').unwrap_or((line, ""));
             match key {
+                "host" => found.given_name = value.to_string(),
                 "hostname" => found.hostname = value.to_string(),
                 "port" => found.port = value.parse().unwrap_or(22),
                 "user" => found.user = Some(value.to_string()),
                 "hostkeyalias" if value != "none" => found.alias = Some(value.to_ascii_lowercase()),
                 "checkhostip" => found.check_address = value == "yes" || value == "true",
                 "kexalgorithms" => found.exchanges = value.split(',').map(str::to_string).collect(),
-                "proxycommand" | "proxyjump" => found.proxied |= value != "none",
+                "proxycommand" if value != "none" => found.proxy_command = Some(value.into()),
+                "proxyjump" if value != "none" => found.jumps = value.split(',').map(str::to_string).collect(),
                 "userknownhostsfile" => found.known_files = value.split_whitespace().map(place).collect(),
                 "identityfile" => found.identities.push(place(value)),
                 _ => {}
             }
         }
 
+        found.proxied = found.proxy_command.is_some() || !found.jumps.is_empty();
         found.known_as = found
             .alias
             .clone()

@@ -27,7 +27,7 @@ pub mod user_config;
 mod version;
 
 pub use cause::{Cause, SshFailure, explain};
-pub use command::{Launch, Ssh, local, program};
+pub use command::{Launch, PROMPT_SECONDS, Ssh, local, program};
 pub use end_marker::EndMarker;
 pub use interactive_settings::InteractiveSettings;
 pub use multiplex::{MultiplexOptions, MuxTarget};

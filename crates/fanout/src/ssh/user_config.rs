@@ -28,14 +28,14 @@ pub struct UserConfig {
     pub ciphers: bool,
     /// The configuration makes sessions interactive (`RemoteCommand`), or includes a file that may do so.
     pub interactive: bool,
-    /// The keyword of each `User` and `Port` line, with the patterns of its hosts.
+    /// The keyword of each line that [`UserConfig::sets`] knows, with the patterns of its hosts.
     logins: Vec<(String, Vec<String>)>,
     /// The patterns of each `Host` and `Match host` line.
     sections: Vec<Vec<String>>,
 }
 
 impl UserConfig {
-    /// Whether a line with the keyword `user` or `port` may apply to this host.
+    /// Whether a line with the keyword `user`, `port`, `proxyjump`, `proxycommand` or `connecttimeout` may apply to this host.
     pub fn sets(&self, keyword: &str, host: &str) -> bool {
         self.logins
             .iter()
@@ -157,7 +157,10 @@ fn scan(text: &[u8], path: &Path, base: &Path, mut scope: Scope, depth: u32, fou
         };
 
         let keyword = keyword.to_ascii_lowercase();
-        if matches!(keyword.as_str(), "user" | "port") {
+        if matches!(
+            keyword.as_str(),
+            "user" | "port" | "proxyjump" | "proxycommand" | "connecttimeout"
+        ) {
             found.logins.push((keyword.clone(), scope.patterns.clone()));
         }
         match keyword.as_str() {

@@ -322,6 +322,10 @@ impl<'a> Connection<'a> {
             command.args(["-o", option]);
         }
 
+        if let Some(proxy) = store.proxy_option(host) {
+            // ssh starts the proxy with this shell, and the collector's account has none.
+            command.args(["-o", &proxy]).env("SHELL", "/bin/sh");
+        }
         command.args(["--", &host.address, cursor.unwrap_or("start")]);
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         dsau_base::sys::parent_exit::kill_on_parent_exit(&mut command);

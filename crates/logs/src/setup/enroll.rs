@@ -143,6 +143,9 @@ impl Wizard<'_> {
                 (Ok(key), None) => {
                     let listed = roster.hosts.len();
                     let name = self.list(&mut roster, &candidate, key, addition)?;
+                    if let Some(entry) = roster.entry(&name) {
+                        store.save_jumps(entry, self.link(&candidate.host).as_ref())?;
+                    }
                     // The list has grown, so the host is new, and not a repaired one.
                     if roster.hosts.len() > listed {
                         new_hosts.push(candidate.host.clone());

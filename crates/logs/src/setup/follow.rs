@@ -70,9 +70,35 @@ impl Wizard<'_> {
                 roster.records.failures.insert(host.clone(), source.to_string());
             }
         }
-        self.match_clients(&mut roster, site)?;
+        let stored_names = self.match_clients(&mut roster, site)?;
+        self.follow_jumps(store, &roster, site, &stored_names)?;
         self.remove_former_clients(&mut roster, site, visit)?;
         self.await_connections(store, added)
+    }
+
+    /// The keys for jump hosts can change in a run that does not visit the hosts behind them.
+    fn follow_jumps(
+        &self,
+        store: &Store,
+        roster: &Roster,
+        site: &[SiteHost],
+        stored_names: &[Option<String>],
+    ) -> Result<(), SetupError> {
+        let mut has_jumps = false;
+        for (client, name) in site.iter().zip(stored_names) {
+            if let Some(link) = self
+                .link(&self.remote.login(&client.name))
+                .filter(|link| !link.jumps.is_empty())
+                && let Some(entry) = name.as_ref().and_then(|name| roster.entry(name))
+            {
+                store.save_jumps(entry, Some(&link))?;
+                has_jumps = true;
+            }
+        }
+        if has_jumps {
+            store.prepare_for(&roster.hosts)?;
+        }
+        Ok(())
     }
 
     /// Enrolls hosts of the site, and returns the names of those that have not failed. If the log directory moves between the members

@@ -12,6 +12,8 @@ use dsau_setup::remote::{RemoteError, ScriptCall};
 
 use super::{HostError, SetupError, Wizard};
 use crate::store::{HostEntry, Roster, SSH_PORT};
+use dsau_transfer::keys::KeyStore;
+use dsau_transfer::route::LinkRecord;
 
 const PROGRAM: &str = "/opt/dsau/libexec/clog_host";
 const REMOTE_COMMAND: &str = "exec /opt/dsau/libexec/clog_host \"$@\"";
@@ -116,8 +118,17 @@ impl Wizard<'_> {
         self.locally(args).map_err(|source| SetupError::Host { host, source })
     }
 
-    /// The address and port at which the wizard reaches a host, by root's ssh configuration.
+    /// The link of a host, if this system is its master and has it on the route ssh.
+    pub(super) fn link(&self, host: &Host) -> Option<LinkRecord> {
+        KeyStore::at(self.paths.ppkeys()).link(&host.name).ok().flatten()
+    }
+
+    /// The address and port at which the wizard reaches a host: those of its link, or else by root's ssh configuration.
     pub(super) fn endpoint(&self, host: &Host) -> (String, u16) {
+        if let Some(link) = self.link(host) {
+            return (link.login.host, link.login.port);
+        }
+
         let name = self.remote.alias(&host.name).unwrap_or_else(|| host.name.clone());
         let mut command = Command::new(ssh::program("DSAU_SSH", "ssh"));
         let output = run_with_input(command.args(["-G", "--", &name]), b"").unwrap_or_default();

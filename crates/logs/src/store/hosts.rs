@@ -104,6 +104,8 @@ impl Store {
             text.push_str(&format!("{name} {key} address={address} port={port}{relay}\n"));
         }
         let path = self.config("hosts");
-        dsau_base::sys::replace(&path, text.as_bytes(), 0o644).map_err(Error::io("write", &path))
+        dsau_base::sys::replace(&path, text.as_bytes(), 0o644).map_err(Error::io("write", &path))?;
+        self.keep_jumps_of(hosts);
+        Ok(())
     }
 }

@@ -13,6 +13,7 @@ pub(crate) mod blocks;
 mod coverage;
 pub mod expiry;
 mod hosts;
+mod jumps;
 mod roster;
 mod site;
 mod state;
@@ -163,7 +164,7 @@ impl Store {
         let created = File::options().append(true).create(true).open(&lock);
         created.map_err(Error::io("create", &lock))?;
         set_owner(&lock, uid, gid, 0o640)?;
-        for name in self.key_names() {
+        for name in self.key_names().into_iter().chain(self.jump_files()) {
             set_owner(&self.config(&name), 0, user.gid.as_raw(), 0o640)?;
         }
         for host in hosts {

@@ -225,6 +225,13 @@ fn by_address(store: &KeyStore, addresses: &[IpAddr]) -> Found {
 /// The key and addresses of a host that has a key file. A resolved address counts if the key has been seen there, if it is recorded, or if
 /// the host proves its key there now. Otherwise the host keeps the addresses that are known.
 fn by_name(paths: &Paths, named: &NamedKey, resolved: &[IpAddr], known: Option<&Record>) -> Found {
+    let keys = [named.key.fingerprint()].into();
+    // The name of a host on the route ssh may lead to a router, so only the address that the wizard has recorded counts.
+    if let Ok(Some(link)) = KeyStore::at(paths.ppkeys()).link(&named.name) {
+        let addresses = Vec::from_iter(link.address);
+        return Found { keys, addresses };
+    }
+
     let location = Location::read(paths, &named.name).map(|location| location.address);
     let seen: Vec<_> = named.addresses.iter().copied().chain(location).collect();
     let recorded = known.map_or(&[][..], |known| &known.addresses);
@@ -250,7 +257,7 @@ fn by_name(paths: &Paths, named: &NamedKey, resolved: &[IpAddr], known: Option<&
         seen,
     ];
     Found {
-        keys: [named.key.fingerprint()].into(),
+        keys,
         addresses: [addresses]
             .into_iter()
             .chain(fallbacks)

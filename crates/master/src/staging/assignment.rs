@@ -168,4 +168,22 @@ impl Assignment {
             }
         })
     }
+
+    /// The revision with this ID, if the host was given it by one of the pushes that its target remembers.
+    pub fn former(&self, id: &str) -> Option<Assignment> {
+        let earlier = self.target.earlier.iter().map(|(revision, _)| *revision);
+        let stacked = self.target.stack.iter().map(|entry| entry.revision);
+        earlier.chain(stacked).find_map(|revision| {
+            let target = Target {
+                revision,
+                ..Target::default()
+            };
+            let revision = self.snapshot.targets.revision(&target);
+            (revision.id == id).then(|| Assignment {
+                revision,
+                target,
+                ..self.clone()
+            })
+        })
+    }
 }

@@ -48,6 +48,9 @@ pub enum RolloutState {
 pub struct UnfinishedRollout {
     pub revision: u64,
     pub state: RolloutState,
+    /// No host has been given the revision yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_untouched: bool,
 }
 
 /// A rollback that was interrupted or stopped, or has failed on a strict site. The next one completes it.
@@ -139,8 +142,10 @@ impl Targets {
         self.hosts.values_mut().for_each(Target::expire);
     }
 
+    /// A rollout that has ended before its first batch has left nothing to finish.
     pub fn unfinished_rollout(&self) -> Option<UnfinishedRollout> {
         self.rollout
+            .filter(|rollout| !rollout.is_untouched || rollout.state == RolloutState::Running)
     }
 
     /// Whether a new host has no revision of the site yet, and waits for a push.
@@ -226,6 +231,7 @@ impl Targets {
             self.rollout = Some(UnfinishedRollout {
                 revision: last.tree,
                 state,
+                is_untouched: false,
             });
             if state == RolloutState::Stopped {
                 self.mark_stopped(last.tree, [], StopCause::Failure, BTreeSet::new());
@@ -325,7 +331,7 @@ impl Targets {
     /// Marks the change of a rollout that has ended with its `cfrun`.
     pub(super) fn mark_interrupted(&mut self) {
         let is_marked = |revision| self.stopped.iter().any(|stopped| stopped.revision == revision);
-        if let Some(rollout) = self.rollout
+        if let Some(rollout) = self.unfinished_rollout()
             && rollout.state == RolloutState::Interrupted
             && !is_marked(rollout.revision)
         {

@@ -216,6 +216,7 @@ impl<'a> Staging<'a> {
             self.targets.rollout = plan.pushed.map(|revision| UnfinishedRollout {
                 revision,
                 state: RolloutState::Running,
+                is_untouched: true,
             });
         }
         self.save()
@@ -225,6 +226,11 @@ impl<'a> Staging<'a> {
     /// [`Staging::take_back`], or until this value is dropped.
     pub fn try_out(&mut self, plan: &Plan, hosts: &[&str], confirm_timeout: Duration) -> Result<(), StagingError> {
         self.targets.ids.extend(plan.wanted.ids.clone());
+        if let Some(rollout) = self.targets.rollout.as_mut()
+            && plan.pushed.is_some()
+        {
+            rollout.is_untouched = false;
+        }
         for host in hosts {
             let target = self.targets.target_mut(host);
             let wanted = plan.wanted.target_of(host);

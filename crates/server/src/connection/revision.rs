@@ -16,6 +16,7 @@ use dsau_base::sys::Paths;
 use dsau_master::staging::{Assignment, Client, RevisionView, StagingError};
 use dsau_transfer::fsx::{Manifest, Revision, Select};
 use dsau_transfer::keys::Machine;
+use dsau_transfer::route::Route;
 use dsau_transfer::wire::{self, Code, Delta, Reply};
 
 /// Earlier revisions of a host that are tried as the base of a delta.
@@ -109,9 +110,12 @@ impl Connection<'_> {
         let pinned = match &self.served {
             Served::Revision(assignment, _) => {
                 let key = self.key.fingerprint();
-                self.context
-                    .catalog
-                    .pin(assignment, self.client(&key), &id.to_str_lossy())
+                let id = id.to_str_lossy();
+                match self.context.catalog.pin(assignment, self.client(&key), &id) {
+                    // A host on the route ssh may have reverted several revisions, and goes on repairing the one before them.
+                    Err(error) if self.route == Route::Ssh => assignment.former(&id).ok_or(error),
+                    pinned => pinned,
+                }
             }
             // Without staging there is no revision that could be served.
             Served::WorkingTree => Err(StagingError::Withdrawn),

@@ -31,7 +31,7 @@ pub const DONT_WAIT: bool = false;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum ControlMessage {
-    /// To the network process, with the listening socket: [`StartParameters`].
+    /// To the network process, with the listening socket, if there is a port: [`StartParameters`].
     Start = b'B',
     /// To the network process: the new MaxConnections (u32).
     SetMaxConnections = b'M',
@@ -43,16 +43,19 @@ pub enum ControlMessage {
     Log = b'L',
     /// To the monitor, with two descriptors: a new connection and the stream for its messages.
     NewConnection = b'C',
+    /// To the network process, with the same two descriptors: a connection that a link has carried.
+    LinkConnection = b'K',
 }
 
 impl ControlMessage {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::Start,
         Self::SetMaxConnections,
         Self::Ready,
         Self::StartFailed,
         Self::Log,
         Self::NewConnection,
+        Self::LinkConnection,
     ];
 
     /// Splits a packet into its kind and its body.

@@ -65,7 +65,7 @@ pub type OnConnection<'a> = &'a dyn Fn(IpAddr, UnixStream);
 pub struct NetworkProcess {
     user: UnprivilegedUser,
     key: PublicKey,
-    listener: TcpListener,
+    listener: Option<TcpListener>,
     epoll: Epoll,
     state: Mutex<Supervision>,
 }
@@ -93,7 +93,7 @@ impl NetworkProcess {
     pub fn start(
         user: UnprivilegedUser,
         key: PublicKey,
-        listener: TcpListener,
+        listener: Option<TcpListener>,
         max_connections: usize,
     ) -> io::Result<(Self, String)> {
         let process = NetworkProcess {
@@ -111,8 +111,23 @@ impl NetworkProcess {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn listener(&self) -> &TcpListener {
-        &self.listener
+    pub fn listener(&self) -> Option<&TcpListener> {
+        self.listener.as_ref()
+    }
+
+    /// Has the process speak TLS on a connection of a link. Returns the stream for its messages.
+    pub fn hand_over(&self, connection: UnixStream) -> io::Result<UnixStream> {
+        let (ours, theirs) = UnixStream::pair()?;
+        let state = self.state();
+        let running = state.running.as_ref().ok_or(ErrorKind::NotConnected)?;
+        let packet = ControlMessage::LinkConnection.packet(&[]);
+        fd_passing::send(
+            running.control.as_fd(),
+            &packet,
+            &[connection.as_fd(), theirs.as_fd()],
+            DONT_WAIT,
+        )?;
+        Ok(ours)
     }
 
     /// Readable when [`NetworkProcess::handle_messages`] has work.
@@ -154,7 +169,8 @@ impl NetworkProcess {
         };
         let start = ControlMessage::Start.packet(&parameters.encode());
         let mut buffer = [0; MAX_CONTROL];
-        let answer = fd_passing::send(control.as_fd(), &start, &[self.listener.as_fd()], WAIT)
+        let listener = Vec::from_iter(self.listener().map(AsFd::as_fd));
+        let answer = fd_passing::send(control.as_fd(), &start, &listener, WAIT)
             .and_then(|_| fd_passing::receive(control.as_fd(), &mut buffer, WAIT));
         let answer = match answer {
             Ok((count, _)) => buffer.get(..count).unwrap_or_default(),

@@ -26,9 +26,12 @@ use super::message::{
 use crate::acceptor::{Acceptor, ServeConnection};
 use crate::admission::ConnectionSlot;
 use crate::reject::{log_failed_handshake, log_server_full};
+use crate::rules::NO_ADDRESS;
+use crate::threads;
 use crate::timeouts::{LINGER, REJECT, Timeouts};
 use dsau_base::digest::Blake3;
 use dsau_base::sys::{confine, fd_passing};
+use dsau_transfer::tls::Socket;
 use dsau_transfer::tls::{Deadline, KeylessServer, ServerStream, SignFn, refuse};
 use dsau_transfer::wire::{self, Header, Request};
 
@@ -50,16 +53,16 @@ pub fn main() -> io::Result<()> {
     match start(&control, &parameters, listener) {
         Ok((context, acceptor, missing)) => {
             send_control(&control, ControlMessage::Ready, missing.as_bytes())?;
-            context.run(&acceptor)
+            context.run(acceptor.as_ref())
         }
         Err(error) => send_control(&control, ControlMessage::StartFailed, error.to_string().as_bytes()),
     }
 }
 
-fn parse_start(packet: &[u8], fds: Vec<OwnedFd>) -> Option<(StartParameters, TcpListener)> {
-    let [listener] = <[OwnedFd; 1]>::try_from(fds).ok()?;
+fn parse_start(packet: &[u8], fds: Vec<OwnedFd>) -> Option<(StartParameters, Option<TcpListener>)> {
+    let listener = fds.into_iter().next().map(TcpListener::from);
     match ControlMessage::parse(packet)? {
-        (ControlMessage::Start, body) => Some((StartParameters::decode(body)?, TcpListener::from(listener))),
+        (ControlMessage::Start, body) => Some((StartParameters::decode(body)?, listener)),
         _ => None,
     }
 }
@@ -74,11 +77,11 @@ fn send_control(control: &impl AsFd, kind: ControlMessage, text: &[u8]) -> io::R
 fn start(
     control: &OwnedFd,
     parameters: &StartParameters,
-    listener: TcpListener,
-) -> io::Result<(Arc<NetworkContext>, Acceptor, String)> {
+    listener: Option<TcpListener>,
+) -> io::Result<(Arc<NetworkContext>, Option<Acceptor>, String)> {
     let tls = KeylessServer::new(parameters.key).map_err(io::Error::other)?;
     // Before the sandbox: it calls getrlimit(2), which the filter of system calls forbids.
-    let acceptor = Acceptor::new(listener)?;
+    let acceptor = listener.map(Acceptor::new).transpose()?;
     // These signals are meant for the monitor, and this process ends with it.
     confine::ignore(&[Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGPIPE])?;
 
@@ -132,17 +135,20 @@ struct NetworkContext {
 
 impl NetworkContext {
     /// Accepts connections until the monitor closes the control socket.
-    fn run(self: Arc<Self>, acceptor: &Acceptor) -> io::Result<()> {
+    fn run(self: Arc<Self>, acceptor: Option<&Acceptor>) -> io::Result<()> {
         let context = self.clone();
-        let serve: ServeConnection = Arc::new(move |slot, tcp, address| {
-            ClientProxy::serve(&context, slot, tcp, address);
+        let serve: ServeConnection = Arc::new(move |slot, tcp, address| match MonitorChannel::open(&context, &tcp) {
+            Ok(monitor) => ClientProxy::serve(&context, monitor, Some(slot), tcp.into(), address),
+            Err(error) => log::error!("{address}: refused: cannot pass the connection to the monitor: {error}"),
         });
         let mut wait = None;
         loop {
-            let mut polled = [
-                PollFd::new(acceptor.readiness_fd(), PollFlags::POLLIN),
-                PollFd::new(self.control.as_fd(), PollFlags::POLLIN),
-            ];
+            let mut polled: Vec<_> = acceptor
+                .map(Acceptor::readiness_fd)
+                .into_iter()
+                .chain([self.control.as_fd()])
+                .map(|fd| PollFd::new(fd, PollFlags::POLLIN))
+                .collect();
             let timeout = wait.map_or(PollTimeout::NONE, |wait| {
                 PollTimeout::try_from(wait).unwrap_or(PollTimeout::MAX)
             });
@@ -151,21 +157,32 @@ impl NetworkContext {
             let mut buffer = [0; MAX_CONTROL];
             match fd_passing::receive(self.control.as_fd(), &mut buffer, DONT_WAIT) {
                 Ok((0, _)) => return Ok(()),
-                Ok((count, _)) => self.handle_control(buffer.get(..count).unwrap_or_default()),
+                Ok((count, fds)) => self.handle_control(buffer.get(..count).unwrap_or_default(), fds),
                 Err(error) if error.kind() != ErrorKind::WouldBlock => return Err(error),
                 Err(_) => {}
             }
             let max_connections = self.max_connections.load(Ordering::Relaxed);
-            wait = acceptor.accept(max_connections, &self.timeouts, &serve);
+            wait = acceptor.and_then(|acceptor| acceptor.accept(max_connections, &self.timeouts, &serve));
         }
     }
 
-    fn handle_control(&self, packet: &[u8]) {
-        if let Some((ControlMessage::SetMaxConnections, body)) = ControlMessage::parse(packet)
-            && let Ok(number) = body.try_into().map(u32::from_be_bytes)
-        {
-            let number = usize::try_from(number).unwrap_or(usize::MAX);
-            self.max_connections.store(number, Ordering::Relaxed);
+    fn handle_control(self: &Arc<Self>, packet: &[u8], fds: Vec<OwnedFd>) {
+        match (ControlMessage::parse(packet), <[OwnedFd; 2]>::try_from(fds)) {
+            (Some((ControlMessage::SetMaxConnections, body)), _) => {
+                if let Ok(number) = body.try_into().map(u32::from_be_bytes) {
+                    let number = usize::try_from(number).unwrap_or(usize::MAX);
+                    self.max_connections.store(number, Ordering::Relaxed);
+                }
+            }
+            // The monitor has applied the limits to this connection, so it needs no slot here.
+            (Some((ControlMessage::LinkConnection, _)), Ok([connection, stream])) => {
+                let context = Arc::clone(self);
+                threads::spawn(NO_ADDRESS, move || {
+                    let monitor = MonitorChannel::new(stream.into());
+                    ClientProxy::serve(&context, monitor, None, Socket::Link(connection.into()), NO_ADDRESS);
+                });
+            }
+            _ => {}
         }
     }
 }
@@ -208,30 +225,32 @@ impl MonitorChannel {
 /// One client after the handshake, driven by the monitor.
 struct ClientProxy<'a> {
     timeouts: &'a Timeouts,
-    slot: ConnectionSlot,
+    slot: Option<ConnectionSlot>,
     stream: ServerStream,
 }
 
 impl ClientProxy<'_> {
     /// Serves a connection to its end, on its own thread.
-    fn serve(context: &NetworkContext, slot: ConnectionSlot, tcp: TcpStream, address: IpAddr) {
-        let mut monitor = match MonitorChannel::open(context, &tcp) {
-            Ok(monitor) => monitor,
-            Err(error) => return log::error!("{address}: refused: cannot pass the connection to the monitor: {error}"),
-        };
+    fn serve(
+        context: &NetworkContext,
+        mut monitor: MonitorChannel,
+        slot: Option<ConnectionSlot>,
+        socket: Socket,
+        address: IpAddr,
+    ) {
         // The monitor decides whether the address may connect.
         let nonce = match monitor.read(&[MessageKind::Proceed, MessageKind::Denied, MessageKind::Full]) {
             Ok(Some(MessageKind::Proceed)) => <[u8; 32]>::try_from(monitor.body.as_slice()),
             // The monitor has logged why.
             Ok(Some(MessageKind::Denied)) => {
                 let is_full = false;
-                return refuse(tcp, is_full, REJECT);
+                return refuse(socket, is_full, REJECT);
             }
             // `Full`, the only other kind that was expected.
             Ok(Some(_)) => {
                 log_server_full(address, context.max_connections.load(Ordering::Relaxed));
                 let is_full = true;
-                return refuse(tcp, is_full, REJECT);
+                return refuse(socket, is_full, REJECT);
             }
             Ok(None) => return,
             Err(error) => return log::error!("{address}: refused: {error}"),
@@ -253,7 +272,7 @@ impl ClientProxy<'_> {
         });
 
         let deadline = Deadline::after(context.timeouts.handshake);
-        let (stream, proof) = match context.tls.accept(tcp, deadline, nonce, sign) {
+        let (stream, proof) = match context.tls.accept(socket, deadline, nonce, sign) {
             Ok(accepted) => accepted,
             Err(error) => return log_failed_handshake(address, &error),
         };
@@ -291,7 +310,9 @@ impl ClientProxy<'_> {
                 Ok(Some(MessageKind::SendFile)) => self.send_file(monitor),
                 Ok(Some(MessageKind::Authenticated)) => {
                     // The monitor has applied MaxConnections already.
-                    self.slot.authenticate(usize::MAX);
+                    if let Some(slot) = &mut self.slot {
+                        slot.authenticate(usize::MAX);
+                    }
                     Ok(())
                 }
                 Ok(Some(MessageKind::StartPacking)) => self.stream.pack(),
@@ -398,6 +419,10 @@ impl ClientProxy<'_> {
 /// Serves a client after its handshake, with a stream to a monitor that the test plays.
 #[cfg(test)]
 pub(super) fn run_proxy(timeouts: &Timeouts, slot: ConnectionSlot, stream: ServerStream, monitor: UnixStream) {
-    let client = ClientProxy { timeouts, slot, stream };
+    let client = ClientProxy {
+        timeouts,
+        slot: Some(slot),
+        stream,
+    };
     client.run(&mut MonitorChannel::new(monitor));
 }

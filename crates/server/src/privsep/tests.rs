@@ -59,7 +59,7 @@ impl Monitor {
             ipc_margin: Duration::from_millis(300),
             ..Timeouts::default()
         };
-        let server = Server::bind(config, Identity::new(&key).unwrap(), store, 0, timeouts).unwrap();
+        let server = Server::bind(config, Identity::new(&key).unwrap(), store, Some(0), timeouts).unwrap();
         Monitor {
             server,
             limiter: Arc::default(),

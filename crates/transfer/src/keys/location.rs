@@ -57,6 +57,11 @@ impl Location {
 
     /// Records a connection. Returns the new location if the address has changed.
     pub fn update(paths: &Paths, host: &NamedKey, address: IpAddr, now: i64) -> io::Result<Option<Location>> {
+        // A connection through a tunnel says nothing about where the host is.
+        if address.is_loopback() && !host.addresses.iter().any(IpAddr::is_loopback) {
+            return Ok(None);
+        }
+
         let old = Location::read(paths, &host.name);
         let new = Location::after(old, &host.addresses, address, now);
         let (Some(new), Some(file)) = (new, path(paths, &host.name)) else {

@@ -19,6 +19,7 @@ mod store;
 pub use location::Location;
 pub use machine::Machine;
 pub use named::NamedKey;
+pub(crate) use named::file_name as host_file_name;
 pub use pair::PublicKey;
 pub use store::{KeyStore, TrustedKey};
 

@@ -29,7 +29,7 @@ pub struct NamedKey {
 }
 
 /// A host name or address as a file name; `None` if it is neither.
-pub(super) fn file_name(host: &str) -> Option<String> {
+pub(crate) fn file_name(host: &str) -> Option<String> {
     let name = normalized_host_name(host);
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte);
     (!name.is_empty() && !name.starts_with('.') && name.bytes().all(is_plain)).then(|| name.into_owned())

@@ -1,15 +1,18 @@
-//! Connects to a server: tries each of its addresses, and waits while it is busy.
+//! Connects to a server: chooses its route, tries each of its addresses, and waits while it is busy.
 
 use std::cell::Cell;
+use std::net::Ipv4Addr;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Instant;
 
 use super::backoff::{backoff, jitter};
 use super::options::Options;
+use super::session::Way;
 use super::session::{ConnectParams, unreachable};
 use super::{MasterAddress, Remote, tcp};
 use crate::fsx::SourceError;
 use crate::keys::{KeyStore, Location, NamedKey};
+use crate::route::Uplink;
 use crate::wire::KEY_NOT_ACCEPTED;
 use dsau_base::sys::Paths;
 
@@ -82,12 +85,13 @@ pub fn ping(server: &str, options: &Options) -> Result<(), SourceError> {
     }
 }
 
-/// The addresses of a host whose key is stored by name, followed by the one from which it has last connected. If its name does
-/// not resolve, the addresses that are stored with its key come last.
+/// The addresses of a host whose key is stored by name, followed by the one at which it was last seen. If its name does not
+/// resolve, the addresses that are stored with its key come last.
 fn locate(named: &NamedKey, options: &Options) -> Result<Vec<SocketAddr>, SourceError> {
     let resolved = resolve(&named.name, options.port);
     let mut found = resolved.as_ref().cloned().unwrap_or_default();
-    let last = Location::read(&options.paths, &named.name).map(|location| location.address);
+    let last = MasterAddress::of(&options.paths, &named.name)
+        .or_else(|| Location::read(&options.paths, &named.name).map(|location| location.address));
     let stored = if resolved.is_err() {
         named.addresses.as_slice()
     } else {
@@ -102,11 +106,52 @@ fn locate(named: &NamedKey, options: &Options) -> Result<Vec<SocketAddr>, Source
     if found.is_empty() { resolved } else { Ok(found) }
 }
 
-/// Tries each address of the server once.
+/// Connects to a server by its route.
 fn connect_once(server: &str, options: &Options) -> Result<Remote, SourceError> {
     let store = KeyStore::at(options.paths.ppkeys());
-    // A key that is stored by the name of the server is valid at any address, so addresses that the caller knows can be tried first.
+    // A host with a link always has its key stored by name.
     let named = store.named(server);
+    let link = match &named {
+        Some(_) => store
+            .link(server)
+            .map_err(|error| SourceError::Unreachable(format!("cannot connect to {server} (route ssh): {error}")))?,
+        None => None,
+    };
+    let (way, name, address) = match (link, Uplink::to(&options.paths, server)) {
+        (Some(link), _) => (Way::LinkToHost, server.to_string(), link.address),
+        (None, Some(uplink)) => (Way::LinkToMaster, uplink.name, uplink.addresses.first().copied()),
+        (None, None) => return connect_directly(server, store, named, options),
+    };
+
+    // Over a link, no key is accepted by an address or on trust.
+    let named = store.named(&name).ok_or_else(|| {
+        SourceError::Authentication(format!(
+            "{server} (route ssh): there is no valid key host-key@{name}.pub"
+        ))
+    })?;
+    let params = ConnectParams {
+        server: server.to_string(),
+        way,
+        address: SocketAddr::new(address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), options.port),
+        options: options.clone(),
+        disconnected: Cell::new(false),
+        is_near: Cell::new(false),
+        credentials: options.credentials.load(&options.paths)?.clone(),
+        store,
+        named: Some(named),
+    };
+    let socket = params.open()?;
+    Remote::open(params, socket)
+}
+
+/// Tries each address of the server once.
+fn connect_directly(
+    server: &str,
+    store: KeyStore,
+    named: Option<NamedKey>,
+    options: &Options,
+) -> Result<Remote, SourceError> {
+    // A key that is stored by the name of the server is valid at any address, so addresses that the caller knows can be tried first.
     let known_ips = if named.is_some() {
         options.known_addresses.as_slice()
     } else {
@@ -142,6 +187,7 @@ fn connect_once(server: &str, options: &Options) -> Result<Remote, SourceError> 
             Ok(tcp) => {
                 let params = ConnectParams {
                     server: server.to_string(),
+                    way: Way::Direct,
                     address,
                     options: options.clone(),
                     disconnected: Cell::new(false),
@@ -150,7 +196,7 @@ fn connect_once(server: &str, options: &Options) -> Result<Remote, SourceError> 
                     store: store.clone(),
                     named: named.clone(),
                 };
-                match Remote::open(params, tcp) {
+                match Remote::open(params, tcp.into()) {
                     // The key is stored by name, and another host may have taken over this address. So the next address is tried.
                     Err(error @ SourceError::Authentication(_)) if named.is_some() => {
                         authentication_error = authentication_error.or(Some(error))

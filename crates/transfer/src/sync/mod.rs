@@ -6,7 +6,7 @@
 //!
 //! | file | owns |
 //! |---|---|
-//! | `connect` | finding a server at one of its addresses |
+//! | `connect` | finding a server by its route, and at one of its addresses |
 //! | `options` | how to connect |
 //! | `session` | keys and the greeting |
 //! | `credentials` | the key, user and machine that a client shows |
@@ -53,6 +53,7 @@ pub use options::{Compress, Options, port};
 pub use plan::Plan;
 pub use remote::Remote;
 pub use session::is_disconnect;
+pub use tcp::open as open_tcp;
 
 /// The message of cfengine 2, which tools and people look for.
 pub const NO_KEYS: &str = "No public/private key pair exists, create one with cfkey";

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -17,11 +17,13 @@ use super::content::Content;
 use super::frames::FrameStream;
 use super::guesses::{Guesses, Key};
 use super::manifest_cache::{self, ManifestCache};
+use super::session::Way;
 use super::session::{ConnectParams, Session};
 use crate::fsx::{
     BasisFiles, Deliver, Entry, EntryRef, FileList, Manifest, OwnerNames, Revision, Select, Source, SourceError,
 };
 use crate::tls::Deadline;
+use crate::tls::Socket;
 use crate::wire::{self, FileRequest, Reply, Request, RunCounts, RunningPolicy, WANT_SIZE, WANT_WINDOW};
 
 /// A server we are connected to.
@@ -49,8 +51,8 @@ pub struct Remote {
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Remote {
-    pub(super) fn open(params: ConnectParams, tcp: TcpStream) -> Result<Self, SourceError> {
-        let mut session = params.greet(tcp)?;
+    pub(super) fn open(params: ConnectParams, socket: Socket) -> Result<Self, SourceError> {
+        let mut session = params.greet(socket)?;
         // A preview reads the *candidate*, the revision that is to be tried out, instead of the revision that the server offers.
         let revision = match &params.options.candidate {
             Some(id) if session.revision.is_some() => Some(Revision {
@@ -74,6 +76,21 @@ impl Remote {
             ran: None,
             report: None,
         })
+    }
+
+    /// Whether the connection runs over the link of this host.
+    pub fn is_uplink(&self) -> bool {
+        self.params.way == Way::LinkToMaster
+    }
+
+    /// Copies from this revision instead of the one that the server offers. It must be that one, or an earlier one of this host. To be
+    /// called before the first request.
+    pub fn choose_revision(&mut self, revision: Revision) -> Result<(), SourceError> {
+        if self.revision.as_ref().is_some_and(|offered| offered.id != revision.id) {
+            self.stream()?.queue(0, &Request::Pin(revision.id.as_str().into()))?;
+        }
+        self.revision = Some(revision);
+        Ok(())
     }
 
     /// Where manifests are remembered from now on.
@@ -207,7 +224,7 @@ impl Remote {
         let mut stream = match self.stream.take() {
             Some(stream) => stream,
             None => {
-                let mut session = self.params.greet(self.params.tcp()?)?;
+                let mut session = self.params.greet(self.params.open()?)?;
                 pin(&self.params, &mut session, self.revision.as_ref())?;
                 self.notes.extend(session.notes);
                 self.features = session.features;

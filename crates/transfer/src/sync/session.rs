@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 use std::io::{self, ErrorKind};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use bstr::BString;
@@ -13,6 +13,8 @@ use super::options::Options;
 use super::tcp;
 use crate::fsx::{Revision, SourceError};
 use crate::keys::{KeyStore, NamedKey, PublicKey};
+use crate::route;
+use crate::tls::Socket;
 use crate::tls::{Deadline, TlsError};
 use crate::wire::{self, Code, Hello, Reply, Request};
 use dsau_base::sys::clock;
@@ -31,9 +33,22 @@ pub(super) struct Session {
     pub revision: Option<Revision>,
 }
 
+/// The way to a server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Way {
+    /// TCP to its address.
+    Direct,
+    /// This machine is the master, and has a link to the server.
+    LinkToHost,
+    /// The server is the master, and has a link to this machine.
+    LinkToMaster,
+}
+
 /// What is needed to connect, and to connect again.
 pub(super) struct ConnectParams {
     pub server: String,
+    pub way: Way,
+    /// Over a link, this is the recorded address of the server, or else the unspecified one.
     pub address: SocketAddr,
     pub options: Options,
     /// Whether the last error that [`ConnectParams::lost`] translated was the end of the connection.
@@ -47,15 +62,34 @@ pub(super) struct ConnectParams {
 }
 
 impl ConnectParams {
-    /// Opens a new TCP connection to the same address.
-    pub fn tcp(&self) -> Result<TcpStream, SourceError> {
+    /// Opens a new connection.
+    pub fn open(&self) -> Result<Socket, SourceError> {
         self.disconnected.set(false);
-        tcp::open(self.address, &self.options, self.is_near.get())
-            .map_err(|e| unreachable(&self.server, self.address, &e))
+        let Options { paths, connect, .. } = &self.options;
+        let linked = match self.way {
+            Way::Direct => {
+                return tcp::open(self.address, &self.options, self.is_near.get())
+                    .map(Socket::Tcp)
+                    .map_err(|e| unreachable(&self.server, self.address, &e));
+            }
+            Way::LinkToHost => route::call(paths, &self.server, *connect),
+            Way::LinkToMaster => route::connect_to_master(paths, *connect),
+        };
+        linked
+            .map(Socket::Link)
+            .map_err(|why| SourceError::Unreachable(format!("cannot connect to {}: {why}", self.peer())))
+    }
+
+    /// The server in a message.
+    fn peer(&self) -> String {
+        match self.way {
+            Way::Direct => self.server.clone(),
+            Way::LinkToHost | Way::LinkToMaster => format!("{} (route ssh)", self.server),
+        }
     }
 
     /// Authenticates both sides and greets the server.
-    pub fn greet(&self, tcp: TcpStream) -> Result<Session, SourceError> {
+    pub fn greet(&self, socket: Socket) -> Result<Session, SourceError> {
         let trusted_key = match &self.named {
             Some(named) => Some(named.key),
             None => self
@@ -74,7 +108,7 @@ impl ConnectParams {
         let (stream, key) = self
             .credentials
             .identity
-            .connect(tcp, trusted_key, self.deadline())
+            .connect(socket, trusted_key, self.deadline())
             .map_err(|error| self.tls_error(error))?;
         let mut stream = FrameStream::new(stream);
         let mut notes = Vec::new();
@@ -130,7 +164,13 @@ impl ConnectParams {
     /// Sends the greeting and reads the answer. Returns the features that both sides have.
     fn hello(&self, stream: &mut FrameStream) -> Result<u32, SourceError> {
         let time = clock::seconds();
-        let offered = if self.options.compress.wants(stream.out().round_trip()) {
+        // The round trip of a link is not known, and counts as long.
+        let round_trip = if self.way == Way::Direct {
+            stream.out().round_trip()
+        } else {
+            Some(Duration::MAX)
+        };
+        let offered = if self.options.compress.wants(round_trip) {
             wire::FEATURES
         } else {
             wire::FEATURES & !wire::PACKED
@@ -183,7 +223,7 @@ impl ConnectParams {
 
     /// Translates an error of TLS.
     fn tls_error(&self, error: TlsError) -> SourceError {
-        let server = &self.server;
+        let server = self.peer();
         let address = self.address.ip();
         // The file with the trusted key, for the message about a wrong key.
         let file = match &self.named {
@@ -211,7 +251,7 @@ impl ConnectParams {
 
     /// Translates an error of the connection.
     pub fn lost(&self, error: io::Error) -> SourceError {
-        let server = &self.server;
+        let server = self.peer();
         self.disconnected.set(is_disconnect(&error));
         match crate::tls::io_error(error) {
             TlsError::Io(error) if is_disconnect(&error) => {
@@ -231,7 +271,7 @@ impl ConnectParams {
 
     /// Translates an error that the server sent. Control characters in its text are escaped.
     pub fn server_error(&self, code: Code, text: &BString) -> SourceError {
-        let text = format!("{}: {}", self.server, dsau_base::log::clean(&text.to_string()));
+        let text = format!("{}: {}", self.peer(), dsau_base::log::clean(&text.to_string()));
         match code {
             Code::Refused => SourceError::Refused(text),
             Code::Missing => SourceError::Missing,

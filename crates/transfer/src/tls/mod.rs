@@ -7,12 +7,14 @@
 //! | file | owns |
 //! |---|---|
 //! | `verify` | the checks during a handshake |
+//! | `socket` | what TLS runs on |
 //! | `stream` | an encrypted stream with deadlines and gathered writes |
 //! | `remote_key` | a server whose private key is in another process |
 //! | `handshake_proof` | the process with that key: signs for the server and verifies the client |
 
 mod handshake_proof;
 mod remote_key;
+mod socket;
 mod stream;
 mod verify;
 
@@ -20,11 +22,12 @@ pub use stream::{ClientStream, Deadline, ServerStream};
 
 pub use handshake_proof::HandshakeVerifier;
 pub use remote_key::{ClientProof, KeylessServer, SignFn};
+pub use socket::Socket;
 use stream::TlsStream;
 pub use stream::refuse;
 
 use std::io;
-use std::net::TcpStream;
+use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use rustls::client::AlwaysResolvesClientRawPublicKeys;
@@ -84,8 +87,8 @@ impl Identity {
     }
 
     /// Makes the server's side of a handshake. Returns the key that the client has proved to hold.
-    pub fn accept(&self, tcp: TcpStream, deadline: Deadline) -> Result<(ServerStream, PublicKey), TlsError> {
-        accept(&self.server, tcp, deadline)
+    pub fn accept(&self, socket: impl Into<Socket>, deadline: Deadline) -> Result<(ServerStream, PublicKey), TlsError> {
+        accept(&self.server, socket.into(), deadline)
     }
 
     pub fn public(&self) -> Option<PublicKey> {
@@ -96,11 +99,12 @@ impl Identity {
     /// decide about the returned key before it sends anything.
     pub fn connect(
         &self,
-        tcp: TcpStream,
+        socket: impl Into<Socket>,
         known: Option<PublicKey>,
         deadline: Deadline,
     ) -> Result<(ClientStream, PublicKey), TlsError> {
-        let name = ServerName::IpAddress(tcp.peer_addr()?.ip().to_canonical().into());
+        // rustls needs a name, which is neither sent nor checked.
+        let name = ServerName::IpAddress(Ipv4Addr::UNSPECIFIED.into());
         // The verifier stores the server's key here, so that the error of a failed handshake can name it.
         let shown = Arc::new(Mutex::new(None));
         let verifier = verify::PinnedServer::new(&self.provider, known, shown.clone());
@@ -114,7 +118,7 @@ impl Identity {
         config.enable_sni = false;
 
         let tls = ClientConnection::new(Arc::new(config), name).map_err(protocol)?;
-        let mut stream = TlsStream::new(tls, tcp, deadline)?;
+        let mut stream = TlsStream::new(tls, socket.into(), deadline)?;
         stream.probe_often()?;
         if let Err(error) = stream.handshake() {
             let shown = *shown.lock().unwrap_or_else(PoisonError::into_inner);
@@ -152,11 +156,11 @@ fn server_config(
 
 fn accept(
     server: &Arc<ServerConfig>,
-    tcp: TcpStream,
+    socket: Socket,
     deadline: Deadline,
 ) -> Result<(ServerStream, PublicKey), TlsError> {
     let tls = ServerConnection::new(server.clone()).map_err(protocol)?;
-    let mut stream = TlsStream::new(tls, tcp, deadline)?;
+    let mut stream = TlsStream::new(tls, socket, deadline)?;
     stream.handshake()?;
     let key = stream
         .peer()

@@ -3,7 +3,7 @@
 
 use std::cell::RefCell;
 use std::io;
-use std::net::TcpStream;
+
 use std::sync::Arc;
 
 use rustls::crypto::hash::{Context, Hash, HashAlgorithm, Output};
@@ -63,7 +63,7 @@ impl KeylessServer {
     /// holder of the key.
     pub fn accept(
         &self,
-        tcp: TcpStream,
+        socket: impl Into<super::Socket>,
         deadline: Deadline,
         nonce: [u8; 32],
         sign: SignFn,
@@ -73,7 +73,7 @@ impl KeylessServer {
             sign: Some(sign),
             proof: ClientProof::default(),
         }));
-        let accepted = super::accept(&self.server, tcp, deadline);
+        let accepted = super::accept(&self.server, socket.into(), deadline);
         let proof = HANDSHAKE.take().map(|handshake| handshake.proof);
         let (stream, _) = accepted?;
         Ok((stream, proof.unwrap_or_default()))

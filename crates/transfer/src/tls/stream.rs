@@ -1,4 +1,4 @@
-//! An encrypted stream over TCP. A peer that sends or reads slowly cannot extend a deadline, and writes are gathered.
+//! An encrypted stream. A peer that sends or reads slowly cannot extend a deadline, and writes are gathered.
 
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -11,6 +11,7 @@ use nix::sys::socket::{MsgFlags, recv, sendmsg, setsockopt, sockopt};
 use rustls::{ClientConnection, ConnectionCommon, ServerConnection, SideData};
 use rustls_pki_types::CertificateDer;
 
+use super::Socket;
 use super::{TlsError, io_error};
 use crate::keys::PublicKey;
 use crate::wire::Packer;
@@ -41,9 +42,9 @@ impl Deadline {
     }
 }
 
-/// TCP with a deadline. A peer that sends single bytes is cut off at most one wait after the deadline.
-struct TimedTcp {
-    tcp: TcpStream,
+/// A socket with a deadline. A peer that sends single bytes is cut off at most one wait after the deadline.
+struct TimedSocket {
+    socket: Socket,
     deadline: Deadline,
     /// The timeouts that are set on the socket. A server alternates between two deadlines, so to save system calls, a timeout is set only
     /// when a read or write needs a different value.
@@ -55,12 +56,14 @@ struct TimedTcp {
     unread: Range<usize>,
 }
 
-impl TimedTcp {
-    fn new(tcp: TcpStream, deadline: Deadline) -> io::Result<Self> {
-        tcp.set_nodelay(true)?;
-        keepalive(&tcp, 10, 5, 4)?;
-        Ok(TimedTcp {
-            tcp,
+impl TimedSocket {
+    fn new(socket: Socket, deadline: Deadline) -> io::Result<Self> {
+        if let Socket::Tcp(tcp) = &socket {
+            tcp.set_nodelay(true)?;
+            keepalive(tcp, 10, 5, 4)?;
+        }
+        Ok(TimedSocket {
+            socket,
             deadline,
             read_timeout: None,
             write_timeout: None,
@@ -72,10 +75,10 @@ impl TimedTcp {
     fn receive(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let wait = Some(self.deadline.wait);
         if self.read_timeout != wait {
-            self.tcp.set_read_timeout(wait)?;
+            self.socket.set_read_timeout(wait)?;
             self.read_timeout = wait;
         }
-        self.retry(&mut |mut tcp| tcp.read(buffer))
+        self.retry(&mut |mut socket| socket.read(buffer))
     }
 
     fn check_deadline(&self) -> io::Result<()> {
@@ -87,10 +90,10 @@ impl TimedTcp {
 
     /// Repeats an interrupted call. The kernel does not restart calls on sockets with a timeout, and SIGCONT interrupts
     /// them too (signal(7)).
-    fn retry(&self, call: &mut dyn FnMut(&TcpStream) -> io::Result<usize>) -> io::Result<usize> {
+    fn retry(&self, call: &mut dyn FnMut(&Socket) -> io::Result<usize>) -> io::Result<usize> {
         loop {
             self.check_deadline()?;
-            match call(&self.tcp) {
+            match call(&self.socket) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 result => return result.map_err(timed_out),
             }
@@ -116,7 +119,7 @@ fn timed_out(error: io::Error) -> io::Error {
     }
 }
 
-impl Read for TimedTcp {
+impl Read for TimedSocket {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.check_deadline()?;
         if self.unread.is_empty() {
@@ -144,7 +147,7 @@ impl Read for TimedTcp {
     }
 }
 
-impl Write for TimedTcp {
+impl Write for TimedSocket {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.write_vectored(&[IoSlice::new(bytes)])
     }
@@ -153,11 +156,11 @@ impl Write for TimedTcp {
     fn write_vectored(&mut self, records: &[IoSlice<'_>]) -> io::Result<usize> {
         let wait = Some(self.deadline.wait);
         if self.write_timeout != wait {
-            self.tcp.set_write_timeout(wait)?;
+            self.socket.set_write_timeout(wait)?;
             self.write_timeout = wait;
         }
-        self.retry(&mut |tcp| {
-            let sent = sendmsg::<()>(tcp.as_raw_fd(), records, &[], MsgFlags::MSG_NOSIGNAL, None);
+        self.retry(&mut |socket| {
+            let sent = sendmsg::<()>(socket.as_fd().as_raw_fd(), records, &[], MsgFlags::MSG_NOSIGNAL, None);
             Ok(sent?)
         })
     }
@@ -170,7 +173,7 @@ impl Write for TimedTcp {
 /// An encrypted stream. Written data is sent at [`Write::flush`] at the latest.
 pub struct TlsStream<C> {
     tls: C,
-    tcp: TimedTcp,
+    timed: TimedSocket,
     out: Vec<u8>,
     packer: Option<Box<Packer>>,
 }
@@ -185,10 +188,10 @@ where
     C: DerefMut + Deref<Target = ConnectionCommon<S>>,
     S: SideData,
 {
-    pub(super) fn new(tls: C, tcp: TcpStream, deadline: Deadline) -> Result<Self, TlsError> {
+    pub(super) fn new(tls: C, socket: Socket, deadline: Deadline) -> Result<Self, TlsError> {
         Ok(TlsStream {
             tls,
-            tcp: TimedTcp::new(tcp, deadline)?,
+            timed: TimedSocket::new(socket, deadline)?,
             out: Vec::new(),
             packer: None,
         })
@@ -196,10 +199,10 @@ where
 
     pub(super) fn handshake(&mut self) -> Result<(), TlsError> {
         while self.tls.is_handshaking() {
-            let (read, written) = self.tls.complete_io(&mut self.tcp).map_err(|error| {
+            let (read, written) = self.tls.complete_io(&mut self.timed).map_err(|error| {
                 // Sends the alert that says why.
-                let _ = self.tls.write_tls(&mut self.tcp);
-                let _ = self.tcp.tcp.shutdown(Shutdown::Write);
+                let _ = self.tls.write_tls(&mut self.timed);
+                let _ = self.timed.socket.shutdown(Shutdown::Write);
                 io_error(error)
             })?;
             if read == 0 && written == 0 {
@@ -216,20 +219,23 @@ where
 
     /// Reads up to [`READ_AHEAD`] bytes at once from now on. For clients, which receive much data on one connection.
     pub(super) fn read_ahead(&mut self) {
-        self.tcp.read_buffer = vec![0; FIRST_READ_AHEAD];
+        self.timed.read_buffer = vec![0; FIRST_READ_AHEAD];
     }
 
     /// Makes the kernel send a silent peer something every second: a keepalive probe, or the data that it has not acknowledged. This is for
     /// clients. If the server's address moves to another node of a cluster while a client waits for a reply, only the answer of that node
     /// to such a packet reveals it. Probes begin after two seconds, because a working server is not silent for longer.
     pub(super) fn probe_often(&self) -> io::Result<()> {
-        retransmission::limit_interval(self.tcp.tcp.as_fd(), Duration::from_secs(1));
-        keepalive(&self.tcp.tcp, 2, 1, 28)
+        let Socket::Tcp(tcp) = &self.timed.socket else {
+            return Ok(());
+        };
+        retransmission::limit_interval(tcp.as_fd(), Duration::from_secs(1));
+        keepalive(tcp, 2, 1, 28)
     }
 
     /// Sets the deadline for all following operations.
     pub fn arm(&mut self, deadline: Deadline) {
-        self.tcp.deadline = deadline;
+        self.timed.deadline = deadline;
     }
 
     /// The output buffer: frames are encoded directly into it.
@@ -252,11 +258,11 @@ where
 
     /// The shortest round-trip time that the kernel has measured, if any.
     pub fn round_trip(&self) -> Option<Duration> {
-        round_trip::shortest(self.tcp.tcp.as_fd())
+        round_trip::shortest(self.timed.socket.as_fd())
     }
 
     fn put(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let mut tls = rustls::Stream::new(&mut self.tls, &mut self.tcp);
+        let mut tls = rustls::Stream::new(&mut self.tls, &mut self.timed);
         match &mut self.packer {
             None => tls.write_all(bytes)?,
             Some(packer) => {
@@ -285,20 +291,21 @@ where
     /// Closes, then waits up to `wait` for the peer to close its side, so that the last data is not lost to a reset.
     pub fn close_after(mut self, wait: Duration) {
         self.close_notify();
-        linger(&self.tcp.tcp, wait);
+        linger(&self.timed.socket, wait);
     }
 
     fn close_notify(&mut self) {
         let _ = self.flush();
         self.tls.send_close_notify();
         let _ = self.flush();
-        let _ = self.tcp.tcp.shutdown(Shutdown::Write);
+        let _ = self.timed.socket.shutdown(Shutdown::Write);
     }
 
     /// Whether an idle connection was closed by the peer or has unexpected data.
     pub fn stale(&self) -> bool {
         let flags = MsgFlags::MSG_PEEK | MsgFlags::MSG_DONTWAIT;
-        !self.tcp.unread.is_empty() || recv(self.tcp.tcp.as_raw_fd(), &mut [0], flags) != Err(Errno::EAGAIN)
+        !self.timed.unread.is_empty()
+            || recv(self.timed.socket.as_fd().as_raw_fd(), &mut [0], flags) != Err(Errno::EAGAIN)
     }
 }
 
@@ -309,7 +316,7 @@ where
 {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.flush()?;
-        rustls::Stream::new(&mut self.tls, &mut self.tcp).read(buffer)
+        rustls::Stream::new(&mut self.tls, &mut self.timed).read(buffer)
     }
 }
 
@@ -340,30 +347,31 @@ where
 
 /// Refuses a connection before the handshake with an unencrypted alert (RFC 8446, 6): internal_error when the server is
 /// full (`busy`), otherwise access_denied. Blocks for at most `wait`.
-pub fn refuse(mut tcp: TcpStream, busy: bool, wait: Duration) {
+pub fn refuse(socket: impl Into<Socket>, busy: bool, wait: Duration) {
     // The record type alert, the legacy version, a length of 2, and the level fatal.
     const FATAL_ALERT: [u8; 6] = [0x15, 3, 3, 0, 2, 2];
     const ACCESS_DENIED: u8 = 49;
     const INTERNAL_ERROR: u8 = 80;
 
     let description = if busy { INTERNAL_ERROR } else { ACCESS_DENIED };
-    let _ = tcp.set_write_timeout(Some(wait));
-    let _ = tcp.write_all(&[&FATAL_ALERT[..], &[description]].concat());
-    let _ = tcp.shutdown(Shutdown::Write);
-    linger(&tcp, wait);
+    let mut socket = &socket.into();
+    let _ = socket.set_write_timeout(Some(wait));
+    let _ = socket.write_all(&[&FATAL_ALERT[..], &[description]].concat());
+    let _ = socket.shutdown(Shutdown::Write);
+    linger(socket, wait);
 }
 
 /// Reads and drops what the peer still sends. Closing a socket with unread data would reset the connection.
-fn linger(tcp: &TcpStream, wait: Duration) {
+fn linger(mut socket: &Socket, wait: Duration) {
     let end = Instant::now() + wait;
     let mut sink = [0; 4096];
-    let mut tcp = tcp;
+
     for _ in 0..64 {
         let left = end.saturating_duration_since(Instant::now());
-        if left.is_zero() || tcp.set_read_timeout(Some(left)).is_err() {
+        if left.is_zero() || socket.set_read_timeout(Some(left)).is_err() {
             return;
         }
-        match tcp.read(&mut sink) {
+        match socket.read(&mut sink) {
             Ok(n) if n > 0 => {}
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             _ => return,

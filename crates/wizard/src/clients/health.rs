@@ -19,6 +19,7 @@ use crate::context::Environment;
 use crate::error::{ClientError, WizardError};
 use crate::remote::first_run::{FetchFailure, FirstRun};
 use crate::site::{files, staging};
+use dsau_transfer::route::Route;
 
 /// The tolerated difference of clocks, in seconds. More breaks copies that compare times, and confuses readers of logs.
 const MAX_CLOCK_SKEW: u64 = 5;
@@ -33,6 +34,7 @@ const INVALID_POLICY: u64 = 3;
 pub(crate) struct ClientHealth {
     /// The fully qualified name.
     pub client: String,
+    pub route: Route,
     /// Whether `trouble` is empty.
     pub ok: bool,
     /// Why root cannot run commands on the client; `None` if it can.
@@ -117,7 +119,9 @@ pub(crate) fn check_connections(
             && health.keys == Some(true)
             && let Some(failure) = &health.cannot_fetch
         {
-            health.trouble.push(reach::fetch_problem(env.paths, env.host, failure));
+            health
+                .trouble
+                .push(reach::fetch_problem(env.paths, env.host, &health.client, failure));
         }
 
         let push_problem = pushes.remove(&health.client);
@@ -296,10 +300,13 @@ impl ClientHealth {
     /// The client's line in the output of `--check`, with its name padded to `width`.
     pub fn line(&self, width: usize) -> String {
         let text = if self.ok {
+            let route = if self.route == Route::Ssh { ", route ssh" } else { "" };
             format!(
-                "ok, cfagent ran {} ago",
+                "ok, cfagent ran {} ago{route}",
                 duration_text(self.last_run.unwrap_or_default())
             )
+        } else if self.route == Route::Ssh && !self.trouble.iter().any(|trouble| trouble.contains("route ssh")) {
+            format!("{}; route ssh", self.trouble.join("; "))
         } else {
             self.trouble.join("; ")
         };

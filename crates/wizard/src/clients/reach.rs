@@ -9,16 +9,20 @@ use crate::context::Environment;
 use crate::remote::first_run::FetchFailure;
 use crate::remote::{client, fleet};
 use crate::this_node::{ClusterHost, THIS_HOST, ThisNode};
+use dsau_transfer::keys::KeyStore;
+use dsau_transfer::route::Route;
 
-/// Advice on opening a port. `place` names the system in the message, and `command` opens the port in the firewall that is active there.
-fn advice(port: u16, place: &str, command: Option<String>) -> String {
-    match command.filter(|command| !command.is_empty()) {
+/// Advice for a client on the route direct. `place` names the system whose port is closed, and `command` opens the port in the firewall
+/// that is active there.
+fn advice(client: &str, port: u16, place: &str, command: Option<String>) -> String {
+    let opening = match command.filter(|command| !command.is_empty()) {
         Some(command) => format!("open port {port}/tcp on {place}: {command}"),
         None => format!(
-            "no firewall was found on {place}, so check the route and open port {port}/tcp in between (firewalld: \
+            "open port {port}/tcp in between, since no firewall was found on {place} (firewalld: \
              firewall-cmd --add-port={port}/tcp, ufw: ufw allow {port}/tcp, nftables: tcp dport {port} accept)"
         ),
-    }
+    };
+    format!("it has the route direct, so run 'csync_wizard --route ssh {client}' or {opening}")
 }
 
 /// Tries a push to these clients. Returns the problem of each one that it cannot reach, as a clause of a message.
@@ -45,7 +49,7 @@ pub(crate) fn push_problems(env: Environment<'_>, names: &[String]) -> BTreeMap<
     for (name, failure) in failures {
         let mut problem = format!("a push cannot reach it: {}", failure.why);
         if let Some(port) = failure.closed_port {
-            problem = format!("{problem}; {}", advice(port, "it", commands.remove(&name)));
+            problem = format!("{problem}; {}", advice(&name, port, "it", commands.remove(&name)));
         }
         problems.insert(name, problem);
     }
@@ -53,12 +57,12 @@ pub(crate) fn push_problems(env: Environment<'_>, names: &[String]) -> BTreeMap<
 }
 
 /// The problem of a client that cannot fetch from the master, as a clause of a message.
-pub(crate) fn fetch_problem(paths: &Paths, host: &dyn ClusterHost, failure: &FetchFailure) -> String {
+pub(crate) fn fetch_problem(paths: &Paths, host: &dyn ClusterHost, client: &str, failure: &FetchFailure) -> String {
     let mut problem = format!("it cannot fetch from the master: {}", failure.why);
-    if failure.is_unreachable {
+    if failure.is_unreachable && KeyStore::at(paths.ppkeys()).route(client) == Route::Direct {
         let port = sync::port();
         let command = client::firewall(THIS_HOST, port).run(&ThisNode::new(host, paths));
-        problem = format!("{problem}; {}", advice(port, "the master", command.ok()));
+        problem = format!("{problem}; {}", advice(client, port, "the master", command.ok()));
     }
     problem
 }

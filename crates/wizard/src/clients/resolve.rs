@@ -16,8 +16,21 @@ use crate::remote::{client, logins};
 use crate::site::current_config::CurrentConfig;
 use crate::site::package_settings::package_of;
 use crate::site::trust;
+use dsau_transfer::keys::KeyStore;
+use dsau_transfer::route::Route;
 
-/// The owner of each address. Keys are trusted by address, so two systems cannot share one.
+pub(super) const SSH_PORT: u16 = 22;
+
+/// Whether ssh reaches two names at different ports or through different proxies. They are then two machines, even at one address.
+pub(super) fn has_other_sshd(env: Environment<'_>, one: &str, other: &str) -> bool {
+    let way = |name: &str| match env.remote.ssh_config(name) {
+        Some(config) => (config.port, config.jumps, config.proxy_command),
+        None => (env.remote.port(name).unwrap_or(SSH_PORT), Vec::new(), None),
+    };
+    way(one) != way(other)
+}
+
+/// The owner of each address. Two names for one address are one system, unless ssh reaches them in different ways.
 struct AddressOwners(HashMap<IpAddr, String>);
 
 impl AddressOwners {
@@ -32,9 +45,11 @@ impl AddressOwners {
     }
 
     /// Records the host as the owner of its addresses. Fails, and records none, if one of them has an owner.
-    fn take(&mut self, host: &ResolvedHost) -> Result<(), WizardError> {
+    fn take(&mut self, env: Environment<'_>, host: &ResolvedHost) -> Result<(), WizardError> {
         for address in &host.addresses {
-            if let Some(owner) = self.0.get(address) {
+            if let Some(owner) = self.0.get(address)
+                && !has_other_sshd(env, owner, &host.name)
+            {
                 return Err(WizardError::AddressTaken {
                     name: host.name.clone(),
                     address: *address,
@@ -60,14 +75,14 @@ pub(crate) fn free_host<'a>(
     let mut addresses = AddressOwners::of(master);
     for other in taken.filter(|other| other.name != host.name) {
         // A conflict between the other hosts is no reason to refuse this one.
-        let _ = addresses.take(other);
+        let _ = addresses.take(env, other);
     }
-    addresses.take(&host)?;
+    addresses.take(env, &host)?;
     Ok(host)
 }
 
 /// Finds the addresses of a client. With roaming, where the master knows clients by their keys, a name that only ssh_config(5) knows is
-/// enough: cfrun finds the host by the addresses of its key.
+/// enough: cfrun finds the host by the addresses of its key. A client on the route ssh needs no address at all.
 pub(super) fn resolve_client(env: Environment<'_>, name: &str) -> Result<ResolvedHost, NameError> {
     if let Some(address) = logins::moved_to(env.paths, name) {
         let name = name.to_string();
@@ -76,16 +91,25 @@ pub(super) fn resolve_client(env: Environment<'_>, name: &str) -> Result<Resolve
     }
 
     let found = names::find(env.names, name, false);
-    // The name service does not know the name, but ssh may: `target` is the host that ssh would connect to.
-    if matches!(found, Err(NameError::Unknown(_)))
-        && trust::is_roaming(env.paths)
-        && let Some(target) = env.remote.target(name)
-        && let Ok(host) = names::find(env.names, &target, false)
-    {
-        let name = name.trim_end_matches('.').to_ascii_lowercase();
-        return Ok(ResolvedHost { name, ..host });
+    if !matches!(found, Err(NameError::Unknown(_))) {
+        return found;
     }
-    found
+
+    // The name service does not know the name, but ssh may: `target` is the host that ssh would connect to.
+    let target = env
+        .remote
+        .target(name)
+        .map(|target| names::find(env.names, &target, false));
+    let is_proxied = || env.remote.ssh_config(name).is_some_and(|config| config.proxied);
+    let addresses = match target {
+        Some(Ok(host)) if trust::is_roaming(env.paths) => host.addresses,
+        // A port of this system leads there, as to a virtual machine or through a tunnel.
+        Some(Err(NameError::Loopback(_))) => Vec::new(),
+        _ if is_proxied() || KeyStore::at(env.paths.ppkeys()).route(name) == Route::Ssh => Vec::new(),
+        _ => return found,
+    };
+    let name = name.trim_end_matches('.').to_ascii_lowercase();
+    Ok(ResolvedHost { name, addresses })
 }
 
 /// If `name` is the address of one of `clients`, returns the name of that client; otherwise returns `name`.
@@ -157,6 +181,7 @@ fn host_to_add(
     let is_address_of_host = |client: &&String| {
         client.parse().is_ok_and(|address| host.addresses.contains(&address))
             && logins::moved_to(env.paths, client).is_none()
+            && !has_other_sshd(env, client, &host.name)
     };
     if !known.contains(&host.name)
         && let Some(client) = known.iter().find(is_address_of_host).cloned()
@@ -226,14 +251,17 @@ pub(crate) fn resolve_all(
             if is_repeated {
                 return Ok(None);
             }
-            taken.take(&host)?;
+            taken.take(env, &host)?;
             Ok(Some(host))
         });
         match found {
             Ok(None) => {}
             Ok(Some(host)) => {
                 let was_managed = known.contains(&host.name);
-                members.push(Member::new(host, was_managed));
+                members.push(Member {
+                    typed_name: (*name != host.name).then(|| name.clone()),
+                    ..Member::new(host, was_managed)
+                });
             }
             // Administrators may list the master in cfrun.hosts, so that cfrun reaches it too. It is not a client.
             Err(WizardError::MasterItself(own) | WizardError::ClusterMember(own)) if known.contains(&own) => {}

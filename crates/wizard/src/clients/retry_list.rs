@@ -24,6 +24,7 @@ use crate::remote::logins;
 use crate::site::answers::{Action, Answers};
 use crate::site::local;
 use crate::site::package_settings::PackageSettings;
+use dsau_transfer::route::Route;
 
 /// The file name of the list.
 const FILE: &str = "csync_wizard_retry.txt";
@@ -38,6 +39,13 @@ pub(crate) struct RetryOptions {
     pub install: bool,
     pub packages: Vec<PathBuf>,
     pub no_run: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub route: Option<Route>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub master_address: Option<IpAddr>,
+    /// The name as it was typed. ssh_config(5) may get a section for it before the retry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub typed_name: Option<String>,
 }
 
 /// The clients of a list. An invalid line must not block the wizard, and is dropped.
@@ -154,6 +162,8 @@ fn store_retries(
             if *options != RetryOptions::default()
                 && let Ok(json) = serde_json::to_string(options)
             {
+                // The entry may have the alias as its name.
+                let name = logins::parse(&login(name)).map_or_else(|| name.clone(), |entry| entry.name);
                 text.push_str(&format!("{OPTIONS}{name} {json}\n"));
             }
         }
@@ -262,8 +272,18 @@ pub(crate) fn record_failed(
         install: options.install,
         packages: options.packages.iter().map(|package| package.path.clone()).collect(),
         no_run: options.no_run,
+        route: options.route,
+        master_address: options.master_address,
+        typed_name: None,
     };
-    let attempts = failed.iter().map(|name| (name.clone(), current.clone())).collect();
+    let mut earlier = retry_options(env.paths);
+    let mut attempts: BTreeMap<_, _> = failed.iter().map(|name| (name.clone(), current.clone())).collect();
+    for (member, _) in fleet.failed() {
+        let name = &member.host.name;
+        if let Some(attempt) = attempts.get_mut(name) {
+            attempt.typed_name = member.typed_name.clone().or_else(|| earlier.remove(name)?.typed_name);
+        }
+    }
     store_retries(env.paths, env.remote, &clients, &attempts, BTreeMap::new())?;
     if !failed.is_empty() {
         dialog.say(&format!("\n{}", text::remaining(done.len(), done.len() + failed.len())))?;

@@ -9,6 +9,7 @@ use dsau_base::sys::Paths;
 use dsau_transfer::keys::KeyStore;
 
 use crate::clients::health::{self, ClientHealth, digest, evaluate, unreachable_client};
+use crate::clients::links;
 use crate::clients::logs;
 use crate::cluster::lookup::{self, own_cluster};
 use crate::context::Wizard;
@@ -56,6 +57,7 @@ impl Wizard<'_> {
         // Whether the master's cfservd is down. That is judged only on a single machine: in a cluster, the package watches cfservd.
         let is_down = site.running.is_none() && !is_package;
         let is_staged = staging::staged_master(self.paths).is_some();
+        let mut link_failures = self.check_links(&others, is_package)?;
 
         let mut all = Vec::new();
         for (output, member) in &results {
@@ -76,6 +78,12 @@ impl Wizard<'_> {
                 }
                 (fault, _) => unreachable_client(name, fault.as_ref()),
             };
+            health.route = store.route(name);
+            if let Some(why) = link_failures.remove(name) {
+                health.ok = false;
+                health.trouble.push(ClientError::Link(why).to_string());
+            }
+
             // A master on a single machine is not a client, and is listed only if a rule has failed in its last run.
             let is_single_master = *name == own_name && !is_package;
             if is_single_master && health.failed.unwrap_or(0) == 0 {
@@ -99,6 +107,17 @@ impl Wizard<'_> {
             width = width.max(own_name.len());
         }
         self.report_health(all, json, width)
+    }
+
+    /// A link that is up says nothing about the next login, so each node logs in once. Returns the first failure of each host.
+    fn check_links(&self, hosts: &[String], is_package: bool) -> Result<BTreeMap<String, String>, WizardError> {
+        let mut records = links::records(self.paths, hosts);
+        let mut failures = links::check_here(self.paths, &records);
+        if is_package {
+            records.retain(|name, _| !failures.contains_key(name));
+            failures.extend(links::check_from_members(self.env(), &records)?);
+        }
+        Ok(failures)
     }
 
     /// Adds the problems of log collection, and prints a line for each host with its name padded to `width`. Returns the exit status.

@@ -12,6 +12,7 @@ use crate::dialog::prompt::Prompt;
 use crate::error::{WizardError, first_failure};
 use crate::names::{NameError, is_name, refuse_ambiguous};
 use crate::operations::recover::recover;
+use crate::remote::logins;
 use crate::role;
 use crate::site::current_config::managed_name;
 use crate::site::policy::{self, write_policy_file};
@@ -87,7 +88,14 @@ impl Wizard<'_> {
                 trust.remove_name(&new)?;
                 return Err(WizardError::NotClient(old));
             }
-            write_policy_file(self.paths, "cfrun.hosts", &hosts.to_bytes())?;
+            // If ssh_config(5) knows the client by its old name, ssh goes on using that.
+            self.remote
+                .set_alias(&new, &self.remote.alias(&old).unwrap_or_else(|| old.clone()));
+            let text = match self.remote.alias(&new) {
+                Some(alias) => logins::note_alias(&hosts.to_bytes(), &new, &alias),
+                None => hosts.to_bytes(),
+            };
+            write_policy_file(self.paths, "cfrun.hosts", &text)?;
         }
 
         trust.remove_name(&old)?;
@@ -99,7 +107,7 @@ impl Wizard<'_> {
         self.dialog.say(&format!(
             "The client {old} is now listed as {new}. 'cfrun --preview {new}' shows what that changes."
         ))?;
-        if is_unresolved {
+        if is_unresolved && self.remote.alias(&new).is_none() {
             self.dialog.note(&format!(
                 "The name {new} does not resolve. It is listed as typed, and ssh cannot reach the client by it."
             ));

@@ -33,10 +33,11 @@ impl Wizard<'_> {
         let mut stored = retry_list::retry_options(self.paths);
         let mut groups = BTreeMap::<_, Vec<String>>::new();
         for name in clients {
-            groups
-                .entry(stored.remove(&name).unwrap_or_default())
-                .or_default()
-                .push(name);
+            let mut options = stored.remove(&name).unwrap_or_default();
+            if let Some(typed) = options.typed_name.take() {
+                self.remote.set_alias(&name, &typed);
+            }
+            groups.entry(options).or_default().push(name);
         }
 
         let command_line = self.options.clone();
@@ -45,6 +46,8 @@ impl Wizard<'_> {
             // The stored options add to those of the command line. An `--install` on the command line replaces the stored packages.
             self.options = command_line.clone();
             self.options.no_run |= stored.no_run;
+            self.options.route = command_line.route.or(stored.route);
+            self.options.master_address = command_line.master_address.or(stored.master_address);
             if stored.install && !command_line.install {
                 self.options.packages = stored
                     .packages

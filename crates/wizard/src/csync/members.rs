@@ -92,7 +92,7 @@ impl Members<'_> {
         errors.extend(self.run_on_others(&member.name, |other| client::trust(other, &member, &key)));
         if let Some(master) = membership::package_master(self.paths, self.names) {
             // The master's name may be in /etc/hosts only, so the member needs a line for it.
-            client::prepare(host, "member", &master, &key)
+            client::prepare(host, "member", &master, client::Contact::default(), &key)
                 .run(self.remote)
                 .map_err(at_host)?;
         }

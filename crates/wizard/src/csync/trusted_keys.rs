@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use dsau_base::sys;
 use dsau_setup::backup::private_dir;
+use dsau_transfer::route::RECORD_PREFIX;
 
 /// The end of the name of a key that was removed.
 const REMOVED: &str = ".removed";
@@ -106,6 +107,8 @@ impl TrustedKeys {
         }
 
         for (name, copy) in shared.iter().filter(|(name, _)| !local.contains_key(*name)) {
+            // The record of a link has private keys, which must go with it.
+            let copy = if name.starts_with(RECORD_PREFIX) { &[][..] } else { copy };
             sys::replace(&self.shared.join(format!("{name}{REMOVED}")), copy, 0o600)?;
             remove(&self.shared.join(name))?;
         }
@@ -114,15 +117,16 @@ impl TrustedKeys {
     }
 }
 
-/// The key files of other hosts: `USER-ADDRESS.pub`.
+/// The key files of other hosts, such as `USER-ADDRESS.pub`, and the records of their links.
 fn keys(dir: &Path) -> io::Result<BTreeMap<String, Vec<u8>>> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(dir)? {
         let Ok(name) = entry?.file_name().into_string() else {
             continue;
         };
-        if name.ends_with(".pub")
-            && name.contains('-')
+        let is_key = name.ends_with(".pub") && name.contains('-');
+        let is_link = name.starts_with(RECORD_PREFIX) && !name.ends_with(REMOVED);
+        if (is_key || is_link)
             && !name.starts_with('.')
             && let Some(file) = read(&dir.join(&name))?
         {

@@ -35,6 +35,18 @@ pub enum ClientError {
     /// The client's public key file is invalid.
     #[error("its public key is not an Ed25519 key")]
     BadKey,
+    /// The client needs the route ssh.
+    #[error("its dsau is too old for the route ssh")]
+    LacksRoutes,
+    /// The text names the step that has failed.
+    #[error("route ssh: {0}")]
+    Link(String),
+    /// The name belongs to a client that is reached by this other login.
+    #[error("that name belongs to the machine at {0}, and this is another one")]
+    OtherMachine(String),
+    /// The route direct would give the client the address of this other one.
+    #[error("it shares its address with {0}, so it needs the route ssh")]
+    SharedAddress(String),
     /// A script failed.
     #[error("{step} failed there: {why}")]
     Step {
@@ -78,6 +90,11 @@ impl ClientError {
                 "If it is a copy of that system, remove /var/opt/dsau/cfengine/ppkeys/localhost.* on it. If it is the same system \
                  under a new name, run 'csync_wizard --rename {other} NAME'."
             )),
+            ClientError::Link(why) if why.starts_with("cannot log in") => Some("If your own login works, see what the host logs about the user cflink. pam_access, for example, must admit it.".to_string()),
+ClientError::LacksRoutes => Some("Upgrade it with --install or --package.".to_string()),
+            ClientError::OtherMachine(_) => Some(
+                "Give this machine a name of its own, with Host, HostName and Port in root's ssh_config. If it replaces the other one, \
+                 remove that first.".to_string()),
             ClientError::OtherAddress { .. } => Some("Correct the line in its /etc/hosts.".to_string()),
             _ => None,
         }

@@ -35,6 +35,7 @@ fn execute_on(
 
 pub(crate) fn execute(wizard: &mut Wizard<'_>, answers: &Answers) -> Result<Exit, WizardError> {
     require_owner(wizard.env())?;
+    logins::refuse_two_ports(&answers.clients)?;
     let answers = &Answers {
         clients: answers
             .clients

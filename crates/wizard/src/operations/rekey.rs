@@ -3,6 +3,7 @@
 //! All systems first create their next key pair, beside the current one. Only if every system succeeds do they all switch to it, each
 //! client in one step. A client that becomes unreachable meanwhile is reported and left to `--retry`, which exchanges keys over ssh.
 
+use std::collections::HashMap;
 use std::fs;
 use std::io;
 
@@ -14,6 +15,7 @@ use dsau_setup::dialog::Dialog;
 use dsau_setup::remote::ScriptRunner;
 use dsau_transfer::keys::{KeyStore, PrivateKey, PublicKey};
 
+use crate::clients::{links, logs, managed_jumps};
 use crate::clients::{resolve, retry_list};
 use crate::cluster::requirements::require_members;
 use crate::cluster::shared_files;
@@ -24,6 +26,7 @@ use crate::dialog::text;
 use crate::error::WizardError;
 use crate::names::{NameService, ResolvedHost};
 use crate::remote::fleet::{self, Fleet};
+use crate::remote::route_steps;
 use crate::remote::{client, logins};
 use crate::role;
 use crate::site::answers::{Action, Answers};
@@ -33,6 +36,7 @@ use crate::site::{local, staging};
 use crate::transaction::commit::log_change;
 use crate::transaction::journal::{Journal, OpenRun};
 use crate::transaction::journal_copy;
+use dsau_logs::setup::Visit;
 
 pub(crate) fn new_keys(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<Exit, WizardError> {
     let (site, master) = role::require_master(env)?;
@@ -197,6 +201,7 @@ fn use_next_keys(
         }
     }
     staging::publish_settings(env.paths)?;
+    replace_link_keys(env, dialog, master, fleet)?;
     if let Some(package) = package_of(env.paths, master) {
         // A member that takes over compares its key with the one in the copy on the package's file system. So that copy gets the new key
         // before the members do.
@@ -206,6 +211,35 @@ fn use_next_keys(
         shared_files::renew_member_keys(env, dialog)?;
     }
     local::service(env.paths, "restart")
+}
+
+/// Gives the logins of the clients on the route ssh new keys too.
+fn replace_link_keys(
+    env: Environment<'_>,
+    dialog: &mut dyn Dialog,
+    master: &ResolvedHost,
+    fleet: &mut Fleet<'_>,
+) -> Result<(), WizardError> {
+    let earlier = links::records(env.paths, &fleet.succeeded_names());
+    let mut surveys = HashMap::new();
+    fleet.run_optional(
+        |member| {
+            Ok(earlier
+                .contains_key(&member.host.name)
+                .then(|| route_steps::survey(&member.host.name)))
+        },
+        |member, survey| drop(surveys.insert(member.host.name.clone(), survey)),
+    );
+    links::establish(env, master, fleet, &surveys, links::Keys::Replaced)?;
+    let clients = fleet.succeeded_names();
+    managed_jumps::move_keys(env, &clients, &clients, &surveys)?;
+
+    // The log collector has a copy of the keys for jump hosts. It reports its failures, which `--retry` repairs.
+    if earlier.values().any(|link| !link.jumps.is_empty()) {
+        logs::follow(env, dialog, Visit::Named(&[]))?;
+    }
+    managed_jumps::revoke_unused(env, dialog, &earlier);
+    Ok(())
 }
 
 /// The next key of the master, or the current one if it has switched already.

@@ -1,5 +1,7 @@
 //! The closing screens of a run.
 
+use std::collections::BTreeMap;
+
 use dsau_base::sys::Paths;
 use dsau_setup::dialog::Dialog;
 
@@ -12,11 +14,12 @@ use crate::site::current_config::CurrentConfig;
 use crate::site::package_settings::package_of;
 use crate::site::{examples, staging};
 use crate::transaction::run::Run;
+use dsau_base::hosts::{self, Host};
 
-/// Prints the closing lines: connections that do not work, and what the first runs have changed. A host that a push cannot reach is
+/// Prints the closing lines: the routes, connections that do not work, and what the first runs have changed. A host that a push cannot reach is
 /// reported, but does not change the exit status, because it can still fetch the policy.
 pub(super) fn report_first_runs(wizard: &mut Wizard<'_>, run: &Run<'_>) -> Result<(), WizardError> {
-    let mut lines = Vec::new();
+    let mut lines = route_notes(run);
     let mut has_replaced = false;
     if let Some((own, _)) = &run.own_first_run {
         lines.extend(own.report("this system", None));
@@ -45,7 +48,7 @@ pub(super) fn report_first_runs(wizard: &mut Wizard<'_>, run: &Run<'_>) -> Resul
         let failure = member.first_run.cannot_fetch.as_ref()?;
         Some((
             member.host.name.clone(),
-            reach::fetch_problem(wizard.paths, wizard.host, failure),
+            reach::fetch_problem(wizard.paths, wizard.host, &member.host.name, failure),
         ))
     };
     let push_problems = reach::push_problems(wizard.env(), &names);
@@ -57,6 +60,20 @@ pub(super) fn report_first_runs(wizard: &mut Wizard<'_>, run: &Run<'_>) -> Resul
         wizard.dialog.line(&format!("\n{}", lines.join("\n")))?;
     }
     Ok(())
+}
+
+/// One line for all clients that have got their route for the same reason.
+fn route_notes(run: &Run<'_>) -> Vec<String> {
+    let mut by_note = BTreeMap::<_, Vec<_>>::new();
+    for member in run.clients.succeeded() {
+        if let Some(note) = &member.route_note {
+            by_note.entry(note).or_default().extend(Host::named(&member.host.name));
+        }
+    }
+    by_note
+        .iter()
+        .map(|(note, hosts)| format!("{}: {note}", hosts::fold(hosts)))
+        .collect()
 }
 
 /// Ends a brief dialog with advice on what to do next. If no client was configured, an earlier message has advised a retry instead.

@@ -47,7 +47,7 @@ impl<R> ClientStep<R> {
     }
 }
 
-fn call(host: &str, script: &'static str, args: Vec<String>, stdin: &[u8]) -> ScriptCall {
+pub(super) fn call(host: &str, script: &'static str, args: Vec<String>, stdin: &[u8]) -> ScriptCall {
     ScriptCall {
         host: host.to_string(),
         script,
@@ -57,7 +57,7 @@ fn call(host: &str, script: &'static str, args: Vec<String>, stdin: &[u8]) -> Sc
 }
 
 /// A step whose script has no other statuses than 0 and failure.
-fn simple_step<R>(
+pub(super) fn simple_step<R>(
     what: &'static str,
     call: ScriptCall,
     read: impl Fn(ScriptOutput) -> Result<R, ClientError> + 'static,
@@ -154,14 +154,49 @@ pub(crate) fn stop_schedule(host: &str) -> ClientStep<()> {
     )
 }
 
-/// Adds the master to /etc/hosts, saves the state for a rollback, creates keys if there are none, and trusts the key of the
+/// How a client finds its master.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Way {
+    /// By a line in /etc/hosts with the first address of the master.
+    #[default]
+    HostsFile,
+    /// The name resolves to that address already.
+    Resolver,
+    /// The client has the route ssh.
+    Link,
+}
+
+/// What a client is told about its master, apart from name, addresses and key.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Contact {
+    pub way: Way,
+    /// The client accepts the key of the master at any address.
+    pub is_named: bool,
+    /// The address from which the master logs in, as the client sees it.
+    pub source: Option<IpAddr>,
+}
+
+/// Saves the state for a rollback, tells the client how to find the master, creates keys if there are none, and trusts the key of the
 /// master. Returns the client's public key and start-up file.
-pub fn prepare(host: &str, run: &str, master: &ResolvedHost, key: &PublicKey) -> ClientStep<(PublicKey, Vec<u8>)> {
+pub(crate) fn prepare(
+    host: &str,
+    run: &str,
+    master: &ResolvedHost,
+    contact: Contact,
+    key: &PublicKey,
+) -> ClientStep<(PublicKey, Vec<u8>)> {
     const END: &[u8] = b"-----END PUBLIC KEY-----\n";
     let addresses = to_words(&master.addresses);
     let name = master.name.clone();
     let here = addresses.join(", ");
     let mut args = vec![run.to_string(), name.clone(), master.short().to_string()];
+    let way = match contact.way {
+        Way::HostsFile => "hosts",
+        Way::Resolver => "resolver",
+        Way::Link => "link",
+    };
+    args.extend([way, if contact.is_named { "yes" } else { "no" }].map(String::from));
+    args.push(contact.source.map(|source| source.to_string()).unwrap_or_default());
     args.extend(addresses);
     ClientStep {
         call: call(host, scripts::PREPARE, args, key.pem().as_bytes()),
@@ -441,7 +476,7 @@ pub(crate) fn standing(
 
 /// Ends management of this client, except for its start-up file, which is returned for [`disable`].
 pub(crate) fn forget(host: &str, master: &ResolvedHost) -> ClientStep<Vec<u8>> {
-    let call = call(host, scripts::FORGET, to_words(&master.addresses), b"");
+    let call = call(host, scripts::FORGET, name_and_addresses(master), b"");
     simple_step("stopping cfservd", call, |output| Ok(output.stdout))
 }
 
@@ -470,7 +505,7 @@ pub(crate) fn switch_key(host: &str, master: &ResolvedHost, key: &PublicKey) -> 
     let call = call(
         host,
         scripts::SWITCH_KEY,
-        to_words(&master.addresses),
+        name_and_addresses(master),
         key.pem().as_bytes(),
     );
     simple_step("switching to the new key", call, |output| {
@@ -509,7 +544,11 @@ pub(crate) fn collect_facts(host: &str, master: &ResolvedHost) -> ClientStep<Scr
     }
 }
 
-fn to_words(addresses: &[IpAddr]) -> Vec<String> {
+fn name_and_addresses(master: &ResolvedHost) -> Vec<String> {
+    [vec![master.name.clone()], to_words(&master.addresses)].concat()
+}
+
+pub(super) fn to_words(addresses: &[IpAddr]) -> Vec<String> {
     addresses.iter().map(IpAddr::to_string).collect()
 }
 
@@ -555,7 +594,7 @@ mod tests {
                 fs::create_dir(paths.at("/etc")).unwrap();
                 fs::write(paths.at("/etc/hosts"), before).unwrap();
                 for run in ["1", "2"] {
-                    let call = prepare("client", run, &master, &key).take_call();
+                    let call = prepare("client", run, &master, Contact::default(), &key).take_call();
                     let mut shell = std::process::Command::new("/bin/sh");
                     shell
                         .args(["-c", call.script, "sh"])

@@ -30,6 +30,10 @@ pub(crate) struct Member {
     pub first_run: FirstRun,
     /// Whether management was ended on the client itself, and not only on the master.
     pub is_unconfigured: bool,
+    /// A sentence about the route that this run has given the client, without its name.
+    pub route_note: Option<String>,
+    /// The name as it was typed, if that is another one.
+    pub typed_name: Option<String>,
 }
 
 impl Member {
@@ -43,6 +47,8 @@ impl Member {
             warning: None,
             first_run: FirstRun::default(),
             is_unconfigured: false,
+            route_note: None,
+            typed_name: None,
         }
     }
 }

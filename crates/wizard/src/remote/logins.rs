@@ -4,6 +4,7 @@
 //! cfrun.hosts, where `HOST:PORT` itself means the port of cfservd. Another comment keeps the *alias*: the name as it was typed, if
 //! ssh_config(5) knows the host by that name.
 
+use std::collections::HashMap;
 use std::fs;
 use std::net::IpAddr;
 
@@ -13,7 +14,9 @@ use dsau_base::sys::Paths;
 use dsau_setup::remote::ScriptRunner;
 use dsau_transfer::keys::Location;
 
+use crate::names::NameError;
 use crate::names::{self, NameService, is_name};
+use dsau_fanout::fan::logins::Recorded as Login;
 
 const HOST_COMMENT: &str = " # ssh host ";
 const USER_COMMENT: &str = " # ssh user ";
@@ -29,13 +32,6 @@ pub(crate) fn parse(client: &str) -> Option<Host> {
     let has_valid_user = host.user.as_ref().is_none_or(|user| user.bytes().all(is_plain));
     let has_valid_name = is_name(&host.name) || host.name.parse::<IpAddr>().is_ok();
     (has_valid_user && has_valid_name).then_some(host)
-}
-
-/// What the comments of a line say.
-#[derive(Debug, PartialEq, Eq)]
-struct Login {
-    host: Host,
-    alias: Option<String>,
 }
 
 /// Parses a line of cfrun.hosts. Returns the line without its login comments and its line end, and the login that it describes.
@@ -92,17 +88,23 @@ fn annotate(text: &[u8], login_of: impl Fn(&str) -> Option<Login>) -> Vec<u8> {
     out
 }
 
-fn recorded(paths: &Paths) -> Vec<Login> {
+/// The clients in the cfrun.hosts of this machine, with their logins.
+pub fn recorded_logins(paths: &Paths) -> Vec<Login> {
     let text = fs::read(paths.master().join("inputs/cfrun.hosts"))
         // A cluster member that is not the master has a copy, which it needs to recover a run.
         .or_else(|_| fs::read(paths.inputs().join("cfrun.hosts")))
         .unwrap_or_default();
+    logins_in(&text)
+}
+
+/// The same for the text of any cfrun.hosts.
+pub fn logins_in(text: &[u8]) -> Vec<Login> {
     text.lines().filter_map(parse_line).map(|(_, login)| login).collect()
 }
 
 /// The clients in cfrun.hosts, with their users and ports.
 pub fn remembered_logins(paths: &Paths) -> Vec<Host> {
-    recorded(paths).into_iter().map(|login| login.host).collect()
+    recorded_logins(paths).into_iter().map(|login| login.host).collect()
 }
 
 /// If a client is named by an address, but has last connected from another one, returns that other address. Returns `None` if the
@@ -116,7 +118,7 @@ pub(crate) fn moved_to(paths: &Paths, name: &str) -> Option<IpAddr> {
 
 /// Uses the logins in cfrun.hosts from now on, where no other user or port is in use yet.
 pub(crate) fn load_logins(paths: &Paths, names: &dyn NameService, remote: &dyn ScriptRunner) {
-    for Login { host, alias } in recorded(paths) {
+    for Login { host, alias } in recorded_logins(paths) {
         if let Some(alias) = alias
             && remote.alias(&host.name).is_none()
         {
@@ -133,6 +135,21 @@ pub(crate) fn use_recorded_login(names: &dyn NameService, remote: &dyn ScriptRun
         host.port = remote.port(&host.name).or(host.port);
         use_login(names, remote, &host);
     }
+}
+
+/// Fails if one name comes with two ports. Those are two machines, and each needs a name of its own.
+pub(crate) fn refuse_two_ports(clients: &[String]) -> Result<(), NameError> {
+    let mut ports = HashMap::new();
+    for host in clients.iter().filter_map(|client| parse(client)) {
+        if let Some(port) = host.port
+            && ports
+                .insert(host.name.to_ascii_lowercase(), port)
+                .is_some_and(|other| other != port)
+        {
+            return Err(NameError::TwoPorts(host.name));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the name in `[USER@]HOST[:PORT]`, and uses user and port from now on. Anything else is returned whole, and fails as a
@@ -191,6 +208,19 @@ pub(crate) fn note_logins(remote: &dyn ScriptRunner, text: &[u8], reached: &[Str
         is_reached(host).then(|| Login {
             host: remote.login(host),
             alias: remote.alias(host),
+        })
+    })
+}
+
+/// Makes `alias` the name by which ssh reaches a host in the text of cfrun.hosts.
+pub(crate) fn note_alias(text: &[u8], name: &str, alias: &str) -> Vec<u8> {
+    let mut logins = logins_in(text);
+    logins.retain(|login| login.host.name == name);
+    annotate(text, |host| {
+        let old = logins.iter().find(|login| login.host.name == host)?;
+        Some(Login {
+            alias: Some(alias.into()),
+            ..old.clone()
         })
     })
 }

@@ -7,4 +7,5 @@ pub mod fleet;
 pub mod installation;
 pub mod logins;
 pub mod push;
+pub(crate) mod route_steps;
 pub mod scripts;

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, HashSet};
 use dsau_base::hosts::{CfrunHost, CfrunHosts};
 use dsau_base::sys::Paths;
 use dsau_master::calls::{Connector, FailureKind, Progress, Run};
+use dsau_transfer::keys::KeyStore;
+use dsau_transfer::route::Route;
 use dsau_transfer::{sync, wire};
 
 /// How many clients are called at once. Each closed port can cost a time-out.
@@ -14,7 +16,7 @@ const AT_ONCE: usize = 64;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PushFailure {
     pub why: String,
-    /// The port of cfservd, if no connection could be made.
+    /// The port of cfservd, if no connection could be made on the route direct.
     pub closed_port: Option<u16>,
 }
 
@@ -49,7 +51,8 @@ pub(crate) fn try_push(paths: &Paths, names: &[String]) -> BTreeMap<String, Push
             && !why.contains(wire::REPEATED_CONNECTION)
         {
             let port = || hosts[number].port.unwrap_or_else(sync::port);
-            let closed_port = (kind == FailureKind::Unreachable).then(port);
+            let is_direct = KeyStore::at(paths.ppkeys()).route(&hosts[number].name) == Route::Direct;
+            let closed_port = (kind == FailureKind::Unreachable && is_direct).then(port);
             failures.insert(hosts[number].name.clone(), PushFailure { why, closed_port });
         }
     });

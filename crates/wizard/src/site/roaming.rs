@@ -15,6 +15,7 @@ use super::policy::write_policy_file;
 use super::trust::{Trust, is_roaming};
 use crate::error::WizardError;
 use crate::names::{NameService, ResolvedHost};
+use dsau_transfer::route::Route;
 
 /// The name for `--enable` and `--disable`.
 pub(crate) const NAME: &str = "roaming";
@@ -68,7 +69,10 @@ pub(crate) fn switch_roaming(
     if on {
         problems = name_keys(names, &mut trust, &site.clients)?;
     } else {
-        for named in trust.store.all_named() {
+        // A client on the route ssh has no address for its key.
+        let mut direct = trust.store.all_named();
+        direct.retain(|named| trust.store.route(&named.name) == Route::Direct);
+        for named in direct {
             let has_stored_address = names
                 .addresses(&named.name)
                 .iter()

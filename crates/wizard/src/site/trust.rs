@@ -1,7 +1,7 @@
 //! The public keys of clients that the master trusts.
 //!
 //! Each key is stored for the addresses of its client. With *roaming*, it is also stored under the client's name, and is then accepted
-//! from any address.
+//! from any address. The key of a client on the route ssh is stored only under its name.
 
 use std::cell::OnceCell;
 use std::fs;
@@ -17,6 +17,7 @@ use super::local::{self, USER};
 use crate::error::WizardError;
 use crate::names::ResolvedHost;
 use crate::remote::logins;
+use dsau_transfer::route::Route;
 
 /// The prefix of trusted keys in a backup.
 pub(crate) const KEY_PREFIX: &str = "key_";
@@ -54,6 +55,9 @@ impl<'a> Trust<'a> {
 
     /// Trusts a key that came over ssh, in the place of the host's earlier one.
     pub fn add(&mut self, host: &ResolvedHost, key: &PublicKey) -> Result<(), WizardError> {
+        let is_linked = self.store.route(&host.name) == Route::Ssh;
+        let host = &self.with_own_addresses(host);
+
         // Another host may have had one of these addresses before. It loses the address, and keeps its key under its name.
         for other in self
             .named
@@ -80,7 +84,7 @@ impl<'a> Trust<'a> {
         Machine::forget(self.paths, &host.name).map_err(failed)?;
         local::trust(&self.store, &host.addresses, key)?;
         // With roaming, the key is stored by name too, unless it is the master's own: all members of its cluster share that.
-        if self.is_roaming && self.store.load_local()?.public() != *key {
+        if (self.is_roaming || is_linked) && self.store.load_local()?.public() != *key {
             self.add_name(host, key)?;
         } else {
             self.remove_name(&host.name)?;
@@ -94,9 +98,24 @@ impl<'a> Trust<'a> {
         local::distrust(&self.store, &abandoned)
     }
 
-    /// Removes the key of a host, both under its name and for its addresses. An address of the host that another host's named key lists
-    /// is left alone.
+    /// The name of a host on the route ssh may resolve to the address of a router, or of another host.
+    fn with_own_addresses(&self, host: &ResolvedHost) -> ResolvedHost {
+        let mut host = host.clone();
+        if self.store.route(&host.name) == Route::Ssh {
+            host.addresses.clear();
+        }
+        host
+    }
+
+    /// Takes a host off the route ssh. Its link ends, and the private keys of its logins are gone.
+    pub fn remove_link(&self, name: &str) -> Result<(), WizardError> {
+        self.store.link_file(name).map_or(Ok(()), |file| local::remove(&file))
+    }
+
+    /// Removes the link and the key of a host, both under its name and for its addresses. An address of the host that another host's
+    /// named key lists is left alone.
     pub fn remove(&mut self, host: &ResolvedHost) -> Result<(), WizardError> {
+        let host = &self.with_own_addresses(host);
         let mut addresses = self.addresses_of(&host.name);
         self.take_from_list(&host.name);
         let is_free = |address: &&IpAddr| self.named.iter().all(|other| !other.addresses.contains(address));
@@ -125,6 +144,7 @@ impl<'a> Trust<'a> {
         let mut files = Vec::new();
         for named in self.named.iter().filter(|named| names.contains(&named.name)) {
             files.extend(self.store.named_file(&named.name));
+            files.extend(self.store.link_file(&named.name));
             let file = |address: &IpAddr| self.store.trusted_file(USER, *address).ok();
             files.extend(named.addresses.iter().filter_map(file));
         }
@@ -160,6 +180,9 @@ impl<'a> Trust<'a> {
             return Ok(());
         };
 
+        if let Some(link) = self.store.link(old)? {
+            self.store.store_link(new, &link)?;
+        }
         let host = ResolvedHost {
             name: new.into(),
             addresses,
@@ -185,8 +208,9 @@ impl<'a> Trust<'a> {
         Ok(())
     }
 
-    /// Removes the key that is stored under a name, and the host's last location. The key stays trusted for its addresses.
+    /// Removes the key that is stored under a name, and the host's link and last location. The key stays trusted for its addresses.
     pub fn remove_name(&mut self, name: &str) -> Result<(), WizardError> {
+        self.remove_link(name)?;
         self.take_from_list(name);
         Location::forget(self.paths, name);
         self.store.named_file(name).map_or(Ok(()), |file| local::remove(&file))
@@ -207,6 +231,8 @@ impl<'a> Trust<'a> {
 
         let named = |name: &String| Some((format!("{KEY_PREFIX}@{name}"), self.store.named_file(name)?));
         let mut files: Vec<_> = all_names.iter().filter_map(named).collect();
+        let link = |name: &String| Some((format!("{KEY_PREFIX}link@{name}"), self.store.link_file(name)?));
+        files.extend(names.iter().filter_map(link));
         for address in all_addresses {
             files.push((
                 format!("{KEY_PREFIX}{address}"),

@@ -10,6 +10,8 @@ use super::journal::{Journal, OpenRun, files_to_save};
 use super::rollback::roll_back;
 use super::run::Run;
 use super::{journal_copy, policy_place, steps};
+use crate::clients::links;
+use crate::clients::managed_jumps;
 use crate::context::{Environment, Options};
 use crate::dialog::prompt::Prompt;
 use crate::dialog::text;
@@ -47,6 +49,7 @@ pub(crate) fn transact<R>(
     change: impl FnOnce(&mut dyn Dialog) -> Result<R, WizardError>,
 ) -> Result<R, WizardError> {
     let saved_files = files_to_save(env.paths, &journal.touched, keys)?;
+    let links = links::records(env.paths, &journal.touched);
     let mut journal = journal.clone();
     // A recovery needs the ssh users and ports of the clients that have any. For all others, the login is just the name.
     journal.logins = journal
@@ -88,6 +91,7 @@ pub(crate) fn transact<R>(
             log_change(&journal);
             policy_place::remove_keys_on_members(env.remote, &run);
             journal_copy::end_run(env, &run)?;
+            managed_jumps::revoke_unused(env, dialog, &links);
             Ok(value)
         }
         Err(cause) => {

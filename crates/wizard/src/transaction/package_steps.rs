@@ -68,13 +68,21 @@ pub(super) fn prepare_members(
     let this = ThisNode::new(env.host, env.paths);
 
     // The same two steps run first on this member, and then on the others over ssh.
-    client::prepare(&here, id, master, &key)
+    client::prepare(&here, id, master, client::Contact::default(), &key)
         .run(&this)
         .and_then(|_| node_step::store(&here, /* is_here */ true, package, &files).run(&this))
         .map_err(|source| ClusterError::node(&here, source))?;
 
     run.nodes.run_and_store(
-        |node| Ok(client::prepare(&node.host.name, id, master, &key)),
+        |node| {
+            Ok(client::prepare(
+                &node.host.name,
+                id,
+                master,
+                client::Contact::default(),
+                &key,
+            ))
+        },
         |node, (_, rc)| node.rc = rc,
     );
     run.nodes

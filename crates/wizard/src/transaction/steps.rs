@@ -13,12 +13,15 @@ use super::package_steps;
 use super::record::{self, record};
 use super::run::Run;
 use crate::clients::retry_list;
+use crate::clients::routes::{self, MasterSide};
+use crate::clients::{links, managed_jumps};
 use crate::cluster::{lookup, node_step, shared_files};
 use crate::context::{Environment, Options};
 use crate::dialog::prompt::Prompt;
 use crate::dialog::text;
 use crate::error::{ClientError, WizardError};
-use crate::names::{NameService, ResolvedHost};
+use crate::names::ResolvedHost;
+use crate::remote::client::Way;
 use crate::remote::client::{self, CONFIGURED};
 use crate::remote::first_run::FirstRun;
 use crate::remote::fleet::{self, Fleet};
@@ -42,10 +45,10 @@ pub(super) fn run_all(
     package_steps::prepare_members(env, dialog, run)?;
     package_steps::fill_file_system(env.paths, env.host, run)?;
     package_steps::start_package(env.paths, env.names, dialog, run)?;
-    exchange_keys(env.paths, env.names, dialog, run)?;
+    exchange_keys(env, dialog, options, run)?;
     write_policy(env.paths, env.remote, dialog, run)?;
     start_service(env.paths, dialog, run)?;
-    configure_clients(env.paths, options, run)?;
+    configure_clients(env, dialog, options, run)?;
     list_inherited(env, options, run)?;
     record_answers(env, options, run)
 }
@@ -69,34 +72,33 @@ pub(super) fn undo_all(env: Environment<'_>, dialog: &mut dyn Dialog, run: &Open
     package_steps::restore_members(env, dialog, run)
 }
 
-/// Creates missing keys and lets the master and the clients trust each other.
+/// Creates missing keys, chooses the routes, and lets the master and the clients trust each other.
 fn exchange_keys(
-    paths: &Paths,
-    names: &dyn NameService,
+    env: Environment<'_>,
     dialog: &mut dyn Dialog,
+    options: &Options,
     run: &mut Run<'_>,
 ) -> Result<(), WizardError> {
+    let paths = env.paths;
     if run.answers().action == Action::Add {
         dialog.progress(text::HOSTS);
     }
     dialog.progress(text::KEYS_MADE);
     let store = KeyStore::at(paths.ppkeys());
     let key = local::ensure_own_key(&store, &run.master.addresses)?;
-    let master = &run.master;
-    let id = &run.journal.run_id;
-
-    // A client writes the master's first address into its /etc/hosts. For a package, that is the package's own address already. For a
-    // single master, the address from which it reaches that client is put first.
-    let is_package = run.answers().package.is_some() || package_of(paths, master).is_some();
-    let seen_from = |client: &ResolvedHost| {
-        if is_package {
-            master.clone()
-        } else {
-            master.seen_from(client, names)
-        }
+    let master = MasterSide {
+        host: &run.master,
+        key: &key,
+        is_package: run.answers().package.is_some() || package_of(paths, &run.master).is_some(),
+        clients: &run.site.clients,
     };
+    let directions = routes::choose(env, options, &master, &mut run.clients)?;
+    let id = &run.journal.run_id;
     run.clients.run_and_store(
-        |member| Ok(client::prepare(&member.host.name, id, &seen_from(&member.host), &key)),
+        |member| {
+            let (master, contact) = &directions[&member.host.name];
+            Ok(client::prepare(&member.host.name, id, master, *contact, &key))
+        },
         |member, (key, rc)| {
             member.key = Some(key);
             member.rc = rc;
@@ -117,6 +119,9 @@ fn exchange_keys(
             // The other owner of the key was taken out of cfrun.hosts by hand, so the key passes to this host.
             Some(other) => trust.remove_name(&other)?,
             None => {}
+        }
+        if directions[&member.host.name].1.way != Way::Link {
+            trust.remove_link(&member.host.name)?;
         }
         trust.add(&member.host, key)?;
         listed.push(member.host.name.clone());
@@ -205,13 +210,23 @@ fn start_service(paths: &Paths, dialog: &mut dyn Dialog, run: &mut Run<'_>) -> R
 }
 
 /// Installs the first policy on members and clients. A client that fails is left out; a member that fails ends the run.
-fn configure_clients(paths: &Paths, options: &Options, run: &mut Run<'_>) -> Result<(), WizardError> {
+fn configure_clients(
+    env: Environment<'_>,
+    dialog: &mut dyn Dialog,
+    options: &Options,
+    run: &mut Run<'_>,
+) -> Result<(), WizardError> {
+    let paths = env.paths;
     if !run.nodes.members.is_empty() {
         roll_out(&mut run.nodes, &run.members, &run.policy_files, options.no_run);
         node_step::all_done(&mut run.nodes)?;
     }
+    links::await_links(paths, &run.clients.succeeded_names());
     roll_out(&mut run.clients, &[], &run.policy_files, options.no_run);
-    drop_failed(paths, &run.master, &run.clients)
+    let links = links::records(paths, &run.journal.touched);
+    drop_failed(paths, &run.master, &run.clients)?;
+    managed_jumps::revoke_unused(env, dialog, &links);
+    Ok(())
 }
 
 /// Records answers that lead to this configuration. A master that has been set up then runs cfagent for the first time.
@@ -276,7 +291,7 @@ fn roll_out(fleet: &mut Fleet<'_>, members: &[String], files: &[PolicyFile], no_
         },
         |member, (first_run, warning)| {
             member.first_run = first_run;
-            member.warning = warning;
+            member.warning = warning.or(member.warning.take());
         },
     );
 }

@@ -5,6 +5,7 @@
 
 use nix::syslog::{Facility, Priority, Severity, syslog};
 
+use dsau_agent::Servers;
 use dsau_agent::trial::{self, Fetch, Withdrawal};
 use dsau_agent::{Ending, Levels, RunOptions, Setup, Sink};
 use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
@@ -13,6 +14,7 @@ use dsau_base::sys::process::{self, Argv, Command};
 use dsau_base::text::counted;
 use dsau_master::fleet::{GenerationsReport, Withdrawn};
 use dsau_policy::facts::{self, HostFacts, Machine};
+use dsau_transfer::route::Uplink;
 
 #[derive(clap::Args)]
 #[group(multiple = false, conflicts_with_all = ["dry_run", "parse_only", "file", "json"])]
@@ -38,7 +40,9 @@ pub struct PendingOptions {
 pub fn answer(options: &PendingOptions) -> Option<Result<Exit, Fail>> {
     let paths = Paths::from_env();
     if let Some(revision) = options.confirm {
-        let confirmed = trial::confirm(&paths, revision, &mut || try_fetch(&paths));
+        let host = HostFacts::identified(&paths);
+        let mut servers = servers_for_proof(&paths, &host);
+        let confirmed = trial::confirm(&paths, revision, &mut || try_fetch(&paths, &host, &mut servers));
         Some(confirmed.map(|()| Exit::Done).map_err(failure))
     } else if let Some(revision) = options.verify {
         Some(trial::verify(&paths, revision).map(|()| Exit::Done).map_err(failure))
@@ -59,8 +63,24 @@ fn failure(error: impl ToString) -> Fail {
 /// Waits for the end of a trial, and reports a revert. This usually runs without a terminal,
 /// so the result also goes to the system log.
 fn await_confirmation(paths: &Paths) -> Result<Exit, Fail> {
+    let Some(lines) = await_revert(paths) else {
+        return Ok(Exit::Done);
+    };
+    for line in lines {
+        stderr_line(&format!("cfagent: {line}"));
+        log_error(&line);
+    }
+    Ok(Exit::Failed)
+}
+
+fn log_error(line: &str) {
+    let _ = syslog(Priority::new(Severity::LOG_ERR, Facility::LOG_DAEMON), line);
+}
+
+/// Waits for the end of a trial. If this process has reverted the revision, returns the lines that say so.
+fn await_revert(paths: &Paths) -> Option<Vec<String>> {
     let lines = match trial::await_confirmation(paths) {
-        Ok(None) => return Ok(Exit::Done),
+        Ok(None) => return None,
         Ok(Some(withdrawal)) => {
             let mut lines = describe(&withdrawal);
             let argv = [super::program(), vec!["--no-splay".into()]].concat();
@@ -74,11 +94,7 @@ fn await_confirmation(paths: &Paths) -> Result<Exit, Fail> {
         }
         Err(error) => vec![error.to_string()],
     };
-    for line in lines {
-        stderr_line(&format!("cfagent: {line}"));
-        let _ = syslog(Priority::new(Severity::LOG_ERR, Facility::LOG_DAEMON), line.as_str());
-    }
-    Ok(Exit::Failed)
+    Some(lines)
 }
 
 fn describe(withdrawal: &Withdrawal) -> Vec<String> {
@@ -117,23 +133,51 @@ impl Sink for Messages {
     fn syslog(&mut self, _priority: &str, _line: &str) {}
 }
 
-/// Tests whether this host can still fetch from its master, by a dry run of update.conf on new connections.
-fn try_fetch(paths: &Paths) -> Fetch {
-    let options = RunOptions {
+/// Ends the trial that a run on the route ssh has begun, if it has. Returns why the revision was reverted. `servers` is replaced, so that
+/// the proof and the report use the new login.
+pub fn settle_own_trial(paths: &Paths, host: &HostFacts, servers: &mut Servers, sink: &mut dyn Sink) -> Option<String> {
+    let revision = servers.own_trial()?;
+    *servers = servers_for_proof(paths, host);
+    let cause = trial::settle(paths, revision, &mut || try_fetch(paths, host, servers)).err()?;
+
+    // The master accepts one connection, which the run after the revert needs.
+    *servers = servers_for_proof(paths, host);
+    let failure = format!("revision {revision} was reverted: {cause}");
+    for line in [failure.clone()]
+        .into_iter()
+        .chain(await_revert(paths).unwrap_or_default())
+    {
+        sink.err(format!("cfengine:{}: {line}", host.short).as_bytes());
+        log_error(&line);
+    }
+    Some(failure)
+}
+
+/// On the route ssh, the end of the last connection travels over the replaced login, and may reach the master after the next one.
+fn servers_for_proof(paths: &Paths, host: &HostFacts) -> Servers {
+    super::servers(paths, host, &fetch_options(), None).with_waiting(Uplink::read(paths).is_some())
+}
+
+fn fetch_options() -> RunOptions {
+    RunOptions {
         dry_run: true,
         update_only: true,
         no_locks: true,
         no_preconf: true,
         ..RunOptions::default()
-    };
-    let host = HostFacts::identified(paths);
+    }
+}
+
+/// Tests whether this host can still fetch from its master, by a dry run of update.conf. `servers` must have no connection yet.
+fn try_fetch(paths: &Paths, host: &HostFacts, servers: &mut Servers) -> Fetch {
+    let options = fetch_options();
     let mut messages = Messages::default();
     let mut fetch = dsau_agent::try_fetch(Setup {
         options: &options,
         paths,
-        host: &host,
+        host,
         machine: &mut Machine::new(paths, host.clone()),
-        sources: &mut super::servers(paths, &host, &options, None),
+        sources: servers,
         sink: &mut messages,
         levels: Levels::default(),
         now: facts::now(),

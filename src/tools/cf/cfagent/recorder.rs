@@ -15,13 +15,14 @@ use dsau_agent::drain::{self, DrainState};
 use dsau_agent::event::{ActionFinding, PromiseEvent};
 use dsau_agent::report::Listing;
 use dsau_agent::report::PolicyFile;
-use dsau_agent::{Ending, Event, RunOptions, Servers, exit_status};
+use dsau_agent::{Ending, Event, RunOptions, Servers, exit_status, trial};
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::PUSHED;
 use dsau_master::Master;
-use dsau_master::fleet::{Archive, Facts, Leftover, PromiseNote, RunReport};
+use dsau_master::fleet::{Archive, Facts, Leftover, PromiseNote, ReportedRevision, RunReport};
 use dsau_policy::Phase;
 use dsau_policy::facts::HostFacts;
+use dsau_transfer::fsx::Revision;
 use dsau_transfer::keys::KeyStore;
 use dsau_transfer::state::{CurrentPolicy, Promises, Store};
 use notes::Notes;
@@ -43,6 +44,7 @@ pub(super) struct Recorder {
     /// The stored results as this run last read or wrote them. They are not read before the first promise: a pushed run may first wait
     /// for another agent, which can still change them.
     stored: Option<Results>,
+    is_reverted: bool,
 }
 
 impl Recorder {
@@ -70,6 +72,7 @@ impl Recorder {
             started: Instant::now(),
             last_line: String::new(),
             stored: None,
+            is_reverted: false,
         }
     }
 
@@ -115,6 +118,12 @@ impl Recorder {
         self.notes.policy_files(phase, files);
     }
 
+    /// Notes that the revision of this run was reverted after it.
+    pub fn add_revert(&mut self, why: &str) {
+        self.is_reverted = true;
+        self.notes.report.add_failure(PromiseNote::new("", "", why));
+    }
+
     /// Completes the report and passes it on. Nothing here can make the run fail. Returns whether a master has got it.
     pub fn finish(mut self, options: &RunOptions, ending: &Ending, servers: &mut Servers) -> bool {
         self.read_results();
@@ -140,6 +149,11 @@ impl Recorder {
                 _ => &self.last_line,
             };
             report.add_failure(PromiseNote::new("", "", why));
+        }
+
+        if self.is_reverted {
+            report.revision = trial::present_revision(&self.paths.state())
+                .map(|Revision { number, id, .. }| ReportedRevision { number, id });
         }
 
         let store = Store::reading(&self.paths.state());

@@ -71,10 +71,19 @@ pub fn position(hosts: &[&CfrunHost]) -> Option<usize> {
     })
 }
 
-/// The first address of this machine for which it has stored its own public key as trusted.
+/// An address of this machine for which it has stored its own public key as trusted.
 fn trusted_address(this_host: &ResolvedHost, paths: &Paths) -> Option<IpAddr> {
     let store = KeyStore::at(paths.ppkeys());
     let key = store.load_local().ok()?.public();
     let is_trusted = |address: &&IpAddr| matches!(store.trusted("root", **address), Ok(Some(known)) if known == key);
-    this_host.addresses.iter().find(is_trusted).copied()
+    // A router may not pass a connection to the translated address of the machine that it comes from.
+    let interfaces = SystemNameService.interfaces();
+    let own = this_host
+        .addresses
+        .iter()
+        .filter(|address| interfaces.contains(address));
+    own.chain(&interfaces)
+        .chain(&this_host.addresses)
+        .find(is_trusted)
+        .copied()
 }

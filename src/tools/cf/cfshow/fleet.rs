@@ -75,7 +75,7 @@ pub fn show(options: &FleetOptions, regex: Option<&regex::Regex>, as_json: bool)
         _ => overview(&paths, options.export)?,
     };
     if options.export {
-        let json = export::encode(&overview, &policy_groups(&paths))
+        let json = export::encode(&overview, &policy_groups(&paths), &dsau_wizard::recorded_logins(&paths))
             .map_err(|error| Fail::new(Exit::Internal, "cannot encode the overview").because(error))?;
         return Out::stdout().line(json).map(|()| Exit::Done).map_err(cannot_write);
     }

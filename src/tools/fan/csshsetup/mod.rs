@@ -48,6 +48,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let trust = Trust {
         ssh: Ssh {
             connect_seconds: options.connect_timeout.unwrap_or(10),
+            waits_for_prompts: options.connect_timeout.is_none() && super::password_prompt::terminal().is_ok(),
             user: options.user,
             ..Ssh::default()
         },
@@ -67,6 +68,12 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         replace_keys: options.new_host_key,
         small_files: !options.no_include,
         key_exchange: options.kex,
+    };
+    // The members of a round trust each other as the user who runs this.
+    let hosts = if round_robin {
+        hosts
+    } else {
+        logins::with_recorded(&hosts, &super::master::recorded_logins(&Paths::from_env()), &trust.ssh)
     };
     let mut terminal = Terminal::new(TOOL.name, &steps);
     let mut setup = Setup::new(trust, hosts, setup_options, &mut terminal).map_err(internal)?;

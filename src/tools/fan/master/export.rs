@@ -1,4 +1,5 @@
-//! What `cfshow --fleet --export` prints: the overview as one JSON object, which has the groups of the site as a further member.
+//! What `cfshow --fleet --export` prints: the overview as one JSON object, which has the groups and the logins of the site as
+//! further members.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -8,6 +9,9 @@ use serde::Deserialize;
 use super::Login;
 use dsau_base::diag::{Exit, Fail};
 use dsau_base::hosts::Host;
+use dsau_base::sys::Paths;
+use dsau_fanout::fan::logins::Recorded;
+use dsau_fanout::fan::logins::remote::{self, LoginTable};
 use dsau_master::fleet::Overview;
 
 /// The arguments that a rule of sudoers(5) names; see cfshow(8), "Access without root".
@@ -19,14 +23,18 @@ const MAX_EXPORT: u64 = 1 << 30;
 pub type GroupTable = BTreeMap<String, Result<Vec<String>, String>>;
 
 #[derive(Deserialize)]
-struct Groups {
+struct Site {
     /// Versions up to 0.6.0 lack it.
     site_groups: Option<GroupTable>,
+    /// Versions up to 0.7.0 lack it.
+    #[serde(default)]
+    site_logins: LoginTable,
 }
 
-pub fn encode(overview: &Overview, groups: &GroupTable) -> serde_json::Result<String> {
+pub fn encode(overview: &Overview, groups: &GroupTable, logins: &[Recorded]) -> serde_json::Result<String> {
     let mut export = serde_json::to_value(overview)?;
     export["site_groups"] = serde_json::to_value(groups)?;
+    export["site_logins"] = serde_json::to_value(remote::to_table(logins))?;
     Ok(export.to_string())
 }
 
@@ -51,8 +59,16 @@ pub fn overview(master: &Host) -> Result<Overview, Fail> {
     fetch(master)
 }
 
+/// Asks without a prompt or a message.
+pub fn logins(master: &Host) -> Option<LoginTable> {
+    let json = super::login::quiet_output(master, "cfshow", &ARGUMENTS.map(Into::into), MAX_EXPORT)?;
+    serde_json::from_slice::<Site>(&json).ok().map(|site| site.site_logins)
+}
+
+/// Also renews the copy of the logins.
 pub fn groups(master: &Host) -> Result<GroupTable, Fail> {
-    fetch::<Groups>(master)?
-        .site_groups
+    let site = fetch::<Site>(master)?;
+    remote::write_copy(&Paths::from_env(), master, &site.site_logins);
+    site.site_groups
         .ok_or_else(|| Fail::new(Exit::Failed, format!("dsau on {master} is too old to tell its groups")))
 }

@@ -5,6 +5,8 @@
 
 use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader, Read, Write};
+use std::os::unix::process::CommandExt;
+use std::process::Stdio;
 use std::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::Duration;
@@ -25,6 +27,8 @@ const MAX_TEXT: usize = 64 * 1024;
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A control master of ssh may keep standard error open, so its end is not awaited for long.
 const MESSAGE_TIMEOUT: Duration = Duration::from_millis(500);
+const QUIET_TIMEOUT: Duration = Duration::from_secs(5);
+
 const SSH_FAILED: i32 = 255;
 const NOT_INSTALLED: i32 = 127;
 
@@ -58,7 +62,9 @@ impl Login {
     /// Returns when the tool has begun its output. To be called from the main thread, with which ssh ends.
     pub fn start(master: &Host, tool: &'static str, arguments: &[OsString]) -> Result<Login, Fail> {
         let cannot_run = |error: io::Error| Fail::new(Exit::Unreachable, "cannot run ssh").because(error);
-        let mut ssh = spawn(&mut ssh_command(master, tool, arguments)).map_err(cannot_run)?;
+        let has_terminal = password_prompt::terminal().is_ok();
+        let mut ssh =
+            spawn(&mut ssh_command(master, tool, arguments, has_terminal), has_terminal).map_err(cannot_run)?;
         let (Some(output), Some(errors)) = (ssh.stdout.take(), ssh.stderr.take()) else {
             return Err(cannot_run(io::ErrorKind::BrokenPipe.into()));
         };
@@ -128,8 +134,19 @@ impl Login {
     }
 }
 
-fn ssh_command(master: &Host, tool: &str, arguments: &[OsString]) -> Command {
-    let has_terminal = password_prompt::terminal().is_ok();
+/// The output of a tool that can be run without a question, and within [`QUIET_TIMEOUT`]. Nothing is printed.
+pub(super) fn quiet_output(master: &Host, tool: &str, arguments: &[OsString], max_bytes: u64) -> Option<Vec<u8>> {
+    let has_terminal = false;
+    let mut command = ssh_command(master, tool, arguments, has_terminal);
+    // Not even a jump host can ask then.
+    session::new_session(&mut command);
+    let ssh = child::piped(&mut command).stderr(Stdio::null()).spawn().ok()?;
+    let output = child::communicate(ssh, b"", QUIET_TIMEOUT, usize::try_from(max_bytes).ok()?).ok()?;
+    let (_, text) = output.stdout.split_once_str(&format!("\n{MARK}\n"))?;
+    Some(text.to_vec())
+}
+
+fn ssh_command(master: &Host, tool: &str, arguments: &[OsString], has_terminal: bool) -> Command {
     let asking = if has_terminal { "-S" } else { "-n" };
     let mut words = [tool, MARK, asking].map(str::as_bytes).to_vec();
     words.extend(arguments.iter().map(|word| word.as_encoded_bytes()));
@@ -137,6 +154,7 @@ fn ssh_command(master: &Host, tool: &str, arguments: &[OsString]) -> Command {
 
     let settings = Ssh {
         batch: !has_terminal,
+        waits_for_prompts: has_terminal,
         // The name of a highly available master has the host keys of all members, and ssh would delete those of the others.
         options: vec!["UpdateHostKeys=no".into()],
         ..Ssh::default()
@@ -147,11 +165,16 @@ fn ssh_command(master: &Host, tool: &str, arguments: &[OsString]) -> Command {
     command
 }
 
-/// Control-C reaches every process of the foreground, where ssh must stay for its questions. But it has to outlive the signal, which
-/// it is to carry to the master. So it starts with the signal blocked, and ends with this process instead.
-fn spawn(command: &mut Command) -> io::Result<Child> {
+/// ssh has to outlive a signal to the process group, which it is to carry to the master, and ends with this process instead. So it gets a
+/// group of its own. At a terminal it must stay in the foreground for its questions, and starts with SIGINT blocked. SIGTERM is never
+/// blocked: a connection that `ControlPersist` leaves behind inherits the mask, and would hold up a shutdown.
+fn spawn(command: &mut Command, has_terminal: bool) -> io::Result<Child> {
     session::signal_on_parent_exit(command, Signal::SIGHUP);
-    let blocked = SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM]);
+    if !has_terminal {
+        return child::piped(command).process_group(0).spawn();
+    }
+
+    let blocked = SigSet::from(Signal::SIGINT);
     let before = blocked.thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
     let spawned = child::piped(command).spawn();
     before.thread_set_mask()?;

@@ -3,10 +3,12 @@
 //! | file | owns |
 //! |---|---|
 //! | `login` | starting a tool there, over ssh and through sudo |
-//! | `export` | the overview and the groups that the master exports |
+//! | `export` | the overview, the groups and the logins that the master exports |
+//! | `logins` | the recorded logins of its clients |
 
 pub mod export;
 mod login;
+mod logins;
 
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
@@ -14,6 +16,7 @@ use std::path::PathBuf;
 use dsau_base::diag::Fail;
 use dsau_base::hosts::Host;
 pub use login::{Input, Login};
+pub use logins::recorded_logins;
 
 /// The default for `--master`.
 pub const VARIABLE: &str = "DSAU_MASTER";

@@ -17,10 +17,17 @@ use super::state::{Event, State};
 use crate::changes::undo::Undo;
 use crate::revisions::last_good::{self, PolicySnapshot};
 use crate::services;
-use dsau_base::sys::{Paths, clock};
+use dsau_base::sys::{Paths, clock, wait};
+use dsau_transfer::route::{self, LoginError, Uplink};
 use dsau_transfer::state::{AgentLock, Store};
 
 const POLL: Duration = Duration::from_millis(250);
+
+/// How long a proof waits for another run to end.
+const RUN_PATIENCE: Duration = Duration::from_secs(30);
+
+/// While one of these files exists, PAM refuses all users but root. systemd creates the first five minutes before a shutdown.
+const NOLOGIN_FILES: [&str; 2] = ["/run/nologin", "/etc/nologin"];
 
 #[derive(Debug, thiserror::Error)]
 pub enum ConfirmError {
@@ -34,6 +41,10 @@ pub enum ConfirmError {
     Reverted(u64),
     #[error("{0}")]
     Objection(String),
+    #[error("route ssh: no new login: {0}")]
+    NoLogin(LoginError),
+    #[error("route ssh: no new login while {0} exists: {1}")]
+    LoginsClosed(&'static str, LoginError),
     #[error("it can no longer fetch the policy: {0}")]
     CannotFetch(String),
     #[error("update.conf no longer fetches {}", .0.display())]
@@ -102,14 +113,54 @@ fn check_fetch(paths: &Paths, record: &Record, fetch: &Fetch) -> Result<(), Conf
 /// `cfagent --confirm`: keeps the revision if its run has reverted nothing and has no failure that the revision caused, the host
 /// can still fetch its policy, and the services that it has loaded are healthy.
 pub fn confirm(paths: &Paths, wanted: u64, fetch: &mut dyn FnMut() -> Fetch) -> Result<(), ConfirmError> {
+    let _agent_lock = Uplink::read(paths).and_then(|_| exclude_runs(paths));
+    keep_if(paths, wanted, |record| {
+        if let Some(objection) = record.objection.clone() {
+            return Err(ConfirmError::Objection(objection));
+        }
+        check_route(paths, record, fetch)?;
+        check_services(paths, record)
+    })
+}
+
+/// As [`confirm`], but asks only whether a later push could reach the host.
+pub(super) fn confirm_route(paths: &Paths, wanted: u64, fetch: &mut dyn FnMut() -> Fetch) -> Result<(), ConfirmError> {
+    keep_if(paths, wanted, |record| check_route(paths, record, fetch))
+}
+
+/// Takes the lock of the agent, if it becomes free in time. A login takes long enough for a scheduled run to begin, which would then hold
+/// the only connection to the master while it waits for the end of the proof.
+pub(super) fn exclude_runs(paths: &Paths) -> Option<AgentLock> {
+    let take = || AgentLock::take(&paths.state(), clock::seconds());
+    let is_final = |taken: &io::Result<Result<_, _>>| !matches!(taken, Ok(Err(_)));
+    wait::poll(RUN_PATIENCE, POLL, take, is_final).ok()?.ok()
+}
+
+/// Proves the path that the master will need next time. On the route ssh, that begins with a new login.
+fn check_route(paths: &Paths, record: &Record, fetch: &mut dyn FnMut() -> Fetch) -> Result<(), ConfirmError> {
+    let stack = Generations::of(&paths.state()).peek();
+    if let Some(timeout) = stack.generations.last().and_then(|top| top.state.timeout())
+        && Uplink::read(paths).is_some()
+    {
+        route::request_login(paths, timeout).map_err(|error| {
+            match NOLOGIN_FILES.iter().find(|file| paths.at(file).exists()) {
+                Some(file) => ConfirmError::LoginsClosed(file, error),
+                None => ConfirmError::NoLogin(error),
+            }
+        })?;
+    }
+    check_fetch(paths, record, &fetch())
+}
+
+/// Ends the trial of a revision if `check` passes. The stack is locked meanwhile, so the watchdog waits for the result.
+fn keep_if(
+    paths: &Paths,
+    wanted: u64,
+    check: impl FnOnce(&Record) -> Result<(), ConfirmError>,
+) -> Result<(), ConfirmError> {
     let generations = Generations::of(&paths.state());
     let mut stack = generations.open()?;
-    let record = record_of(&generations, &stack, wanted)?;
-    if let Some(objection) = record.objection.clone() {
-        return Err(ConfirmError::Objection(objection));
-    }
-    check_fetch(paths, &record, &fetch())?;
-    check_services(paths, &record)?;
+    check(&record_of(&generations, &stack, wanted)?)?;
     if let Some(top) = stack.generations.last_mut().filter(|top| top.state.is_on_trial()) {
         top.state = top.state.after(Event::Confirmed);
         generations.save(&stack)?;

@@ -23,6 +23,7 @@
 //! | `preview` | for both ways: the dry run |
 //! | `files`, `goals`, `restorer` | reverting the files of a generation; the earlier state of its services; the steps to that state |
 //! | `loads` | what these services have to load, and what they have already reverted by themselves |
+//! | `own` | the trials that a host on the route ssh sets itself |
 //! | `confirm` | the proofs of a trial, and the watchdog that ends it without them |
 
 mod confirm;
@@ -33,6 +34,7 @@ mod loads;
 mod marked;
 mod open;
 mod outcome;
+mod own;
 mod preview;
 mod promises;
 mod record;
@@ -47,6 +49,7 @@ pub use confirm::{ConfirmError, Fetch, await_confirmation, confirm, verify};
 pub(crate) use files::is_transient;
 pub(crate) use open::resume;
 pub use outcome::Withdrawal;
+pub use own::{choose, present_revision, settle};
 pub(crate) use preview::preview;
 pub(crate) use promises::PromiseEnd;
 pub(crate) use revert::{is_due, withdraw, withdrawn_trials};

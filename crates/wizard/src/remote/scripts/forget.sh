@@ -1,7 +1,9 @@
 # shellcheck shell=sh
-# Ends management: stops cfservd and cfexecd, moves the policy to inputs.removed, and removes the key of the master at the addresses
-# $@. Prints the start-up file.
+# Ends management: stops cfservd and cfexecd, moves the policy to inputs.removed, revokes the login of a link, and removes the key
+# of the master with the name $1 and the addresses $2 and so on. Prints the start-up file.
 set -eu
+name=$1
+shift
 R=${DSAU_ROOT:-}
 work=$R/var/opt/dsau/cfengine
 rc=$R/etc/rc.config.d/cfservd
@@ -17,10 +19,11 @@ if [ -e "$work/inputs/update.conf" ]; then
     mkdir "$work/inputs"
     [ -z "$scheduled" ] || : >"$work/inputs.removed/.scheduled"
 fi
-rm -f "$work/master-address"
-for address in "$@"; do
+for address in "$@" $(known_addresses "$name"); do
     rm -f "$work/ppkeys/root-$address.pub"
 done
+rm -f "$work/master-address" "$work/master-source" "$(named_key_file "$name")"
+end_link
 # The line that the example 'cron' of cf.main keeps, wherever root's crontab is.
 for table in "$R/var/spool/cron/crontabs/root" "$R/var/spool/cron/tabs/root" "$R/var/spool/cron/root"; do
     grep -qF '/var/opt/dsau/cfengine/bin/cfexecd -F' "$table" 2>/dev/null || continue

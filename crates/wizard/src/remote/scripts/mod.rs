@@ -20,9 +20,33 @@ pub const FIREWALL: &str = include_str!("firewall.sh");
 pub const FIRST_RUN: &str = include_str!("first_run.sh");
 pub const STOP_SCHEDULE: &str = concat!(include_str!("stop_schedule.sh"), "stop_schedule\n");
 pub const PROBE: &str = include_str!("probe.sh");
-pub const PREPARE: &str = concat!(include_str!("hosts_file.sh"), include_str!("prepare.sh"));
+pub const SURVEY: &str = concat!(include_str!("sshd.sh"), include_str!("survey.sh"));
+pub const PROBE_MASTER: &str = include_str!("probe_master.sh");
+pub const STOP_ANSWERING: &str = include_str!("stop_answering.sh");
+pub const AUTHORIZE_LINK: &str = concat!(
+    include_str!("sshd.sh"),
+    include_str!("link_keys.sh"),
+    include_str!("link_account.sh"),
+    include_str!("authorize_link.sh")
+);
+/// Unlike the others, this script may run without root, and on a system without dsau.
+pub const JUMP: &str = concat!(
+    include_str!("sshd.sh"),
+    include_str!("link_keys.sh"),
+    include_str!("link_account.sh"),
+    include_str!("jump.sh")
+);
+pub const CHECK_LINK: &str = include_str!("check_link.sh");
+pub const PREPARE: &str = concat!(
+    include_str!("hosts_file.sh"),
+    include_str!("master_key.sh"),
+    include_str!("link_keys.sh"),
+    include_str!("prepare.sh")
+);
 pub const UNDO: &str = concat!(
     include_str!("hosts_file.sh"),
+    include_str!("master_key.sh"),
+    include_str!("link_keys.sh"),
     include_str!("stop_schedule.sh"),
     include_str!("undo.sh")
 );
@@ -32,8 +56,13 @@ pub const RECEIVE: &str = concat!(include_str!("unpack.sh"), include_str!("recei
 pub const WRITE_FILE: &str = include_str!("write_file.sh");
 pub const SET_UP: &str = concat!(include_str!("set_up.sh"), include_str!("first_run.sh"));
 pub const START: &str = include_str!("start.sh");
-pub const FORGET: &str = concat!(include_str!("stop_schedule.sh"), include_str!("forget.sh"));
-pub const STANDING: &str = include_str!("standing.sh");
+pub const FORGET: &str = concat!(
+    include_str!("master_key.sh"),
+    include_str!("link_keys.sh"),
+    include_str!("stop_schedule.sh"),
+    include_str!("forget.sh")
+);
+pub const STANDING: &str = concat!(include_str!("master_key.sh"), include_str!("standing.sh"));
 pub const MEMBER_KEY: &str = include_str!("member_key.sh");
 pub const READ_FILE: &str = include_str!("read_file.sh");
 pub const REMOVE_FILE: &str = include_str!("remove_file.sh");
@@ -43,7 +72,12 @@ pub const END_RUN: &str = include_str!("end_run.sh");
 pub const REPLAY: &str = include_str!("replay.sh");
 pub const STAGE_KEY: &str = include_str!("stage_key.sh");
 pub const UNSTAGE_KEY: &str = include_str!("unstage_key.sh");
-pub const SWITCH_KEY: &str = concat!(include_str!("trust.sh"), include_str!("switch_key.sh"));
+pub const SWITCH_KEY: &str = concat!(
+    include_str!("master_key.sh"),
+    include_str!("switch_master_key.sh"),
+    include_str!("trust.sh"),
+    include_str!("switch_key.sh")
+);
 pub const FACTS: &str = include_str!("facts.sh");
 pub const CHECK_STORAGE: &str = include_str!("check_storage.sh");
 pub const ACTIVATE_GROUP: &str = include_str!("activate_group.sh");

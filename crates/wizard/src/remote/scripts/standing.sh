@@ -11,7 +11,7 @@ work=$R/var/opt/dsau/cfengine
 key=$(cat)
 name=$1 own=$2
 shift 2
-for address in "$@"; do
+for address in "$@" $(known_addresses "$name"); do
     [ "$(cat "$work/ppkeys/root-$address.pub" 2>/dev/null)" != "$key" ] || own="$own $address"
 done
 standing=own
@@ -22,6 +22,11 @@ if [ -e "$work/inputs/update.conf" ]; then
     [ -n "$addresses$R" ] || addresses=$(getent ahosts "$followed" | awk '{ print $1 }')
 elif [ -e "$work/inputs.removed/.scheduled" ]; then
     standing=scheduled
+fi
+# A host on the route ssh does not resolve the name, so there the key decides too.
+if [ -e "$work/link/master" ]; then
+    addresses=''
+    [ "$(tail -n +2 "$(named_key_file "$name")" 2>/dev/null)" = "$key" ] || standing="other ${followed:-another master}"
 fi
 [ -z "$followed" ] || [ "$followed" = "$name" ] || standing="other $followed"
 for address in $addresses; do

@@ -1,6 +1,7 @@
 # shellcheck shell=sh
 # Restores the state that prepare.sh saved in the run $1, if it did; $2 ... are the same addresses. If there was no policy
 # before, the current one moves to inputs.removed.
+# shellcheck disable=SC2154 # link_keys.sh sets link_home
 set -eu
 R=${DSAU_ROOT:-}
 hosts=$R/etc/hosts
@@ -29,6 +30,20 @@ back update.conf "$work/inputs/update.conf"
 back cfservd.conf "$work/inputs/cfservd.conf"
 back master-address "$work/master-address"
 back rc "$R/etc/rc.config.d/cfservd"
+# A run of an earlier version has saved neither the name nor the addresses.
+if [ -e "$old/name" ]; then
+    # shellcheck disable=SC2046 # one word for each address
+    set -- $(cat "$old/addresses")
+    rm -f "$(named_key_file "$(cat "$old/name")")"
+    for file in "$old"/host-key@*.pub; do [ ! -e "$file" ] || back "${file##*/}" "$work/ppkeys/${file##*/}"; done
+    back master-source "$work/master-source"
+    if [ -e "$old/link-master" ]; then
+        back link-master "$link_home/master"
+        back link-keys "$link_home/.ssh/authorized_keys"
+    else
+        end_link
+    fi
+fi
 for address in "$@"; do back "root-$address.pub" "$work/ppkeys/root-$address.pub"; done
 if [ -s "$old/hosts.added" ] && grep -qxF -f "$old/hosts.added" "$hosts"; then
     without_lines "$hosts" "$old/hosts.added"
