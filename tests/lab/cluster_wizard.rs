@@ -15,10 +15,15 @@ const STATE: &str = "ls /etc/cmcluster/csync 2>/dev/null; cd /var/opt/dsau/cfeng
 
 /// A running cluster of n1, n2 and n3, which can log in to client1 and client2.
 pub fn cluster() -> Option<Lab> {
-    let lab = Lab::rebooting(&["n1:member", "n2:member", "n3:member", "client1", "client2"])?;
+    cluster_beside(&[])
+}
+
+/// The same with further hosts, to which the members can log in too.
+pub fn cluster_beside(others: &[&str]) -> Option<Lab> {
+    let lab = Lab::rebooting(&[&["n1:member", "n2:member", "n3:member", "client1", "client2"], others].concat())?;
     for member in MEMBERS {
         lab.install_askpass(member);
-        lab.ok(member, &format!("{ASK} client[1-2]"));
+        lab.ok(member, &format!("{ASK} client[1-2] {}", others.join(" ")));
     }
     lab.ok("n1", &format!("{ASK} -r n[1-3]"));
     lab.ok(

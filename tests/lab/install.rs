@@ -255,7 +255,7 @@ fn printed_commands_open_the_ports() {
         let rules = "add table inet t; add chain inet t i { type filter hook input priority 0; }; add rule inet t i iif eth0 tcp dport 5308 reject";
         lab.ok(host, &format!("nft '{rules}'"));
     }
-    let added = lab.sh("master", "csync_wizard --enable files client1");
+    let added = lab.sh("master", "csync_wizard --route direct --enable files client1");
     assert!(
         added.code == 1 && added.out.matches("open port 5308/tcp").count() == 2,
         "{}",

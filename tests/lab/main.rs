@@ -32,6 +32,7 @@ mod package_rules;
 mod policy;
 mod private_files;
 mod rollout;
+mod routes;
 mod run_service;
 mod selftest;
 mod services;

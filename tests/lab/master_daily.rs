@@ -3,7 +3,8 @@
 
 use serde_json::Value;
 
-use crate::cluster_wizard::{ANSWERS, MEMBERS, cluster};
+use crate::cluster_wizard::{ANSWERS, MEMBERS, cluster, cluster_beside};
+use crate::routes;
 use support::lab::{Lab, Ran, ended};
 use support::lab_site::{FILES, INPUTS};
 
@@ -368,6 +369,24 @@ fn single_and_converted_masters_do_the_same_work() {
 
     site.convert("ACTION=master\n", site.next_member());
     site.daily_work(false);
+}
+
+/// The masters are behind NAT, port 5308 is closed both ways, and client1 is behind a bastion.
+#[test]
+#[ignore = "takes minutes; run with --ignored"]
+fn daily_work_needs_only_ssh() {
+    let Some(lab) = cluster_beside(&["router", "bastion"]) else {
+        return;
+    };
+    routes::ssh_only(&lab, "n1,n2,n3 router bastion client1 client2");
+    let mut site = DailyMaster::new(&lab, "n1", false);
+    site.ok("csync_wizard --enable staging client1");
+    site.is_staged = true;
+    site.daily_work(false);
+
+    site.convert(ANSWERS, "csync");
+    site.daily_work(true);
+    assert_eq!(lab.ok("client1", "ss -Hltn 'sport = 5308'"), "");
 }
 
 /// Has these nodes check at the same time, and returns the first lines of the alerts that they send.
