@@ -299,16 +299,16 @@ fn seconds_since(moment: &str, now: SystemTime) -> Option<u64> {
 impl ClientHealth {
     /// The client's line in the output of `--check`, with its name padded to `width`.
     pub fn line(&self, width: usize) -> String {
+        let is_linked = self.route == Route::Ssh;
         let text = if self.ok {
-            let route = if self.route == Route::Ssh { ", route ssh" } else { "" };
+            let route = if is_linked { ", route ssh" } else { "" };
             format!(
                 "ok, cfagent ran {} ago{route}",
                 duration_text(self.last_run.unwrap_or_default())
             )
-        } else if self.route == Route::Ssh && !self.trouble.iter().any(|trouble| trouble.contains("route ssh")) {
-            format!("{}; route ssh", self.trouble.join("; "))
         } else {
-            self.trouble.join("; ")
+            let route = if is_linked { "; route ssh" } else { "" };
+            format!("{}{route}", self.trouble.join("; "))
         };
         format!("{:width$}  {text}", self.client)
     }

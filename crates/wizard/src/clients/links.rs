@@ -122,7 +122,7 @@ pub(crate) fn establish(
     for member in &mut fleet.members {
         let name = &member.host.name;
         if let Some(why) = failures.remove(name) {
-            member.fault = Some(ClientError::Link(why));
+            member.fault = Some(ClientError::LinkLogin(why));
         } else if let Some(record) = authorized.get(name) {
             store.store_link(name, record)?;
             if record.proxy_command.as_deref().is_some_and(jumps::is_proxy_of_root) {

@@ -41,6 +41,9 @@ pub enum ClientError {
     /// The text names the step that has failed.
     #[error("route ssh: {0}")]
     Link(String),
+    /// The link is set up, but a login with it has failed.
+    #[error("route ssh: {0}")]
+    LinkLogin(String),
     /// The name belongs to a client that is reached by this other login.
     #[error("that name belongs to the machine at {0}, and this is another one")]
     OtherMachine(String),
@@ -90,7 +93,7 @@ impl ClientError {
                 "If it is a copy of that system, remove /var/opt/dsau/cfengine/ppkeys/localhost.* on it. If it is the same system \
                  under a new name, run 'csync_wizard --rename {other} NAME'."
             )),
-            ClientError::Link(why) if why.starts_with("cannot log in") => Some("If your own login works, see what the host logs about the user cflink. pam_access, for example, must admit it.".to_string()),
+            ClientError::LinkLogin(_) => Some("If your own login works, see what the host logs about the user cflink. pam_access, for example, must admit it.".to_string()),
 ClientError::LacksRoutes => Some("Upgrade it with --install or --package.".to_string()),
             ClientError::OtherMachine(_) => Some(
                 "Give this machine a name of its own, with Host, HostName and Port in root's ssh_config. If it replaces the other one, \
