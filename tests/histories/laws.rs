@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::site::HOSTS;
-use crate::step::{Pace, Step};
-use crate::tree::{Files, LOCK_FILE, SERVICES, Tree, VENDOR_FILE, files_of};
+use crate::step::{Disturbance, Pace, Step};
+use crate::tree::{Files, KEY_FILE, LOCK_FILE, MARKS, SERVICES, Tree, VENDOR_FILE, files_of};
 use crate::world::{DRIFT, Event, Host, Observation, Outcome, Past, reader_of};
 
 /// The services with `drain=`.
@@ -39,15 +39,20 @@ pub fn check(outcome: &Outcome, now: &Past) -> Vec<Violation> {
             case.is_whole();
             case.overview_is_true();
         }
+        case.is_safe();
+        case.spares_disabled_service();
+        case.is_available();
+        case.releases_are_built_beside();
+        if outcome.is_interrupted(host) {
+            continue;
+        }
+
         case.cfrun_is_true();
         case.reads_sparingly();
         case.drains_sparingly();
-        case.spares_disabled_service();
         case.is_stable();
-        case.is_available();
         case.drains_as_expected();
         case.migration_comes_first();
-        case.releases_are_built_beside();
         case.migrations_go_forward();
         case.good_revision_works();
     }
@@ -89,7 +94,11 @@ impl Case<'_> {
     /// Whether the host lists a path as left behind or not undone.
     fn is_listed(&self, path: &str) -> bool {
         let lines = self.overview("leftovers").as_array().unwrap();
-        let prefixes = ["left behind", "not undone"].map(|kind| format!("{kind}: {path}:"));
+        let prefixes = if path.starts_with(MARKS) {
+            vec!["not undone: shellcommands /srv/bin/step".into()]
+        } else {
+            Vec::from(["left behind", "not undone"].map(|kind| format!("{kind}: {path}:")))
+        };
         lines
             .iter()
             .any(|line| prefixes.iter().any(|prefix| line.as_str().unwrap().starts_with(prefix)))
@@ -102,10 +111,17 @@ impl Case<'_> {
         lines
     }
 
-    /// The limit of "Whole": the revert of a service also takes the repair of drift back that came with the rejected change.
-    fn differs_beyond_drift(&self, expected: &Files, found: &Files) -> Vec<String> {
+    /// The limits of "Whole". A revoked key stays revoked. And if a rejected change has replaced a drifted file, the host has no other
+    /// version to return to.
+    fn differs_beyond_limits(&self, expected: &Files, found: &Files) -> Vec<String> {
         let mut lines = self.unlisted_difference(expected, found);
-        if found.get(DRIFT.0).is_some_and(|text| text == DRIFT.1) {
+        lines.retain(|line| !line.starts_with(KEY_FILE));
+
+        let before_drift = &self.now.hosts[self.host].before_drift;
+        let is_replaced = self
+            .target()
+            .is_some_and(|tree| tree.on_host()[DRIFT.0] != *before_drift);
+        if is_replaced && found.get(DRIFT.0).is_some_and(|text| text == DRIFT.1) {
             lines.retain(|line| !line.starts_with(DRIFT.0));
         }
         lines
@@ -118,10 +134,12 @@ impl Case<'_> {
                 .now
                 .versions()
                 .filter(|tree| tree.is_good_for(service))
-                .map(|tree| self.differs_beyond_drift(&files_of(service, &tree.on_host()), &found))
+                .map(|tree| self.differs_beyond_limits(&files_of(service, &tree.on_host()), &found))
                 .min_by_key(Vec::len)
                 .unwrap();
-            if !nearest.is_empty() {
+            let is_as_before_dsau =
+                self.now.hosts[self.host].has_joined_badly && found.keys().all(|path| path.ends_with("/built"));
+            if !nearest.is_empty() && !is_as_before_dsau {
                 self.report(
                     format!("Whole: the files of {service} are not those of one revision"),
                     nearest,
@@ -129,12 +147,26 @@ impl Case<'_> {
             }
 
             let unloaded = match self.after().loaded.get(service) {
-                Some(loaded) => self.differs_beyond_drift(loaded, &found),
+                Some(loaded) => self.differs_beyond_limits(loaded, &found),
                 None => Vec::new(),
             };
             if !unloaded.is_empty() {
                 self.report(format!("Whole: {service} has not loaded its files"), unloaded);
             }
+        }
+    }
+
+    fn is_safe(&mut self) {
+        let has_target = self.overview("revision") == self.overview("target");
+        if !has_target || !self.outcome.has_run(self.host) || self.outcome.is_interrupted(self.host) {
+            return;
+        }
+
+        let wanted = self.target().map(|tree| tree.on_host()[KEY_FILE].clone());
+        if let Some(found) = self.after().disk.get(KEY_FILE).cloned()
+            && Some(&found) != wanted.as_ref()
+        {
+            self.report("Safe: a host has a key that its revision revokes".into(), found);
         }
     }
 
@@ -209,12 +241,18 @@ impl Case<'_> {
 
     fn reads_sparingly(&mut self) {
         let known = &self.outcome.past.hosts[self.host];
+        if self.is_new() || known.was_interrupted {
+            return;
+        }
+
         let mut last_read = known.last_read.clone();
         for (at, event) in self.outcome.events[self.host].iter().enumerate() {
             let Some(reader) = reader_of(event) else { continue };
             let is_repeated = last_read.insert(reader.clone(), event.files.clone()).as_ref() == Some(&event.files);
             let is_repair = known.has_drift && reader == "load shop";
-            if is_repeated && event.action != "start" && !is_repair && !self.is_second_try(at) {
+            // A build without sources fails, and is tried again.
+            let is_exempt = event.action == "start" || event.files.is_empty() || is_repair;
+            if is_repeated && !is_exempt && !self.is_second_try(at) {
                 self.report(
                     format!("Sparing: {reader} with the same files twice in a row"),
                     &event.files,
@@ -333,8 +371,8 @@ impl Case<'_> {
         let earlier = outcome.past.revisions.get(&known.target);
         let had = earlier.is_some_and(|tree| tree.on_host() == outcome.before[self.host].disk);
 
-        // The master does not foresee repairs of drift, or what a host still lacks of an earlier push.
-        let is_foreseeable = outcome.step.pace() == Some(Pace::Push) && had;
+        // The master does not foresee repairs of drift, or what a host still lacks of an earlier push or run.
+        let is_foreseeable = outcome.step.pace() == Some(Pace::Push) && had && !known.was_interrupted;
         let is_warned = outcome.lines_about(self.host, "may drain").next().is_some()
             || outcome.output.text.contains("it is a rollout");
         if is_foreseeable && !is_warned && DRAINED.iter().any(|service| self.has_drained(service)) {
@@ -361,6 +399,11 @@ impl Case<'_> {
         }
     }
 
+    /// Whether the host has joined in this step.
+    fn is_new(&self) -> bool {
+        self.outcome.step == Step::Disturb(Disturbance::Join, self.host)
+    }
+
     fn releases_are_built_beside(&mut self) {
         let before = &self.outcome.before[self.host];
         let builds = Vec::from_iter(self.events().iter().filter(|event| event.action == "compile").cloned());
@@ -377,12 +420,16 @@ impl Case<'_> {
         if self.outcome.step == Step::Rollback && builds.iter().any(had) {
             self.report("Built: a rollback builds a release again".into(), &builds);
         }
-        if !self.after().has_shared_file {
+        if before.has_shared_file && !self.after().has_shared_file && !self.is_new() {
             self.report("Built: a shared file is gone".into(), "");
         }
     }
 
     fn migrations_go_forward(&mut self) {
+        if self.is_new() {
+            return;
+        }
+
         let mut latest = self.outcome.past.hosts[self.host].migrated;
         for event in &self.outcome.events[self.host] {
             let migrated = event.migrated_to();
@@ -404,8 +451,10 @@ impl Case<'_> {
                 line,
             );
         }
-        if outcome.has_run(self.host) && !self.now.hosts[self.host].is_held && !self.after().drained.is_empty() {
-            let drained = self.after().drained.clone();
+        // A service that has never worked is not put into service.
+        let mut drained = self.after().drained.clone();
+        drained.retain(|service| self.after().loaded.contains_key(service) || is_good);
+        if outcome.has_run(self.host) && !self.now.hosts[self.host].is_held && !drained.is_empty() {
             self.report("Progress: a host stays drained".into(), drained);
         }
 

@@ -12,7 +12,8 @@
 //! | `releases` | single cases of built releases and downloads, on the same machines |
 //!
 //! A failure prints a history. `DSAU_HISTORY='push:bad-download rollback' cargo test --test histories -- --nocapture known`
-//! runs it alone, and shows its steps. `DSAU_STEPS` limits the search of pairs to some steps.
+//! runs it alone, and shows its steps. `DSAU_STEPS` limits the search of pairs to some steps, and `DSAU_SAMPLE=N` any exhaustive
+//! search to one in N of its histories.
 
 mod laws;
 mod namespace;
@@ -57,6 +58,10 @@ const REPRESENTATIVE: &str = "push:download push:bad-download rollout:bad-downlo
 /// The same for built releases.
 const OF_RELEASES: &str = "push:release push:bad-release push:release-and-setting push:bad-release-and-setting push:release-file \
     push:bad-release-file rollback absence:web2 return";
+
+/// The same for hosts that come late, and for kills.
+const OF_ACCIDENTS: &str = "push:command push:release push:bad-key rollout:download rollback join:web2 missed:web2 kill-in-load:web1 \
+    kill-cfrun:web1";
 
 fn with_search(run: impl FnOnce(&Search)) {
     namespace::run(|| {
@@ -109,6 +114,12 @@ fn representative_triples_keep_the_laws() {
 #[ignore = "takes minutes"]
 fn triples_of_releases_keep_the_laws() {
     with_search(|search| search.every(&step::parse(OF_RELEASES), 3));
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn triples_of_accidents_keep_the_laws() {
+    with_search(|search| search.every(&step::parse(OF_ACCIDENTS), 3));
 }
 
 #[test]

@@ -45,8 +45,8 @@ fn describe(outcome: &Outcome) -> String {
 /// Takes steps, and returns the laws that they break. Each violation has the transcript up to its step.
 fn walk(world: &mut World, steps: &[Step], transcript: &mut String) -> Vec<Violation> {
     let mut all = Vec::new();
-    for step in steps {
-        let outcome = world.take(*step);
+    for step in steps.iter().flat_map(|step| step.parts()) {
+        let outcome = world.take(step);
         transcript.push_str(&describe(&outcome));
         for mut violation in laws::check(&outcome, &world.past) {
             violation.details = format!("{transcript}{}", violation.details);
@@ -96,6 +96,13 @@ fn shrink(title: &str, fault: &mut Fault) {
             fault.details = details;
         }
     }
+}
+
+/// With `DSAU_SAMPLE=N`, the seed selects one in N of the longest histories.
+fn is_sampled(history: &[Step]) -> bool {
+    let rate: u64 = std::env::var("DSAU_SAMPLE").map_or(1, |rate| rate.parse().unwrap());
+    let hash = blake3::hash(format!("{} {}", testkit::seed(1), step::format(history)).as_bytes());
+    u64::from_le_bytes(*hash.as_bytes().first_chunk().unwrap()).is_multiple_of(rate)
 }
 
 /// Does the jobs on a limited number of threads.
@@ -174,8 +181,11 @@ impl Search {
 
         let Some(past) = snapshot else { return };
         for step in steps {
-            world.restore(&name, &past);
-            self.extend(world, &[history, &[*step]].concat(), steps, length);
+            let longer = [history, &[*step]].concat();
+            if longer.len() < length || is_sampled(&longer) {
+                world.restore(&name, &past);
+                self.extend(world, &longer, steps, length);
+            }
         }
     }
 

@@ -16,6 +16,8 @@ use crate::tree::{Files, SERVICES, Tree, VENDOR_FILE};
 
 pub const HOSTS: [usize; 2] = [0, 1];
 const MASTER: usize = 2;
+/// The status of a program that a signal has ended.
+pub const KILLED: i32 = -1;
 const SECRET: &str = "values/all/password.age";
 const DOWNLOAD: &str = "master_files/all/opt/shop.cfdownload";
 const BUILT_DOWNLOAD: &str = "master_files/all/opt/crm.cfdownload";
@@ -204,6 +206,58 @@ impl SnapshotSite {
         fs::copy(self.in_tree("inputs/update.conf"), update).unwrap();
     }
 
+    /// Replaces a host by a fresh machine with the same key.
+    pub fn reinstall(&mut self, host: usize) {
+        self.stop(host);
+        let keys = self.paths(host).ppkeys();
+        fs::rename(&keys, self.path("keys")).unwrap();
+        // The watchdog of a trial may still create files there, so the machine is renamed away first.
+        let _ = fs::remove_dir_all(self.path("retired"));
+        fs::rename(self.on_host(host, ""), self.path("retired")).unwrap();
+
+        fs::create_dir_all(keys.parent().unwrap()).unwrap();
+        fs::rename(self.path("keys"), &keys).unwrap();
+        self.set_up_host(host);
+        self.start(host);
+    }
+
+    /// Has the script `host/service` kill a program, `agent` or `cfrun`, after the next such action.
+    pub fn set_trap(&self, host: usize, action: &str, program: &str) {
+        write(&self.on_host(host, &format!("/run/trap-{action}")), program);
+    }
+
+    pub fn remove_traps(&self, host: usize) {
+        for action in ["load", "build"] {
+            let _ = fs::remove_file(self.on_host(host, &format!("/run/trap-{action}")));
+        }
+    }
+
+    /// Ends the watchdogs of the trials that a kill has left open. They would revert at a random point of a later step.
+    pub fn end_watchdogs(&self) {
+        let root = format!("DSAU_ROOT={}/", self.dir.path().display());
+        for process in fs::read_dir("/proc").unwrap().flatten() {
+            let has = |file: &str, text: &str| {
+                fs::read(process.path().join(file)).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(text))
+            };
+            if let Ok(pid) = process.file_name().to_string_lossy().parse::<u32>()
+                && has("cmdline", "--await-confirm")
+                && has("environ", &root)
+            {
+                let _ = support::kill(pid, support::Signal::SIGKILL);
+            }
+        }
+    }
+
+    /// Waits for the agents that a killed cfrun has started.
+    fn await_agents(&self) {
+        for server in HOSTS.into_iter().filter_map(|host| self.servers[host].as_ref()) {
+            support::wait_for("the end of the agent", || {
+                let mut threads = fs::read_dir(format!("/proc/{}/task", server.id())).unwrap().flatten();
+                threads.all(|thread| fs::read(thread.path().join("children")).unwrap_or_default().is_empty())
+            });
+        }
+    }
+
     /// The files of the working tree that differ from one version of the site to the next.
     fn working_tree(&self) -> Files {
         let mut files = Files::new();
@@ -331,14 +385,26 @@ impl SnapshotSite {
     fn run(&self, machine: usize, program: &Path, args: &[&str]) -> Output {
         let output = self.command(machine, program).args(args).output().unwrap();
         Output {
-            status: output.status.code().unwrap_or(-1),
+            status: output.status.code().unwrap_or(KILLED),
             text: String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into(),
         }
     }
 
     /// Runs `cfrun` or `cfshow`.
     pub fn on_master(&self, tool: &str, args: &[&str]) -> Output {
-        self.run(MASTER, &self.path("bin").join(tool), args)
+        let program = self.path("bin").join(tool);
+        let announced = [
+            "-c",
+            r#"echo $$ >"$DSAU_ROOT/pid"; exec "$0" "$@""#,
+            program.to_str().unwrap(),
+        ];
+        let output = self.run(MASTER, Path::new("sh"), &[&announced, args].concat());
+        fs::remove_file(self.paths(MASTER).at("/pid")).unwrap();
+
+        if output.status == KILLED {
+            self.await_agents();
+        }
+        output
     }
 
     pub fn cfagent(&self, host: usize, args: &[&str]) -> Output {

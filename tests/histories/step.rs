@@ -25,6 +25,10 @@ pub enum Kind {
     ReleaseAndSetting,
     /// The golden file that joins the releases of `crm`.
     ReleaseFile,
+    /// A new command that runs once. All such commands have the same program. It has no bad form.
+    Command,
+    /// The ssh key in a file that `shop` watches is replaced. The bad form also breaks a setting.
+    Key,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +47,16 @@ pub enum Disturbance {
     Drain,
     Pause,
     Absence,
+    /// The host is replaced by a fresh machine, which joins the site with its first run.
+    Join,
+    /// The host is off during three pushes, and then returns.
+    Missed,
+    /// The agent will be killed when a service of this host has next loaded its files.
+    KillInLoad,
+    /// The same after the next build.
+    KillInBuild,
+    /// As [`Disturbance::KillInLoad`], for `cfrun`.
+    KillOfCfrun,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +77,7 @@ pub enum Step {
     Return,
 }
 
-const KINDS: [(Kind, &str); 13] = [
+const KINDS: [(Kind, &str); 15] = [
     (Kind::Content, "content"),
     (Kind::NewFile, "new-file"),
     (Kind::RemovedFile, "removed-file"),
@@ -77,15 +91,33 @@ const KINDS: [(Kind, &str); 13] = [
     (Kind::Release, "release"),
     (Kind::ReleaseAndSetting, "release-and-setting"),
     (Kind::ReleaseFile, "release-file"),
+    (Kind::Command, "command"),
+    (Kind::Key, "key"),
 ];
 
-const DISTURBANCES: [(Disturbance, &str); 5] = [
+const DISTURBANCES: [(Disturbance, &str); 10] = [
     (Disturbance::Drift, "drift"),
     (Disturbance::Stop, "stop"),
     (Disturbance::Drain, "drain"),
     (Disturbance::Pause, "pause"),
     (Disturbance::Absence, "absence"),
+    (Disturbance::Join, "join"),
+    (Disturbance::Missed, "missed"),
+    (Disturbance::KillInLoad, "kill-in-load"),
+    (Disturbance::KillInBuild, "kill-in-build"),
+    (Disturbance::KillOfCfrun, "kill-cfrun"),
 ];
+
+impl Disturbance {
+    /// A rollout begins with web1, so kills happen there, and the host that comes late is web2.
+    fn hosts(self) -> &'static [usize] {
+        match self {
+            Disturbance::KillInLoad | Disturbance::KillInBuild | Disturbance::KillOfCfrun => &[0],
+            Disturbance::Join | Disturbance::Missed => &[1],
+            _ => &[0, 1],
+        }
+    }
+}
 
 fn name_in<T: PartialEq>(table: &[(T, &'static str)], value: T) -> &'static str {
     table.iter().find(|(known, _)| *known == value).unwrap().1
@@ -97,13 +129,29 @@ impl Step {
         for pace in [Pace::Push, Pace::Rollout] {
             steps.push(Step::Unrelated(pace));
             for (kind, _) in KINDS {
-                steps.extend([false, true].map(|is_bad| Step::Change { pace, kind, is_bad }));
+                let forms: &[bool] = if kind == Kind::Command {
+                    &[false]
+                } else {
+                    &[false, true]
+                };
+                steps.extend(forms.iter().map(|&is_bad| Step::Change { pace, kind, is_bad }));
             }
         }
         for (disturbance, _) in DISTURBANCES {
-            steps.extend([0, 1].map(|host| Step::Disturb(disturbance, host)));
+            steps.extend(disturbance.hosts().iter().map(|host| Step::Disturb(disturbance, *host)));
         }
         steps
+    }
+
+    /// The steps of which this one consists. Each is judged by itself.
+    pub fn parts(self) -> Vec<Step> {
+        match self {
+            Step::Disturb(Disturbance::Missed, host) => parse(&format!(
+                "absence:web{} push:download push:command push:release return",
+                host + 1
+            )),
+            _ => vec![self],
+        }
     }
 
     pub fn pace(self) -> Option<Pace> {

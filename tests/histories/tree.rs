@@ -12,6 +12,10 @@ pub const SERVICES: [&str; 5] = ["shop", "web", "blog", "wall", "crm"];
 pub const VENDOR_FILE: (&str, &str) = ("/srv/wall/conf", "vendor");
 /// The file that the build of `blog` rewrites.
 pub const LOCK_FILE: &str = "/srv/blog/lock";
+/// A file of `shop` with one ssh key.
+pub const KEY_FILE: &str = "/srv/shop/authorized_keys";
+/// Each command that runs once leaves a file here.
+pub const MARKS: &str = "/srv/marks/";
 /// `shop` is unhealthy without it.
 const REQUIRED_FILE: &str = "/srv/shop/required";
 
@@ -35,10 +39,16 @@ pub struct Tree {
     pub built_release: String,
     /// The directory that the rule of `web` watches.
     web_directory: &'static str,
+    /// The commands that run once, by their arguments.
+    marks: Vec<String>,
 }
 
 /// One for each step of the longest history, because the master refuses a removal that was rolled back before.
 const OPTIONAL_FILES: usize = 12;
+
+fn public_key(serial: usize) -> String {
+    format!("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIA{serial:0>42}")
+}
 
 fn optional_file(number: usize) -> String {
     format!("/srv/shop/optional/{number}")
@@ -61,8 +71,12 @@ impl Tree {
             .map(String::from)
             .into_iter()
             .chain((0..OPTIONAL_FILES).map(optional_file));
+        let mut golden: Files = paths.map(|path| (path, "v0".into())).collect();
+        golden.insert(KEY_FILE.into(), public_key(0));
+
         Tree {
-            golden: paths.map(|path| (path, "v0".into())).collect(),
+            golden,
+            marks: vec!["v0".into()],
             value: "v0".into(),
             secret: "v0".into(),
             release: "v0".into(),
@@ -78,7 +92,12 @@ impl Tree {
             Kind::Content => self.set("/srv/shop/conf", text),
             Kind::NewFile => self.set(&format!("/srv/shop/new{serial}/conf"), text),
             Kind::RemovedFile if is_bad => _ = self.golden.remove(REQUIRED_FILE),
-            Kind::RemovedFile => _ = self.golden.remove(&optional_file(serial % OPTIONAL_FILES)),
+            Kind::RemovedFile => {
+                let present = (0..OPTIONAL_FILES)
+                    .map(|step| optional_file((serial + step) % OPTIONAL_FILES))
+                    .find(|path| self.golden.contains_key(path));
+                self.golden.remove(&present.unwrap());
+            }
             Kind::MovedFile => {
                 let name = if is_bad { "/required" } else { "/moving" };
                 let old = self.golden.keys().find(|path| path.ends_with(name)).cloned();
@@ -104,6 +123,13 @@ impl Tree {
                 self.set("/srv/crm/conf", format!("v{serial}"));
             }
             Kind::ReleaseFile => self.set("/opt/crm/conf/joined", text),
+            Kind::Command => self.marks.push(text),
+            Kind::Key => {
+                self.set(KEY_FILE, public_key(serial));
+                if is_bad {
+                    self.value = text;
+                }
+            }
         }
     }
 
@@ -156,6 +182,7 @@ impl Tree {
     pub fn on_host(&self) -> Files {
         let mut files = Files::from([(VENDOR_FILE.0.into(), VENDOR_FILE.1.into())]);
         files.extend(self.golden.clone());
+        files.extend(self.marks.iter().map(|mark| (format!("{MARKS}{mark}"), "done".into())));
         files.insert("/srv/shop/value".into(), self.value.clone());
         files.insert("/srv/shop/secret".into(), self.secret.clone());
 
@@ -226,6 +253,11 @@ impl Tree {
         ];
         if self.has_wall() {
             rules.push(format!("  wall watch=/srv/wall {}", checks("wall")));
+        }
+        for mark in &self.marks {
+            rules.push(format!(
+                "shellcommands: any:: \"/srv/bin/step mark {mark}\" unless=\"/usr/bin/test -e {MARKS}{mark}\""
+            ));
         }
         rules.join("\n")
     }

@@ -5,7 +5,7 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::site::{HOSTS, Output, SnapshotSite, parse_files};
+use crate::site::{HOSTS, KILLED, Output, SnapshotSite, parse_files};
 use crate::step::{Disturbance, Pace, Step};
 use crate::tree::{Files, SERVICES, Tree};
 
@@ -66,6 +66,14 @@ pub struct Host {
     pub is_disturbed: bool,
     /// It has the drifted file.
     pub has_drift: bool,
+    /// What that file had before.
+    pub before_drift: String,
+    /// A kill is set up, and has not happened yet.
+    pub has_trap: bool,
+    /// A kill has ended its last run, or the push that started it.
+    pub was_interrupted: bool,
+    /// It has joined with a bad revision, so some of its services may have no files of dsau.
+    pub has_joined_badly: bool,
     /// The revision that the master wants it to have.
     pub target: u64,
     /// What each service has last loaded and each command has last built, by `load NAME` and `build NAME`.
@@ -122,7 +130,7 @@ pub struct World {
 
 impl Host {
     pub fn is_away(&self) -> bool {
-        self.is_absent || self.is_paused || self.is_held
+        self.is_absent || self.is_paused || self.is_held || self.has_trap
     }
 }
 
@@ -145,6 +153,12 @@ impl Outcome {
     /// Whether a host has applied its policy in this step.
     pub fn has_run(&self, host: usize) -> bool {
         self.events[host].iter().any(Event::is_run) && !self.past.hosts[host].is_paused
+    }
+
+    /// Whether the agent of this host, or cfrun, was killed.
+    pub fn is_interrupted(&self, host: usize) -> bool {
+        self.output.status == KILLED && self.step != Step::Run
+            || self.events[host].iter().any(|event| event.action == "kill")
     }
 
     /// The lines of the output that have a text, and name a host.
@@ -217,6 +231,9 @@ impl World {
             overview: self.overview(),
             addresses: HOSTS.map(|host| self.site.address(host)),
         };
+        if HOSTS.into_iter().any(|host| outcome.is_interrupted(host)) {
+            self.site.end_watchdogs();
+        }
         self.remember(&outcome);
         outcome
     }
@@ -292,9 +309,29 @@ impl World {
         match disturbance {
             Disturbance::Drift => {
                 known.is_disturbed = true;
-                fs::write(self.site.on_host(host, DRIFT.0), format!("{}\n", DRIFT.1)).unwrap();
+                let path = self.site.on_host(host, DRIFT.0);
+                // A host that has joined with a bad revision may lack the file.
+                if let Ok(text) = fs::read_to_string(&path)
+                    && !known.has_drift
+                {
+                    known.before_drift = text.trim_end().into();
+                    fs::write(path, format!("{}\n", DRIFT.1)).unwrap();
+                }
                 Output::default()
             }
+            Disturbance::Join => {
+                *known = Host {
+                    target: known.target,
+                    has_joined_badly: !self.past.revisions[&known.target].is_good(),
+                    ..Host::default()
+                };
+                self.site.reinstall(host);
+                self.site.cfagent(host, &["--no-splay"])
+            }
+            Disturbance::Missed => unreachable!("it is taken in its parts"),
+            Disturbance::KillInLoad => self.set_trap(host, "load", "agent"),
+            Disturbance::KillInBuild => self.set_trap(host, "build", "agent"),
+            Disturbance::KillOfCfrun => self.set_trap(host, "load", "cfrun"),
             Disturbance::Stop => {
                 known.is_disturbed = true;
                 self.site.stop_service(host, "shop")
@@ -315,8 +352,16 @@ impl World {
         }
     }
 
+    fn set_trap(&mut self, host: usize, action: &str, program: &str) -> Output {
+        self.past.hosts[host].has_trap = true;
+        self.site.set_trap(host, action, program);
+        Output::default()
+    }
+
     fn bring_back(&mut self) -> Output {
         for host in HOSTS {
+            self.site.remove_traps(host);
+            self.past.hosts[host].has_trap = false;
             self.site.start(host);
             self.past.hosts[host].is_absent = false;
         }
@@ -365,8 +410,12 @@ impl World {
     fn remember(&mut self, outcome: &Outcome) {
         for host in HOSTS {
             let known = &mut self.past.hosts[host];
-            if outcome.has_run(host) {
+            if outcome.is_interrupted(host) {
+                known.is_disturbed = true;
+                known.was_interrupted = true;
+            } else if outcome.has_run(host) {
                 known.is_disturbed = false;
+                known.was_interrupted = false;
             }
             known.has_drift = outcome.after[host].disk.values().any(|text| text == DRIFT.1);
             let target = outcome.overview[host]["target"].as_u64().unwrap();
