@@ -49,6 +49,10 @@ const KNOWN: &[&str] = &[
     "push:bad-download absence:web2 push:download",
     "push:bad-disabled absence:web2 push:bad-download",
     "absence:web2 push:bad-download push:download return run rollback",
+    "push:bad-key",
+    "drift:web1 push:bad-value",
+    "push:command join:web2 rollback",
+    "push:release join:web2 rollback",
 ];
 
 /// One step of each kind that leaves a different state behind.

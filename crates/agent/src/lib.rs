@@ -13,6 +13,7 @@
 //! | `commands` | the commands and modules that a policy starts |
 //! | `run` | what an action gets: [`Run`], with a part to ask, [`Query`], and a part that changes the machine, `Effects` |
 //! | `revisions` | trials and withdrawal, the last policy that parsed, the journal of a policy update |
+//! | `going_back` | the plan and the steps of every revert |
 //! | `services` | service managers; owed reloads and rejected content |
 //! | `records` | the ledger of copied files, leftovers, triggered commands that have not succeeded |
 //! | `accounts` | the account database, keys, the settings of sshd, and whether a key can log in |
@@ -32,6 +33,7 @@ pub mod action;
 mod actions;
 pub mod changes;
 mod commands;
+pub mod going_back;
 mod method_call;
 mod objects;
 mod options;

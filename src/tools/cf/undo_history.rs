@@ -9,9 +9,10 @@ use jiff::{Timestamp, Zoned};
 use serde_json::{Value, json};
 
 use crate::tools::cf::policy_check;
+use dsau_agent::going_back::{Obstacle, Progress, UndoError, undo_run};
 use dsau_agent::last_good::{MAIN, PolicySnapshot};
 use dsau_agent::undo::describe::{changed_properties, counts, described, json_of, name, shown};
-use dsau_agent::undo::{ObjectChange, Progress, UndoError, UndoRefusal, UndoStore, undo_run};
+use dsau_agent::undo::{ObjectChange, UndoStore};
 use dsau_base::diag::{Exit, Fail, Out, harmless, plain, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_base::text::iso_time;
@@ -179,29 +180,35 @@ impl UndoHistory {
 
     fn undo(mut self, argument: &str, dry: bool, force: bool) -> Result<Exit, Fail> {
         let run = self.number(argument)?;
-        let state = self.state.clone();
         let now = self.now.timestamp().as_second();
         // An error of writing must not stop the undo halfway, so it is kept here and returned afterwards.
         let mut printed = Ok(());
         let mut restored = std::collections::BTreeSet::new();
-        let undone = undo_run(&state, run, now, (dry, force), &drain, &mut |change, progress| {
-            let path = shown(change);
-            let (event, text) = match progress {
-                Progress::Refused(why) => return self.refuse(change, &refusal(&path, &why)),
-                Progress::WouldRestore => (
-                    "would-put-back",
-                    format!("Would put back {path}: {}", changed_properties(change).join(", ")),
-                ),
-                Progress::Restored => {
-                    restored.insert(dsau_agent::undo::path_of(&change.path));
-                    ("put-back", format!("Put back {path}"))
+        let undone = undo_run(
+            &Paths::from_env(),
+            run,
+            now,
+            (dry, force),
+            &drain,
+            &mut |change, progress| {
+                let path = shown(change);
+                let (event, text) = match progress {
+                    Progress::Refused(why) => return self.refuse(change, &refusal(&path, why)),
+                    Progress::WouldRestore => (
+                        "would-put-back",
+                        format!("Would put back {path}: {}", changed_properties(change).join(", ")),
+                    ),
+                    Progress::Restored => {
+                        restored.insert(dsau_agent::undo::path_of(&change.path));
+                        ("put-back", format!("Put back {path}"))
+                    }
+                    Progress::NotEmpty => ("stays", format!("Left {path} in place: it is not empty")),
+                };
+                if printed.is_ok() {
+                    printed = self.print_step(event, change, &text);
                 }
-                Progress::NotEmpty => ("stays", format!("Left {path} in place: it is not empty")),
-            };
-            if printed.is_ok() {
-                printed = self.print_step(event, change, &text);
-            }
-        });
+            },
+        );
         let undone = undone.map_err(|error| match &error {
             UndoError::Io(error) => self.cannot_read(error),
             UndoError::Refused(_) => Fail::new(Exit::Failed, error.to_string())
@@ -323,10 +330,9 @@ fn warn_of_master(paths: &Paths) {
     ));
 }
 
-fn refusal(path: &str, why: &UndoRefusal) -> String {
+fn refusal(path: &str, why: &Obstacle) -> String {
     plain(&match why {
-        UndoRefusal::Changed(how) => format!("{path} was changed since: {how}"),
-        UndoRefusal::Lost(why) => format!("{path} cannot be restored: {why}"),
-        UndoRefusal::Io(error) => format!("{path} cannot be restored: {error}"),
+        Obstacle::Changed(how) => format!("{path} was changed since: {how}"),
+        _ => format!("{path} cannot be restored: {why}"),
     })
 }

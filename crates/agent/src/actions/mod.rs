@@ -38,7 +38,7 @@ mod required;
 mod resolve;
 mod roles;
 mod services;
-mod shellcommands;
+pub(crate) mod shellcommands;
 mod tidy;
 mod users;
 

@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use crate::changes::undo::Renewal;
 use crate::commands::launch::{label, number, surround};
 use crate::commands::owed;
+use crate::going_back::{Repeated, Repetition};
 use crate::quiet_command::{self, Exit, Failed, why_not_started};
-use crate::records::triggers::changed_classes;
+
 use crate::reporting::event::{ChangeKind, program_of};
 use crate::rules::path_text::absolute_paths;
 use crate::services::ConfigChange;
@@ -24,6 +24,7 @@ use crate::{Action, BytesPath, Job, Level, Outcome, Query, Run, Work};
 use dsau_base::sys::process::{self, Argv, Command, run_until};
 use dsau_policy::data::Secret;
 use dsau_policy::{Rule, Section};
+use dsau_transfer::state::key_of;
 
 pub static ACTION: Action = Action {
     name: "shellcommands",
@@ -38,7 +39,7 @@ pub static ACTION: Action = Action {
 ///
 /// The list separator may split a command by mistake, as it does with `/bin/echo a:b`. If a part is not a command, none may run. The
 /// result is then one job with the whole text, and with that part as its second value, which [`work`] reports as an error.
-fn commands(query: &Query<'_>, rule: &Rule) -> Vec<(BString, BString)> {
+pub(crate) fn commands(query: &Query<'_>, rule: &Rule) -> Vec<(BString, BString)> {
     let text = query.current_context().command_text(rule.promiser.as_bstr());
     let parts: Vec<_> = query
         .iterate(text.as_bstr())
@@ -258,30 +259,48 @@ fn report_end(
     exit
 }
 
-/// To be called after a service has reverted the golden files in `restored`. Repeats the commands that the classes of these files have
-/// triggered, so that what the commands build fits the old files again. `is_resumed` says that an interrupted run may have made the
-/// changes and run the commands.
-pub(super) fn repeat_triggered(run: &mut Run<'_>, restored: &BTreeSet<PathBuf>, is_resumed: bool) {
+/// The commands that changes of these golden files have triggered, directly or through other commands, and the classes by which they
+/// have. The revert of a service repeats them, so that what they build fits the old files again. `is_resumed` says that an interrupted run
+/// may have made the changes and run the commands.
+pub(super) fn triggered_by(
+    run: &mut Run<'_>,
+    changed: &BTreeSet<PathBuf>,
+    is_resumed: bool,
+) -> (Vec<(Job, Repetition)>, BTreeSet<String>) {
     let options = run.query.options;
     if options.excludes(ACTION.name) || options.off.contains(&ACTION.name) {
-        return;
+        return Default::default();
     }
 
-    let mut classes: HashSet<BString> = restored
+    let mut classes: HashSet<BString> = changed
         .iter()
         .flat_map(|path| run.query.changed_classes(path))
         .collect();
+    let mut commands = Vec::new();
+    let mut all_triggers = BTreeSet::new();
     for number in 0..run.query.all_rules().len() {
         for job in triggered_jobs(run, number, &classes, is_resumed) {
-            if repeat(run, &job) {
-                run.effects.state.trial.note_repeated(&job.object);
-                classes.extend(run.query.class_list(&job, "define"));
-            }
+            let names = job.rule.class.names().into_iter();
+            let triggers: BTreeSet<_> = names
+                .filter(|name| classes.contains(*name))
+                .map(|name| key_of(name))
+                .collect();
+            all_triggers.extend(triggers.iter().cloned());
+
+            let Some(mut command) = repetition(run, &job, triggers) else {
+                continue;
+            };
+            let defines = run.query.class_list(&job, "define");
+            command.defines = defines.iter().map(|class| key_of(class)).collect();
+            command.number = commands.len();
+            classes.extend(defines);
+            commands.push((job, command));
         }
     }
+    (commands, all_triggers)
 }
 
-/// Tries the commands again that [`repeat_triggered`] has left failing in an earlier run.
+/// Tries the commands again that the revert of a service has left failing in an earlier run.
 pub(super) fn repeat_unfinished(run: &mut Run<'_>) {
     if run.effects.dry || !run.query.options.is_whole() {
         return;
@@ -302,7 +321,13 @@ pub(super) fn repeat_unfinished(run: &mut Run<'_>) {
 
         for job in jobs_of(run, number) {
             if job.other.is_empty() && repetitions.is_due(run, &job) {
-                repeat(run, &job);
+                if let Some(command) = repetition(run, &job, BTreeSet::new()) {
+                    let before = run.before_step(|_| true);
+                    let result = command.run();
+                    run.follow_rewrites(&before);
+                    conclude_repetition(run, &job, result);
+                }
+
                 if owed::is_unfinished(run, &job) {
                     run.effects.count(Outcome::Failed);
                 } else {
@@ -327,46 +352,6 @@ fn owe_loads(run: &mut Run<'_>, rule: &Rule) {
             run.effects.report.error(text);
         }
     }
-}
-
-/// Called before a service reverts these paths. Returns those that must get a new modification time when they are restored.
-///
-/// [`repeat_triggered`] will repeat the commands that these paths have triggered. A command such as make(1) does nothing unless its
-/// sources are newer than what it has built, and a restored file is older. A file that the revert removes cannot get a new time, so the
-/// other sources of its command are touched here instead. `removed` returns such files.
-pub(super) fn renewal(
-    run: &Run<'_>,
-    reverted: &BTreeSet<PathBuf>,
-    removed: impl FnOnce() -> Vec<PathBuf>,
-    is_resumed: bool,
-) -> Renewal {
-    let classes = reverted
-        .iter()
-        .flat_map(|path| run.query.changed_classes(path))
-        .collect();
-    // The classes of the commands that will be repeated.
-    let mut triggers = HashSet::<&BStr>::new();
-    for (number, rule) in run.query.all_rules().iter().enumerate() {
-        if !triggered_jobs(run, number, &classes, is_resumed).is_empty() {
-            triggers.extend(rule.class.names());
-        }
-    }
-
-    let is_trigger = |path: &&PathBuf| {
-        let classes = run.query.changed_classes(path);
-        classes.iter().any(|class| triggers.contains(class.as_bstr()))
-    };
-    let sources = reverted.iter().filter(is_trigger).cloned().collect();
-    let renewal = Renewal::after(run.effects.state.triggers.last_end, sources);
-    if !triggers.is_empty() {
-        let mut classes_of_removed: BTreeSet<_> = removed()
-            .into_iter()
-            .flat_map(|path| changed_classes(&path).collect::<Vec<_>>())
-            .collect();
-        classes_of_removed.retain(|class| triggers.contains(class.as_bstr()));
-        renewal.touch(&run.effects.ledger.sources_of(&classes_of_removed));
-    }
-    renewal
 }
 
 /// Finds a command that `classes` have triggered, directly or through other commands, and that has not succeeded. Returns its program.
@@ -406,47 +391,48 @@ fn jobs_of(run: &Run<'_>, number: usize) -> Vec<Job> {
     commands(&run.query, rule).into_iter().enumerate().map(job).collect()
 }
 
-/// Returns whether the command has run and succeeded.
-fn repeat(run: &mut Run<'_>, job: &Job) -> bool {
-    // The promise of the command has already reported such an error.
-    let Ok(command) = prepare(run, job) else { return false };
-    if test_line(&run.query, job).is_some_and(|line| Test::of(line, &command).run().is_ok()) {
-        owed::conclude(run, job, None);
-        return false;
-    }
+/// `None` for an invalid command, which its promise has reported.
+fn repetition(run: &mut Run<'_>, job: &Job, triggers: BTreeSet<String>) -> Option<Repetition> {
+    let command = prepare(run, job).ok()?;
+    let test = test_line(&run.query, job).map(|line| Test::of(line, &command).0);
+    let mut repetition = Repetition::new(job.object.clone(), command, triggers);
+    repetition.test = test;
+    Some(repetition)
+}
 
+/// Reports and records the result of a command that was repeated with the previous files.
+pub(super) fn conclude_repetition(run: &mut Run<'_>, job: &Job, result: Repeated) {
     let line = job.object.to_string();
-    run.effects
-        .report
-        .inform(format_args!("Executing script {line} with the previous files"));
-    let before = run.before_step(|_| true);
-    let result = quiet_command::run(&command);
-    run.follow_rewrites(&before);
-
-    let Err(mut failed) = result else {
-        run.effects
-            .changed_showing(program_of(&line), ChangeKind::Executed, "", vec![job.object.clone()]);
-        owed::conclude(run, job, None);
-        return true;
-    };
-
     let effects = &mut run.effects;
-    for line in &mut failed.output {
-        *line = effects
+    if !matches!(result, Repeated::Unneeded) {
+        effects
             .report
-            .redaction
-            .output(line.as_bytes())
-            .to_str_lossy()
-            .into_owned();
+            .inform(format_args!("Executing script {line} with the previous files"));
     }
 
-    effects.report.error(format_args!(
-        "Shellcommand {line} failed with the previous files {failed}"
-    ));
-    let cause = format_args!("failed with the previous files ({})", failed.exit);
-    effects.failed(program_of(&line), cause, &failed.output);
-    owed::keep_repeating(run, job, failed);
-    false
+    match result {
+        Repeated::Unneeded => owed::conclude(run, job, None),
+        Repeated::Done => {
+            effects.changed_showing(program_of(&line), ChangeKind::Executed, "", vec![job.object.clone()]);
+            owed::conclude(run, job, None);
+        }
+        Repeated::Failed(mut failed) => {
+            for line in &mut failed.output {
+                *line = effects
+                    .report
+                    .redaction
+                    .output(line.as_bytes())
+                    .to_str_lossy()
+                    .into_owned();
+            }
+            effects.report.error(format_args!(
+                "Shellcommand {line} failed with the previous files {failed}"
+            ));
+            let cause = format_args!("failed with the previous files ({})", failed.exit);
+            effects.failed(program_of(&line), cause, &failed.output);
+            owed::keep_repeating(run, job, failed);
+        }
+    }
 }
 
 /// The expanded text of `unless=`. If the command and its test name the same list, the test gets the same element as the command.

@@ -6,14 +6,15 @@
 
 use std::io;
 
-use bstr::ByteSlice;
-
 use super::ending::End;
 use super::{AgentRun, EarlyExit, Setup, exit_status};
 use crate::Query;
+use crate::actions::shellcommands;
+use crate::going_back::is_transient;
 use crate::options::RunOptions;
 use crate::records::ledger::Ledger;
-use crate::reporting::event::{ActionFinding, Change, ChangeKind, What, program_of};
+use crate::records::remnant::CommandLine;
+use crate::reporting::event::{ActionFinding, Change, ChangeKind, What};
 use crate::reporting::report::{Level, Levels, Report, Sink};
 use crate::revisions::trial::{self, Promised, Shortcut, Way, Withdrawal};
 use dsau_policy::{Context, Section};
@@ -46,9 +47,10 @@ pub(super) fn add_policy(promised: &mut Promised, query: &Query<'_>, ledger: &Le
         .iter()
         .filter(|rule| rule.section == Section::ShellCommands)
     {
-        let line = query.context().expand(rule.promiser.as_bstr());
-        let title = format!("shellcommands {}", program_of(&line.to_str_lossy()));
-        promised.titles.insert(title);
+        let lines = shellcommands::commands(query, rule)
+            .into_iter()
+            .map(|(line, _)| CommandLine(line.to_string()));
+        promised.successor.commands.extend(lines);
     }
 }
 
@@ -98,13 +100,15 @@ impl AgentRun<'_> {
         let trial = &mut dry.parts.state.trial;
         match (trial.revision().cloned(), trial.promised.take()) {
             (None, _) => Forecast::CannotFetch,
-            (Some(revision), Some(promised)) if is_whole => Forecast::Shortcut(Box::new(Shortcut {
-                revision,
-                promised,
-                outcome: dry.parts.files.clone(),
-                ledger: Ledger::of(&dry.parts.paths.state()),
-                is_known: way == Way::PreferShortcut,
-            })),
+            (Some(revision), Some(mut promised)) if is_whole => {
+                promised.successor.is_new = way != Way::PreferShortcut;
+                Forecast::Shortcut(Box::new(Shortcut {
+                    revision,
+                    promised,
+                    outcome: dry.parts.files.clone(),
+                    ledger: Ledger::of(&dry.parts.paths.state()),
+                }))
+            }
             _ => Forecast::Incomplete,
         }
     }
@@ -156,7 +160,7 @@ impl AgentRun<'_> {
             (Some(Forecast::Shortcut(shortcut)), _) => match shortcut.take(paths, &undo, &options.withdraw) {
                 // The disk may be full. The host has had this revision, so a revert leads there too, and that needs no room in
                 // the work directory.
-                Err(error) if shortcut.is_known && trial::is_transient(&error) => {
+                Err(error) if shortcut.is_known() && is_transient(&error) => {
                     trial::withdraw(paths, &undo, &options.withdraw, served)
                 }
                 taken => taken,
@@ -178,22 +182,23 @@ impl AgentRun<'_> {
     /// Reports a withdrawal, and takes over its results. An unfinished revert ends the run, unless a rule may remove its cause.
     pub(super) fn report_withdrawal(&mut self, withdrawal: io::Result<Withdrawal>) -> Result<(), EarlyExit> {
         let parts = &mut self.parts;
-        let withdrawal = withdrawal.unwrap_or_else(|error| Withdrawal {
-            unfinished: Some(error),
-            ..Withdrawal::default()
+        let withdrawal = withdrawal.unwrap_or_else(|error| {
+            let mut withdrawal = Withdrawal::default();
+            withdrawal.outcome.unfinished = Some(error);
+            withdrawal
         });
 
         report_changes(&mut parts.report, &withdrawal, parts.options);
         report_problems(&mut parts.report, &withdrawal, parts.options);
 
-        parts.state.drains.results.extend(withdrawal.drains.results);
+        parts.state.drains.results.extend(withdrawal.outcome.drains.results);
         parts.state.drains.is_way_back = true;
         parts.state.begun_services = withdrawal.begun_services;
-        if !withdrawal.changes.is_empty() {
+        if !withdrawal.outcome.changes.is_empty() {
             self.results.counts.repaired += 1;
         }
 
-        let Some(error) = withdrawal.unfinished else {
+        let Some(error) = withdrawal.outcome.unfinished else {
             return Ok(());
         };
         self.results.counts.failed += 1;
@@ -211,7 +216,7 @@ impl AgentRun<'_> {
         report_finding(&mut parts.report, "withdrawn revision", failure, false);
 
         // A rule of the policy may remove a transient cause, such as a full disk. On a paused host no rule runs.
-        if trial::is_transient(&error) && self.results.pause.is_none() {
+        if is_transient(&error) && self.results.pause.is_none() {
             Ok(())
         } else {
             Err(EarlyExit::FAILED)
@@ -232,7 +237,7 @@ fn report_changes(report: &mut Report<'_>, withdrawal: &Withdrawal, options: &Ru
     }
 
     report.hold_output();
-    for (object, kind) in &withdrawal.changes {
+    for (object, kind) in &withdrawal.outcome.changes {
         // The files of a download get one summary instead of a line each.
         let is_file_change = matches!(kind, ChangeKind::Removed | ChangeKind::Reverted);
         if report.itemizes(object.as_ref()) || !is_file_change {
@@ -259,14 +264,14 @@ fn report_changes(report: &mut Report<'_>, withdrawal: &Withdrawal, options: &Ru
 fn report_problems(report: &mut Report<'_>, withdrawal: &Withdrawal, options: &RunOptions) {
     // In a push, cfrun itself lists what was not undone.
     if !options.pushed {
-        for line in &withdrawal.remains {
+        for line in &withdrawal.outcome.remains {
             report.error(format_args!("Not undone: {line}"));
         }
     }
-    for (object, cause) in &withdrawal.failures {
+    for (object, cause) in &withdrawal.outcome.failures {
         report.error(format_args!("{object}, with the previous files: {cause}"));
     }
-    for warning in &withdrawal.warnings {
+    for warning in &withdrawal.outcome.warnings {
         report.say(Level::Silent, format_args!("Warning: {warning}"));
     }
 }

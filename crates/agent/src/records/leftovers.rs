@@ -1,7 +1,6 @@
 //! What dsau cannot take away from this host: things that no longer apply, and changes that a rollback could not revert. Each run
 //! reports them until they are gone or dismissed.
 
-use std::fmt::Display;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -9,12 +8,12 @@ use std::path::{Path, PathBuf};
 use bstr::{ByteSlice, ByteVec};
 use serde::{Deserialize, Serialize};
 
+use super::remnant::Remnant;
 use dsau_transfer::state::{Store, key_of};
 
 /// The list of what rollbacks have not undone, in the state directory. Unlike the ledger, it is not restored by a further rollback.
 const NOT_UNDONE: &str = "not-undone";
 const MAX_NOT_UNDONE: usize = 100;
-const STAYS_STOPPED: &str = "stays stopped";
 
 /// What a leftover is about.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -69,7 +68,7 @@ impl Leftover {
             Subject::Service(name) | Subject::Stopped(name) => format!("service {name}"),
             Subject::Package(name) => format!("package {name}"),
             Subject::Account(name) => format!("account {name}"),
-            Subject::Member(user, group) => membership(user, group),
+            Subject::Member(user, group) => format!("user {user} in group {group}"),
             Subject::Other => String::new(),
         };
         let detail = format!("{name}: {why}");
@@ -93,16 +92,26 @@ impl Leftover {
         }
     }
 
-    /// The entry for something that a withdrawal has not taken back. It is about the first path of the remnant that exists, if any.
+    /// The entry for something that a withdrawal has not taken back.
     fn not_undone(remnant: &Remnant) -> Leftover {
-        let file = remnant
-            .paths
-            .iter()
-            .find_map(|path| Some((path, path.symlink_metadata().ok()?)));
-        let (subject, is_unreverted) = match file {
-            Some((path, meta)) => (Subject::file(path), !meta.is_dir()),
-            None => (remnant.subject.clone(), false),
+        let subject = match remnant {
+            Remnant::File { path, .. } if path.symlink_metadata().is_ok() => Subject::file(path),
+            Remnant::Promise {
+                action,
+                name,
+                has_failed: false,
+            } if !name.contains(' ') => match action.as_str() {
+                "packages" => Subject::Package(name.clone()),
+                "users" => Subject::Account(name.clone()),
+                _ => Subject::Other,
+            },
+            Remnant::Membership { user, group } => Subject::Member(user.clone(), group.clone()),
+            Remnant::Stopped { unit, .. } => Subject::Stopped(unit.clone()),
+            _ => Subject::Other,
         };
+        let is_unreverted = subject
+            .path()
+            .is_some_and(|path| path.symlink_metadata().is_ok_and(|meta| !meta.is_dir()));
         Leftover {
             subject,
             text: format!("not undone: {remnant}"),
@@ -111,79 +120,6 @@ impl Leftover {
             is_new: false,
         }
     }
-}
-
-/// Something that the withdrawal of a revision does not take back, such as an installed package. [`add_not_undone`] turns it into a
-/// [`Leftover`], which runs keep reporting. Only its line of text is stored; `from_stored` derives the other fields again.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(transparent)]
-pub struct Remnant {
-    line: String,
-    /// The paths that the line may be about; the first that exists counts. A stored line does not show where its path ends.
-    #[serde(skip)]
-    paths: Vec<PathBuf>,
-    /// What the line is about if none of the paths exists.
-    #[serde(skip)]
-    subject: Subject,
-}
-
-impl Remnant {
-    pub(crate) fn file(path: &Path, why: impl Display) -> Remnant {
-        Remnant {
-            paths: vec![path.into()],
-            ..Remnant::other(format!("{}: {why}", path.display()))
-        }
-    }
-
-    pub(crate) fn other(line: String) -> Remnant {
-        Remnant {
-            line,
-            paths: Vec::new(),
-            subject: Subject::Other,
-        }
-    }
-
-    /// Decodes a stored line: `PATH: WHY`, `packages NAME`, `users NAME`, a [`membership`], a [`stopped_unit`], or anything else.
-    pub(crate) fn from_stored(line: String) -> Remnant {
-        // A path may itself contain `: `, so the text before each occurrence is a candidate.
-        let paths = line
-            .match_indices(": ")
-            .map(|(end, _)| PathBuf::from(&line[..end]))
-            .filter(|path| path.is_absolute())
-            .collect();
-        let subject = match line.split_once(' ') {
-            Some(("packages", name)) if !name.contains(' ') => Subject::Package(name.into()),
-            Some(("users", name)) if !name.contains(' ') => Subject::Account(name.into()),
-            Some(("user", rest)) => rest.split_once(" in group ").map_or(Subject::Other, |(user, group)| {
-                Subject::Member(user.into(), group.into())
-            }),
-            Some((unit, rest)) if rest.starts_with(STAYS_STOPPED) => Subject::Stopped(unit.into()),
-            _ => Subject::Other,
-        };
-        Remnant { line, paths, subject }
-    }
-}
-
-impl<'de> Deserialize<'de> for Remnant {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Remnant, D::Error> {
-        String::deserialize(deserializer).map(Remnant::from_stored)
-    }
-}
-
-impl Display for Remnant {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str(&self.line)
-    }
-}
-
-/// The line of a withdrawal for a group that an existing account has got.
-pub(crate) fn membership(user: impl Display, group: impl Display) -> String {
-    format!("user {user} in group {group}")
-}
-
-/// The line of a withdrawal for a unit that has run before, but needs one that is stopped.
-pub(crate) fn stopped_unit(unit: impl Display, needed: impl Display) -> String {
-    format!("{unit} {STAYS_STOPPED}: it needs {needed}")
 }
 
 /// What rollbacks have not undone, the oldest first.
@@ -230,11 +166,13 @@ mod tests {
             ("packages nginx", Subject::Package("nginx".into())),
             ("packages nginx (failed, perhaps halfway)", Subject::Other),
             (
-                &stopped_unit("a.service", "b.service"),
+                "a.service stays stopped: it needs b.service",
                 Subject::Stopped("a.service".into()),
             ),
             ("users ann", Subject::Account("ann".into())),
-            (&membership("ann", "adm"), Subject::Member("ann".into(), "adm".into())),
+            ("user ann in group adm", Subject::Member("ann".into(), "adm".into())),
+            ("shellcommands /bin/sh (failed, perhaps halfway)", Subject::Other),
+            ("the migration of /opt/shop", Subject::Other),
         ] {
             let remnant: Remnant = serde_json::from_value(line.into()).unwrap();
             assert_eq!(Leftover::not_undone(&remnant).subject, subject, "{line}");

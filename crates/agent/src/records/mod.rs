@@ -6,6 +6,7 @@
 //! | `leftovers` | what no longer applies and cannot be removed |
 //! | `members` | the members of downloads that are not installed again |
 //! | `releases` | the built releases and their migrations |
+//! | `remnant` | what a revert does not take back |
 //! | `rewrites` | copied files that a command or a service has changed |
 //! | `present_roles` | the roles that have come to this host |
 //! | `roles` | the files that came with roles, and what roles have left behind |
@@ -17,6 +18,7 @@ pub mod leftovers;
 pub(crate) mod members;
 pub(crate) mod present_roles;
 pub(crate) mod releases;
+pub mod remnant;
 pub(crate) mod rewrites;
 pub(crate) mod roles;
 pub(crate) mod secret_lines;

@@ -8,6 +8,7 @@ use bstr::{BString, ByteSlice};
 use super::Effects;
 use crate::changes::planned::Node;
 use crate::changes::undo::Perms;
+use crate::records::remnant::Remnant;
 use crate::reporting::diff;
 use crate::reporting::event::{ActionFinding, Change, ChangeKind, What};
 use crate::reporting::report::Level;
@@ -63,7 +64,9 @@ impl Effects<'_> {
             // These actions report a change of an access list, or a compression, as `Changed`. The journal records neither, so a
             // withdrawal cannot undo them.
             (ChangeKind::Changed, Some("copy" | "directories" | "files" | "tidy")) => {
-                self.state.trial.note_irreversible(|| format!("{object}: {detail}"));
+                self.state
+                    .trial
+                    .note_irreversible(|| Remnant::file(object.to_string(), &detail));
             }
             _ => {}
         }

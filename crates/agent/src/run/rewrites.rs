@@ -84,6 +84,16 @@ impl Run<'_> {
         }
     }
 
+    /// Reads the record again after a revert, whose commands may have added to it.
+    pub(crate) fn reread_rewrites(&mut self) {
+        let state = &mut self.effects.state;
+        let stored = Rewrites::read(&self.query.paths.state());
+        if state.rewrites.is_active && stored != state.rewrites.known {
+            state.rewrites.known = stored;
+            state.trial.note_rewrite();
+        }
+    }
+
     /// At the end of a phase, drops the files from the record that are no longer rewritten.
     pub(crate) fn prune_rewrites(&mut self) {
         let state = &mut self.effects.state;

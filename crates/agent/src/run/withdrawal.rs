@@ -10,6 +10,7 @@ use bstr::{ByteSlice, ByteVec};
 use super::{Effects, FileChange, NewObject, Run, ShownDiff};
 use crate::changes::Operation;
 use crate::changes::undo::{NetChange, ObjectState};
+use crate::going_back::{Preparation, is_shown};
 use crate::reporting::diff;
 use crate::reporting::event::ChangeKind;
 use crate::reporting::notice::Notice;
@@ -55,21 +56,32 @@ impl Run<'_> {
     fn plan_withdrawal(&mut self) {
         let effects = &mut self.effects;
         let served = effects.state.trial.revision();
-        let (withdrawal, files) = trial::preview(
+        let (revisions, plan) = trial::preview(
             self.query.paths,
             &self.query.options.withdraw,
             served,
             effects.state.shortcut.as_ref(),
         );
-        effects.state.has_planned_withdrawal |= !withdrawal.revisions.is_empty();
+        let paths = self.query.paths;
+        let withdrawal = plan.preview(paths);
+        effects.state.has_planned_withdrawal |= !revisions.is_empty();
         effects.state.drains.results.extend(withdrawal.drains.results);
-        for number in &withdrawal.revisions {
+        for number in &revisions {
             effects
                 .report
                 .say(Level::Silent, format_args!("Need to revert revision {number}"));
         }
 
-        for change in &files {
+        for (Preparation::Build(link), _) in &plan.waiting {
+            let text = format_args!("{} stays until its earlier release is built", link.display());
+            effects.report.say(Level::Silent, text);
+        }
+        for change in plan
+            .stages
+            .iter()
+            .flat_map(|stage| stage.files.restored())
+            .filter(|change| is_shown(paths, change))
+        {
             let path = change.path();
             effects.say_about(&path, Notice::Needed(format!("Need to revert {}", path.display())));
             if let Err(error) = plan_revert(effects, change) {

@@ -15,6 +15,7 @@ use super::turn::{self, Turn};
 use crate::action::{Action, Promises};
 use crate::commands::owed;
 use crate::method_call::is_return;
+use crate::records::remnant::CommandLine;
 use crate::reporting::event::{Event, ObjectCounts, PromiseEvent, program_of, seconds};
 use crate::reporting::outcome::{Outcome, PromiseOutcome, Tally};
 use crate::revisions::trial;
@@ -401,7 +402,7 @@ fn tell_trial(run: &mut Run<'_>, job: &Job, begun: &OpenPromise, outcome: Promis
         key: &RunState::key(run.query.phase, begun.action, job),
         action: begun.action,
         name: if is_command { program_of(&object) } else { &object },
-        command_line: is_command.then(|| run.effects.report.redaction.text(object.to_string())),
+        command_line: is_command.then(|| CommandLine(run.effects.report.redaction.text(object.to_string()))),
         object: job.object.as_bstr(),
         outcome,
         errors: errors.map(|text| text.replace(&place, "")).collect(),

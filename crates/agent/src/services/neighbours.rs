@@ -18,8 +18,7 @@ use super::managers::manager_of;
 use super::managers::systemd;
 use super::managers::unit::{Kind, Unit};
 use crate::quiet_command::Failed;
-use crate::records::leftovers;
-use crate::records::leftovers::Remnant;
+use crate::records::remnant::Remnant;
 use dsau_base::sys::Paths;
 
 /// The running and the enabled units of the host.
@@ -49,7 +48,7 @@ pub struct Restored {
     pub steps: Vec<(String, Step)>,
     pub failures: Vec<(String, Failure)>,
     /// One line for each unit that is left in another state.
-    pub remains: Vec<String>,
+    pub remains: Vec<Remnant>,
 }
 
 fn show<'n>(names: impl IntoIterator<Item = &'n String>) -> Result<Vec<Unit>, Failed> {
@@ -216,6 +215,16 @@ impl Neighbours {
         }
     }
 
+    /// Drops the units that conflict with one that runs: to start them would stop that one.
+    pub fn forget_conflicting(&mut self) -> Result<(), Failed> {
+        let units = show(self.was_active.keys())?;
+        let (_, tied) = without_ties(units, &["Conflicts", "ConflictedBy"], |other| !other.is_stopped())?;
+        for (unit, _) in tied {
+            self.was_active.remove(&unit);
+        }
+        Ok(())
+    }
+
     /// The steps that a restore needs at most.
     pub fn plan(&self, paths: &Paths) -> Result<Vec<(String, Step)>, Failed> {
         if *self == Neighbours::default() {
@@ -283,7 +292,7 @@ impl Neighbours {
             self.due(Step::Stop, paths)?
                 .into_iter()
                 .filter(|unit| !unit.exists())
-                .map(|unit| format!("{} still runs, without its unit file", unit.id())),
+                .map(|unit| Remnant::Other(format!("{} still runs, without its unit file", unit.id()))),
         );
 
         // Start what was active. Units that run already are looked at too, because they may need a restart; see `revive`.
@@ -294,8 +303,8 @@ impl Neighbours {
         let (stopped, mut wanted): (Vec<Unit>, Vec<Unit>) = wanted.into_iter().partition(Unit::is_stopped);
         let (free, blocked) = without_ties(stopped, &["Requires", "Requisite", "BindsTo", "PartOf"], is_down)?;
         let blocked = blocked
-            .iter()
-            .map(|(unit, needed)| leftovers::stopped_unit(unit, needed));
+            .into_iter()
+            .map(|(unit, needed)| Remnant::Stopped { unit, needed });
         restored.remains.extend(blocked);
         wanted.extend(free);
 

@@ -85,7 +85,7 @@ fn await_revert(paths: &Paths) -> Option<Vec<String>> {
             let mut lines = describe(&withdrawal);
             let argv = [super::program(), vec!["--no-splay".into()]].concat();
             // The revert needs a run of the earlier policy to be complete, so start cfagent again.
-            if withdrawal.needs_run
+            if withdrawal.outcome.needs_run
                 && let Err(error) = process::run(&Command::new(Argv::Direct(argv)), &mut |_| ())
             {
                 lines.push(format!("cannot run the earlier policy: {error}"));
@@ -99,14 +99,23 @@ fn await_revert(paths: &Paths) -> Option<Vec<String>> {
 
 fn describe(withdrawal: &Withdrawal) -> Vec<String> {
     let revision = withdrawal.revisions.first().copied().unwrap_or_default();
-    let changes = counted(withdrawal.changes.len(), "change");
-    let remains = withdrawal.remains.iter().map(|line| format!("not undone: {line}"));
+    let changes = counted(withdrawal.outcome.changes.len(), "change");
+    let remains = withdrawal
+        .outcome
+        .remains
+        .iter()
+        .map(|line| format!("not undone: {line}"));
     let failures = withdrawal
+        .outcome
         .failures
         .iter()
         .map(|(object, cause)| format!("{object}, with the previous files: {cause}"));
     let title = format!("revision {revision} was not confirmed in time: reverted it with {changes}");
-    let warnings = withdrawal.warnings.iter().map(|warning| format!("warning: {warning}"));
+    let warnings = withdrawal
+        .outcome
+        .warnings
+        .iter()
+        .map(|warning| format!("warning: {warning}"));
     [title]
         .into_iter()
         .chain(warnings)

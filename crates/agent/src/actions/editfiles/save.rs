@@ -11,6 +11,7 @@ use super::{EditBackup, EditOptions, EditWorld, MessageLevel};
 use crate::changes::undo::Xattrs;
 use crate::changes::{At, Operation};
 use crate::commands::launch::{environment, label};
+use crate::records::remnant::Remnant;
 use crate::reporting::diff;
 use crate::reporting::event::{ChangeKind, Digest, program_of};
 use crate::reporting::notice::Notice;
@@ -310,7 +311,7 @@ impl EditWorld for Machine<'_, '_, '_> {
             .effects
             .report
             .inform(format_args!("Running command: {command} {path} {class}"));
-        let program = || format!("editfiles script {}", program_of(&command.to_string()));
+        let program = || Remnant::promise("editfiles", format_args!("script {}", program_of(&command.to_string())));
         self.run.effects.state.trial.note_irreversible(program);
 
         let place = disk.place;

@@ -6,6 +6,7 @@ use super::deployment::Deployment;
 use crate::Level;
 use crate::actions::files::Missing;
 use crate::records::releases::Application;
+use crate::records::remnant::Remnant;
 use crate::releases::Spec;
 use crate::releases::command::{self, Step};
 use crate::reporting::event::ChangeKind;
@@ -71,7 +72,7 @@ pub(super) fn run_if_due(deployment: &mut Deployment<'_, '_>) -> Result<Option<S
     effects
         .state
         .trial
-        .note_irreversible(|| format!("the migration of {link}"));
+        .note_irreversible(|| Remnant::Other(format!("the migration of {link}")));
     command::run(&deployment.state, spec, &deployment.account, Step::Migration)?
         .map_err(|failed| ReleaseError::Command(Step::Migration, failed))?;
     deployment

@@ -1,10 +1,12 @@
-//! Carries out the actions of `services::machine` for the promise of one service. It decides nothing itself.
+//! Carries out the actions of `services::machine` for the promise of one service. The machine decides whether a change is
+//! accepted. These files decide what it cannot know: which checks judge the files, and which files and commands a revert concerns.
 //!
 //! A *turn* is one attempt to bring the service to its state. The machine names an action, such as `Activate` or `Revert`;
 //! [`Promise::perform`] carries it out, and answers with an event. A *method* is a policy that another one calls, in an agent of its own.
 
 mod first_start;
 mod inspect;
+mod neighbours;
 mod revert;
 
 use std::collections::BTreeSet;
@@ -12,6 +14,7 @@ use std::io;
 use std::path::PathBuf;
 
 use super::{digest_of_causes, other_rules, report};
+use crate::services::Neighbours;
 use crate::services::machine::{self, Action, Event, Load, State, Turn, Write};
 use crate::services::{self, AcceptedChecks, Activated, Failure, Files, Observed, Spec, Step, Watch, cluster};
 use crate::{Level, Outcome, Run};
@@ -71,6 +74,8 @@ pub(super) fn drive(run: &mut Run<'_>, spec: &Spec, watched: &Spec, watch: &mut 
         watch,
         changed: BTreeSet::new(),
         to_load: BTreeSet::new(),
+        repairs: BTreeSet::new(),
+        neighbours: Neighbours::default(),
         activated: None,
         progress: Progress::Loading,
         outcome: None,
@@ -119,6 +124,10 @@ struct Promise<'p, 'r> {
     changed: BTreeSet<PathBuf>,
     /// The paths of which the service may have loaded another version.
     to_load: BTreeSet<PathBuf>,
+    /// The changed paths that only repair drift, and that the revert leaves in place.
+    repairs: BTreeSet<PathBuf>,
+    /// The units that the rejected files have stopped.
+    neighbours: Neighbours,
     /// The spec of the last activation.
     activated: Option<Spec>,
     progress: Progress,
@@ -154,6 +163,8 @@ impl Promise<'_, '_> {
                 return Ok(Some(Event::Consulted(verdict)));
             }
             Action::Reject(failure) => self.reject(failure),
+            Action::RejectRepairs => self.reject_repairs(),
+            Action::RestoreNeighbours => self.restore_neighbours(),
             Action::NoteIntents => self.note_intents(),
             Action::StopIfNew => self.stop_if_new(),
             Action::Observe => {
@@ -226,6 +237,7 @@ impl Promise<'_, '_> {
         if files == Files::New {
             let noted = self.note_first_start();
             self.attempt(noted);
+            self.survey_neighbours(change);
         }
 
         // New files are not loaded while a part of their download is missing, or a command that they need has not succeeded.

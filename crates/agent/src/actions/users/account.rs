@@ -12,6 +12,7 @@ use super::{CHANGE, CREATE, Edit, LOCK, REMOVE, User, UserError, Verb};
 use crate::BytesPath;
 use crate::accounts::database::{self, Account, Database, LOCKED_DAY, LOCKED_EXPIRY, Login};
 use crate::records::leftovers::{self, Subject};
+use crate::records::remnant::Remnant;
 use dsau_base::sys::child;
 use dsau_base::sys::process::{self, Argv, Command};
 
@@ -261,11 +262,10 @@ impl User<'_, '_> {
 
         // A withdrawal of this revision does not undo a new membership, unless the earlier rule has `purgegroups=`.
         for group in &self.database()?.groups_of(&account.name) - &database.groups_of(&account.name) {
-            self.run
-                .effects
-                .state
-                .trial
-                .note_irreversible(|| leftovers::membership(&account.name, group));
+            self.run.effects.state.trial.note_irreversible(|| Remnant::Membership {
+                user: account.name.to_string(),
+                group: group.to_string(),
+            });
         }
 
         if unlocks {

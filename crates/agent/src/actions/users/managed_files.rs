@@ -10,8 +10,9 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BString, ByteSlice};
 
+use super::key_lists;
 use crate::accounts::Inputs;
-use crate::changes::undo::{Journal, Scope, resolve_parent};
+use crate::changes::undo::{Journal, NetChange, Scope, resolve_parent};
 use crate::services::links::Route;
 use crate::{BytesPath, Job, Query, Run};
 use dsau_base::sys::at;
@@ -77,19 +78,19 @@ fn recorded(store: &Store, list: &str) -> BTreeSet<PathBuf> {
     Store::peek(&store.dir().join(list)).ok().flatten().unwrap_or_default()
 }
 
-/// The key files of accounts, sshd's lists of revoked keys, and the files from which rules take keys and passwords: what
-/// a revert of `journal` must leave alone.
+/// What a revert of `journal` must leave alone: the key files of accounts, sshd's lists of revoked keys, the files from which rules take
+/// keys and passwords, and any other file whose ssh keys have changed.
 pub fn managed_files(run: &Run<'_>, journal: &Journal) -> Scope {
     let query = &run.query;
     let mut files = recorded_key_files(run);
     let accounts = &run.effects.accounts;
     files.extend(accounts.files.iter().cloned());
     // A list of revoked keys is protected only if it exists. A missing one must come back, because without it sshd refuses all keys.
-    let store = run.effects.state.store();
-    let mut lists = store.map(|store| recorded(store, REVOCATIONS)).unwrap_or_default();
-    lists.extend(accounts.revocations.iter().cloned());
-    files.extend(lists.into_iter().filter(|path| path.exists()));
+    files.extend(revocations(run).into_iter().filter(|path| path.exists()));
     files.extend(sources_of_all_rules(query));
+    files.extend(key_lists::edited(
+        &journal.net_changes(&Default::default()).unwrap_or_default(),
+    ));
     files.retain(|path| path.is_absolute() && !path.is_dir());
 
     // If `disable:` renames a file to one of the protected files, the old name is protected too. Otherwise a revert would restore the file
@@ -109,6 +110,16 @@ pub fn managed_files(run: &Run<'_>, journal: &Journal) -> Scope {
     let moves = journal.moves();
     let paths_for = |file: &PathBuf| [protected(file, &old_links), protected_moves(file, &moves)].concat();
     Scope::below(files.iter().flat_map(paths_for))
+}
+
+fn revocations(run: &Run<'_>) -> BTreeSet<PathBuf> {
+    let store = run.effects.state.store();
+    &store.map(|store| recorded(store, REVOCATIONS)).unwrap_or_default() | &run.effects.accounts.revocations
+}
+
+/// Has the revert of these changes restore a removed file of ssh keys without the keys that are revoked.
+pub fn drop_revoked_keys(run: &Run<'_>, changes: &mut [NetChange]) {
+    key_lists::filter_removed(changes, &Scope::below(revocations(run)));
 }
 
 fn sources_of_all_rules(query: &Query<'_>) -> Vec<PathBuf> {

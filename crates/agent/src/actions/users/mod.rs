@@ -9,7 +9,7 @@
 //! | `converge` | the order of the changes |
 //! | `account`, `before_lock`, `early`, `home`, `home_removal` | changing accounts and groups |
 //! | `key_changes`, `key_file` | changing keys |
-//! | `managed_files` | the files that decide who can log in |
+//! | `managed_files`, `key_lists` | the files that decide who can log in; those that only their content shows to be such |
 //! | `conclusion` | the end of the phase |
 
 mod account;
@@ -25,6 +25,7 @@ mod home;
 mod home_removal;
 mod key_changes;
 mod key_file;
+mod key_lists;
 mod managed_files;
 mod rule;
 
@@ -47,7 +48,7 @@ use dsau_policy::{Context, Rule, Section};
 
 pub use claims::{needs_call, note_call};
 pub use conclusion::{CONCLUSION, is_outdated};
-pub use managed_files::{announce_sources, managed_files, recorded_key_files};
+pub use managed_files::{announce_sources, drop_revoked_keys, managed_files, recorded_key_files};
 
 pub static ACTION: Action = Action {
     name: "users",
@@ -232,12 +233,10 @@ pub fn account_error(rule: &Rule, context: &Context) -> Option<String> {
 /// than the daemon. Without the record, an account rule of a later revision could then not tell which settings the daemon has.
 pub fn note_sshd(run: &mut Run<'_>) {
     let is_sshd = |rule: &Rc<Rule>| rule.promiser.to_str().ok().and_then(key_of_name) == Some("sshd");
-    if !run.query.rules(Section::Users).is_empty() {
+    if !run.query.rules(Section::Users).is_empty() || run.query.rules(Section::Services).iter().any(is_sshd) {
+        // Reading the settings records them.
         let lists = Sshd::new(host(run)).revocations();
         managed_files::note_revocations(run, lists);
-    } else if run.query.rules(Section::Services).iter().any(is_sshd) {
-        // Reading the settings records them.
-        Sshd::new(host(run));
     }
 }
 

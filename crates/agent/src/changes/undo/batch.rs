@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use bstr::{BStr, ByteSlice};
 
+use super::content;
 use super::record::{After, FileState, ObjectChange, ObjectState, OldContent};
-use super::{Undo, content};
 use crate::BytesPath;
 use dsau_base::sys::threads::{FILES_PER_PART, map_parts};
 use dsau_transfer::fsx::{Digests, Dir, Place, ReadyFile, batch_len, make_ready};
@@ -38,7 +38,7 @@ struct OldFile<'a> {
 }
 
 impl<'a> BatchEntry<'a> {
-    pub(super) fn of(run: &'a Dir, change: &'a ObjectChange, undo: &Undo) -> Option<Self> {
+    pub(super) fn of(run: &'a Dir, change: &'a ObjectChange, time: Option<i128>) -> Option<Self> {
         if change.rights || matches!(change.after, After::Is(ObjectState::Dir(_) | ObjectState::Link { .. })) {
             return None;
         }
@@ -47,7 +47,7 @@ impl<'a> BatchEntry<'a> {
                 run,
                 number: *number,
                 state: was,
-                time: undo.restored_time(change.path.as_path(), was.mtime()),
+                time: time.unwrap_or(was.mtime()),
             }),
             (ObjectState::Nothing, _) => None,
             _ => return None,

@@ -1,6 +1,8 @@
-//! A journal is an undo log that a change depends on: it is synced before the change, has no size limit, cannot be switched off,
-//! and stays over any number of runs until it is reverted or cleared. A change that it cannot record is refused, unless it
-//! is the journal of a revision that is not on trial.
+//! A journal is an undo log that a change depends on: it is synced before the change, cannot be switched off, and stays until it is
+//! cleared. A change that it cannot record is refused, unless it is the journal of a revision that is not on trial.
+//!
+//! The limits of the undo log do not apply to it, except for the files that `tidy:` removes. The journals of revisions have limits of
+//! their own, in `revisions/trial/stack` and `revisions/trial/open`.
 //!
 //! Each service has a journal of its watched paths, and each revision has one of all paths. A journal consists of one log for each run. A
 //! *method* is a policy that runs in an agent of its own; it *borrows* the journals of the agent that calls it.
@@ -16,11 +18,7 @@ use std::time::Duration;
 use bstr::BString;
 use serde::{Deserialize, Serialize};
 
-use super::packaged::{Adoption, PackagedFiles};
-use super::{
-    ObjectChange, ObjectState, OldContent, Restore, RestoreBatch, Restored, Scope, Undo, UndoStore, Verdict, expand,
-    path_of,
-};
+use super::{ObjectChange, ObjectState, OldContent, Restore, Scope, Undo, UndoStore, Verdict, expand, path_of};
 use dsau_base::sys::lock;
 use dsau_transfer::fsx::Dir;
 use dsau_transfer::state::{Durability, Store};
@@ -64,7 +62,7 @@ struct State {
     recent: Vec<PathBuf>,
     /// The lock keys of the promises that made the changes of this run.
     causes: BTreeSet<String>,
-    is_reverting: bool,
+
     /// See [`Journal::set_optional`].
     is_optional: bool,
     /// See [`Journal::set_only_known`].
@@ -78,13 +76,6 @@ struct State {
 pub struct EarlyLoad {
     /// With `onchange=restart`.
     pub restart: bool,
-}
-
-/// The result of [`Journal::revert`].
-#[derive(Debug, Default)]
-pub struct Reverted {
-    pub restored: BTreeSet<PathBuf>,
-    pub failed: Vec<(PathBuf, io::Error)>,
 }
 
 impl Journal {
@@ -243,11 +234,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Notes a change, and returns the log for it; none while the journal itself is reverted.
-    pub(super) fn log_for(&self, path: &Path, cause: &str) -> Option<Undo> {
-        if self.0.state.borrow().is_reverting {
-            return None;
-        }
+    /// Notes a change, and returns the log for it.
+    pub(super) fn log_for(&self, path: &Path, cause: &str) -> Undo {
         self.touch(path);
         let locked = self.lock();
         let mut state = self.0.state.borrow_mut();
@@ -263,7 +251,7 @@ impl Journal {
         if let Err(error) = locked {
             log.failed(&error);
         }
-        Some(log.clone())
+        log.clone()
     }
 
     pub(super) fn touch(&self, path: &Path) {
@@ -354,7 +342,7 @@ impl Journal {
     /// Whether a change does not concern the service. With `/etc/app/web.conf` watched and `/etc/app` missing, the journal also records
     /// `/etc/app` (a [`super::Pattern::FutureLink`]). That counts only if it has brought the watched path along, as a link or by a
     /// rename.
-    fn is_irrelevant(&self, change: &ObjectChange) -> bool {
+    pub(super) fn is_irrelevant(&self, change: &ObjectChange) -> bool {
         let path = path_of(&change.path);
         let Some(awaited) = self.scope().awaited_below(&path) else {
             return false;
@@ -389,60 +377,6 @@ impl Journal {
             }
         }
         links
-    }
-
-    /// Restores every path outside of `spared`. `undo` records what is overwritten. The journal stays until [`Journal::clear`].
-    pub fn revert(&self, undo: &Undo, spared: &Scope) -> io::Result<Reverted> {
-        let logs = self.logs(undo)?;
-        let irrelevant: BTreeSet<&BString> = logs
-            .iter()
-            .flat_map(Restore::changes)
-            .filter(|change| self.is_irrelevant(change))
-            .map(|change| &change.path)
-            .collect();
-        let packaged = PackagedFiles::since(&logs);
-        let mut reverted = Reverted::default();
-        self.0.state.borrow_mut().is_reverting = true;
-
-        // The latest change is reverted first.
-        let mut changes: Vec<_> = logs
-            .iter()
-            .rev()
-            .flat_map(|log| log.changes().map(move |change| (log, change)))
-            .collect();
-        changes.retain(|(_, change)| !irrelevant.contains(&change.path));
-
-        // The service must get its previous files, even if something else has changed them since.
-        let force = true;
-        let mut rest = changes.as_slice();
-        while !rest.is_empty() {
-            let (mut batch, count) = RestoreBatch::begin(rest.iter().map(|(log, change)| log.batch_entry(change)));
-            for (log, change) in rest.split_off(..count).unwrap_or_default() {
-                if spared.contains(&path_of(change.location())) {
-                    continue;
-                }
-
-                let path = path_of(&change.path);
-                // A path may be in several logs. Only the result for the oldest counts.
-                reverted.failed.retain(|(failed, _)| *failed != path);
-                // A new object that a package has adopted since is not removed; see `packaged`.
-                let result = match packaged.adoption(log, change) {
-                    Some(Adoption::Replaced(default)) => default.restore(undo),
-                    Some(Adoption::Directory | Adoption::Kept(_)) => Ok(Restored::Stays),
-                    None => log.put_in(&mut batch, change, force),
-                };
-                match result {
-                    Ok(Restored::Back) => {
-                        reverted.restored.insert(path);
-                    }
-                    Ok(Restored::Already | Restored::Stays) => {}
-                    Err(error) => reverted.failed.push((path, error)),
-                }
-            }
-            reverted.failed.extend(batch.finish());
-        }
-        self.0.state.borrow_mut().is_reverting = false;
-        Ok(reverted)
     }
 
     /// Forgets all changes, in one step.

@@ -10,18 +10,17 @@
 //! | `log` | writing the log of one run |
 //! | `journal` | durable logs of watched paths, which a change depends on: [`Journal`] |
 //! | `scope` | which paths a journal records: [`Scope`] |
-//! | `net_change` | the net effect of a journal on each object, and reverting it: [`NetChange`] |
+//! | `net_change` | the net effect of a journal on each object: [`NetChange`] |
 //! | `retyped` | objects whose directory has become a link, or was one |
 //! | `packaged` | new objects that a package has adopted, which a revert does not remove |
 //! | `content` | saving and restoring content |
-//! | `renewal` | the restored files that get a new time: [`Renewal`] |
 //! | `batch` | restoring many files with few syncs: [`RestoreBatch`] |
 //! | `compare` | whether an object is as a run left it |
 //! | `describe` | the changes of a run as text and JSON |
-//! | `restore`, `command` | restoring one object: [`Restore`]; a whole run: [`undo_run`] |
+//! | `restore` | restoring one object: [`Restore`]. `going_back` decides which objects are restored |
 
 mod batch;
-mod command;
+
 mod compare;
 mod content;
 pub mod describe;
@@ -31,7 +30,7 @@ mod net_change;
 mod packaged;
 mod record;
 mod recording;
-mod renewal;
+
 mod restore;
 mod retyped;
 mod scope;
@@ -51,15 +50,15 @@ use log::OpenLog;
 use record::LogLine;
 
 pub use batch::RestoreBatch;
-pub use command::{Progress, UndoError, UndoRefusal, Undone, undo_run};
+
 pub use compare::Verdict;
 pub use content::Xattrs;
-pub use journal::{EarlyLoad, Journal, Reverted};
+pub use journal::{EarlyLoad, Journal};
 pub use net_change::NetChange;
 pub use packaged::PackageOwners;
 pub use record::{After, ExpectedFile, FileState, ObjectChange, ObjectState, OldContent, Perms, RunHeader, RunRecord};
 pub use recording::{MissingJournal, PendingChange};
-pub use renewal::Renewal;
+
 pub use restore::{Restore, Restored};
 pub use scope::{Pattern, Scope, expand, is_wildcard, resolve_parent};
 pub use store::{Limits, UndoStore};
@@ -101,7 +100,7 @@ struct Inner {
     cause: String,
     /// The escaped paths whose content is not saved.
     secrets: BTreeSet<String>,
-    renewal: Renewal,
+
     /// The digests of files that the agent keeps from run to run.
     digests: Rc<Digests>,
     /// A cache for the digests of the files that this run compares in order to restore them; each is compared several times. Unlike
@@ -196,8 +195,12 @@ impl Undo {
         self.0.borrow_mut().header.undo_of = Some(run);
     }
 
-    pub fn set_secrets(&self, paths: BTreeSet<String>) {
-        self.0.borrow_mut().secrets = paths;
+    /// Does `work`, and meanwhile keeps no copy of the files at these escaped paths.
+    pub fn hiding<T>(&self, secrets: &BTreeSet<String>, work: impl FnOnce() -> T) -> T {
+        self.0.borrow_mut().secrets.clone_from(secrets);
+        let result = work();
+        self.0.borrow_mut().secrets.clear();
+        result
     }
 
     /// Shares the digests of the agent, so that neither side reads a file that the other has just written.

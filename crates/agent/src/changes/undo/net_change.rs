@@ -1,5 +1,5 @@
-//! The net effect of a journal on each object: its state before the first change, and after the last one. A revision is
-//! reverted by these, so that no state in between appears again, and an object that somebody has changed since stays.
+//! The net effect of a journal on each object: its state before the first change, and after the last one. Every revert goes by these,
+//! so that no state in between appears again.
 //!
 //! `was` is the state before a change, and `left` is what it left. `change.rights` means that only mode and owner changed. An *adoption*
 //! is a new object that a package has taken over since; see `packaged`.
@@ -19,6 +19,7 @@ use super::record::{After, FileState, LogLine, ObjectChange, ObjectState, OldCon
 use super::{Journal, Restore, Restored, SET_ID_BITS, Undo, Verdict, hex, path_of};
 use dsau_base::sys::threads::{FILES_PER_PART, map_parts};
 use dsau_transfer::fsx::{Digests, Place, digest_of};
+use dsau_transfer::fsx::{FileAttributes, StagedFile};
 
 const BACKUP_SUFFIX: &[u8] = b".cfsaved";
 /// The largest file that is read only because its owner has changed.
@@ -32,12 +33,54 @@ pub struct NetChange {
     /// Somebody has changed the file between two runs, and the later one has built on that.
     has_foreign_content: bool,
     adoption: Option<Adoption>,
-    undo: Undo,
+    /// The file is restored with this time, in nanoseconds since the epoch, instead of its old one.
+    pub new_time: Option<i128>,
+    /// The file is restored with this content instead of its old one.
+    pub new_content: Option<Vec<u8>>,
 }
 
 impl NetChange {
+    fn new(change: ObjectChange, log: &Rc<Restore>, adoption: Option<Adoption>) -> NetChange {
+        NetChange {
+            change,
+            log: Rc::clone(log),
+            has_foreign_content: false,
+            adoption,
+            new_time: None,
+            new_content: None,
+        }
+    }
+
+    /// The changes of one run, the last one first. What packages have adopted since is not looked at.
+    pub fn of_run(mut log: Restore) -> Vec<NetChange> {
+        let changes = std::mem::take(&mut log.record.changes);
+        let log = Rc::new(log);
+        changes
+            .into_iter()
+            .rev()
+            .map(|change| NetChange::new(change, &log, None))
+            .collect()
+    }
+
+    pub fn entry(&self) -> &ObjectChange {
+        &self.change
+    }
+
     pub fn path(&self) -> PathBuf {
         path_of(&self.change.path)
+    }
+
+    /// The path without the links that were above it.
+    pub fn location(&self) -> PathBuf {
+        path_of(self.change.location())
+    }
+
+    /// The package that has adopted the object, and has left no version of its own.
+    pub fn adopter(&self) -> Option<&str> {
+        match &self.adoption {
+            Some(Adoption::Kept(package)) => Some(package),
+            _ => None,
+        }
     }
 
     /// The object before its first change, or the version of a package that has adopted it since.
@@ -113,14 +156,9 @@ impl NetChange {
         self.is_backup() || self.change.was == ObjectState::Nothing
     }
 
-    /// The files that a revert of these changes removes.
-    pub fn new_files(changes: &[NetChange]) -> Vec<PathBuf> {
-        changes
-            .iter()
-            .filter(|change| *change.was() == ObjectState::Nothing && !change.has_backup_name())
-            .map(NetChange::path)
-            .filter(|path| path.is_file())
-            .collect()
+    /// Whether a revert removes a file.
+    pub fn is_new_file(&self) -> bool {
+        *self.was() == ObjectState::Nothing && !self.has_backup_name() && self.path().is_file()
     }
 
     /// Size and digest of the old content, unless it is empty.
@@ -152,7 +190,7 @@ impl NetChange {
     }
 
     /// For an object that differs from what the log has: whether the agent itself is the cause, so that the revert may overwrite it.
-    fn is_own_difference(&self) -> bool {
+    pub fn is_own_difference(&self) -> bool {
         // If the end of the change is not in the log, the object is whatever that change has left.
         let After::Is(ObjectState::File(left)) = &self.change.after else {
             return self.change.after == After::Unknown;
@@ -171,14 +209,17 @@ impl NetChange {
     /// Whether [`NetChange::revert`] itself checks that the object may be reverted. If false, the caller must first ask
     /// [`NetChange::verdict`], which knows of further obstacles.
     pub fn judges_itself(&self) -> bool {
-        self.adoption.is_none() && !self.has_foreign_content
+        self.adoption.is_none() && self.new_content.is_none() && !self.has_foreign_content
     }
 
+    /// Compares the object with the entry of the log.
+    pub fn look(&self) -> io::Result<Verdict> {
+        self.log.look(&self.change)
+    }
+
+    /// As [`NetChange::look`], but with what the runs of the journal have found and left in between.
     pub fn verdict(&self) -> io::Result<Verdict> {
-        if let Some(Adoption::Kept(package)) = &self.adoption {
-            return Ok(Verdict::Changed(format!("it now belongs to package {package}")));
-        }
-        Ok(match self.log.look(&self.change)? {
+        Ok(match self.look()? {
             Verdict::Changed(_) if self.is_own_difference() => Verdict::Can,
             Verdict::Can if self.has_foreign_content => Verdict::Changed("its content was changed".into()),
             verdict => verdict,
@@ -187,17 +228,43 @@ impl NetChange {
 
     /// `None` if it cannot be part of a batch.
     pub fn batch_entry(&self) -> Option<BatchEntry<'_>> {
-        if self.adoption.is_some() {
+        if self.adoption.is_some() || self.new_content.is_some() {
             return None;
         }
-        self.log.batch_entry(&self.change)
+        self.log.batch_entry(&self.change, self.new_time)
     }
 
-    pub fn revert(&self, batch: &mut RestoreBatch) -> io::Result<Restored> {
-        match &self.adoption {
-            Some(Adoption::Replaced(default)) => default.restore(&self.undo),
-            _ => self.log.put_in(batch, &self.change, self.is_own_difference()),
+    /// Restores the object, with `force` even if it was changed since.
+    pub fn revert(&self, batch: &mut RestoreBatch, force: bool) -> io::Result<Restored> {
+        match (&self.adoption, &self.new_content, self.was()) {
+            // The package's version is copied, not renamed, so that an interrupted revert can be repeated.
+            (Some(Adoption::Replaced(default)), _, ObjectState::File(was)) => self.write(&mut default.open()?, was),
+            (_, Some(content), ObjectState::File(was)) => self.write(&mut content.as_slice(), was),
+            _ => self.log.put(batch, &self.change, force, self.new_time),
         }
+    }
+
+    /// Replaces the object by a file with content that is not in the log.
+    fn write(&self, content: &mut dyn io::Read, was: &FileState) -> io::Result<Restored> {
+        let place = Place::of(&self.location())?;
+        let wanted = FileAttributes {
+            mode: was.rights.mode,
+            uid: Some(was.rights.uid),
+            gid: Some(was.rights.gid),
+            times: Some((was.mtime(), was.mtime())),
+            carry: false,
+            ..FileAttributes::default()
+        };
+        let staged = StagedFile::new(&place.dir)?;
+        io::copy(content, &mut staged.file())?;
+
+        let undo = &self.log.undo;
+        let pending = undo.record_replacement(&place.dir, place.name(), &place.path);
+        let result = pending
+            .check()
+            .and_then(|()| staged.commit(place.name(), &wanted, None));
+        undo.finish(&pending, &place.dir, place.name(), None);
+        result.map(|_| Restored::Back)
     }
 
     /// Adds the change that a later run, with this log, has made to the same object.
@@ -229,20 +296,17 @@ impl Journal {
             let log = Rc::new(log);
             for change in changes {
                 // A new path gets the index behind the last element, where it is then pushed.
-                let index = *indexes.entry(change.path.clone()).or_insert(all.len());
+                let index = *indexes.entry(change.location().clone()).or_insert(all.len());
                 match all.get_mut(index) {
                     Some(net) => net.follow(change, &log),
-                    None => all.push(NetChange {
-                        adoption: packaged.adoption(&log, &change),
-                        undo: undo.clone(),
-                        change,
-                        log: Rc::clone(&log),
-                        has_foreign_content: false,
-                    }),
+                    None => {
+                        let adoption = packaged.adoption(&log, &change);
+                        all.push(NetChange::new(change, &log, adoption));
+                    }
                 }
             }
         }
-        all.retain(|net| !matches!(net.adoption, Some(Adoption::Directory)));
+        all.retain(|net| !matches!(net.adoption, Some(Adoption::Directory)) && !self.is_irrelevant(&net.change));
         all.reverse();
         Ok(all)
     }

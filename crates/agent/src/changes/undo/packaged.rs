@@ -12,11 +12,10 @@ use std::time::Duration;
 
 use bstr::{BString, ByteSlice};
 
-use super::{FileState, ObjectChange, ObjectState, Restore, Restored, Undo, path_of, resolve_parent};
+use super::{FileState, ObjectChange, ObjectState, Restore, path_of, resolve_parent};
 use crate::rules::promise::BytesPath;
-use dsau_base::sys::at;
 use dsau_base::sys::process::{self, Argv, Command};
-use dsau_transfer::fsx::{FileAttributes, Place, StagedFile};
+use dsau_transfer::fsx::Place;
 
 /// What dpkg(1), ucf(1) and rpm(8) append to the name of their version of a file that exists already.
 const DEFAULT_SUFFIXES: [&str; 3] = [".dpkg-dist", ".ucf-dist", ".rpmnew"];
@@ -211,30 +210,5 @@ impl DefaultFile {
     pub fn open(&self) -> io::Result<File> {
         let place = Place::of(&self.path)?;
         place.dir.read(place.name())
-    }
-
-    /// Copies the package's version, such as `app.conf.dpkg-dist`, over the adopted file `app.conf`. It is not renamed, so that an
-    /// interrupted revert can be repeated.
-    pub fn restore(&self, undo: &Undo) -> io::Result<Restored> {
-        let place = Place::of(&self.path.with_extension(""))?;
-        let mut source = self.open()?;
-        let meta = at::file_meta(&source)?;
-        let wanted = FileAttributes {
-            mode: meta.mode(),
-            uid: Some(meta.uid()),
-            gid: Some(meta.gid()),
-            times: Some((meta.mtime(), meta.mtime())),
-            carry: false,
-            ..FileAttributes::default()
-        };
-
-        let mut staged = StagedFile::new(&place.dir)?;
-        staged.fill(&mut source)?;
-        let pending = undo.record_replacement(&place.dir, place.name(), &place.path);
-        let result = pending
-            .check()
-            .and_then(|()| staged.commit(place.name(), &wanted, None));
-        undo.finish(&pending, &place.dir, place.name(), None);
-        result.map(|_| Restored::Back)
     }
 }

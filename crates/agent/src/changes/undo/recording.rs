@@ -185,9 +185,8 @@ impl Undo {
         let inner = self.0.borrow();
         let concerns = |journal: &&Journal| matches!(*journal.scope(), Scope::Everything) && journal.admits(&path);
         for journal in inner.journals.iter().filter(concerns) {
-            if let Some(log) = journal.log_for(&path, &inner.cause) {
-                let _ = log.begin(dir, name, &path, KeepMethod::Backup, None, false);
-            }
+            let log = journal.log_for(&path, &inner.cause);
+            let _ = log.begin(dir, name, &path, KeepMethod::Backup, None, false);
         }
     }
 
@@ -321,11 +320,10 @@ impl Undo {
         };
         let mut journaled = Vec::new();
         for journal in inner.journals.iter().filter(concerns) {
-            if let Some(log) = journal.log_for(path, &inner.cause) {
-                log.set_digests(Rc::clone(&inner.digests));
-                let number = record(&log);
-                journaled.push((log, number));
-            }
+            let log = journal.log_for(path, &inner.cause);
+            log.set_digests(Rc::clone(&inner.digests));
+            let number = record(&log);
+            journaled.push((log, number));
         }
         journaled
     }

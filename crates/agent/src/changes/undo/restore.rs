@@ -34,7 +34,7 @@ pub enum Restored {
 pub struct Restore {
     pub record: RunRecord,
     dir: Dir,
-    undo: Undo,
+    pub(super) undo: Undo,
     /// Objects at which an earlier undo of this run was killed.
     interrupted: HashSet<BString>,
     /// The paths from which this undo has renamed a directory back to its old name. Nothing is expected at these paths any more.
@@ -100,14 +100,9 @@ impl Restore {
         }
     }
 
-    /// Restores an object. With `force` also one that somebody changed since.
-    pub fn put(&self, change: &ObjectChange, force: bool) -> io::Result<Restored> {
-        self.put_in(&mut RestoreBatch::default(), change, force)
-    }
-
     /// `None` if the change cannot be part of a batch.
-    pub(super) fn batch_entry<'a>(&'a self, change: &'a ObjectChange) -> Option<BatchEntry<'a>> {
-        let entry = BatchEntry::of(&self.dir, change, &self.undo)?;
+    pub(super) fn batch_entry<'a>(&'a self, change: &'a ObjectChange, time: Option<i128>) -> Option<BatchEntry<'a>> {
+        let entry = BatchEntry::of(&self.dir, change, time)?;
         if self.record.is_behind_link(change) {
             None
         } else {
@@ -115,7 +110,14 @@ impl Restore {
         }
     }
 
-    pub(super) fn put_in(&self, batch: &mut RestoreBatch, change: &ObjectChange, force: bool) -> io::Result<Restored> {
+    /// Restores an object, with `force` also one that somebody has changed since. A file gets this `time` instead of its old one.
+    pub(super) fn put(
+        &self,
+        batch: &mut RestoreBatch,
+        change: &ObjectChange,
+        force: bool,
+        time: Option<i128>,
+    ) -> io::Result<Restored> {
         let Some(place) = place_of(&self.record, change)? else {
             return match change.was {
                 ObjectState::Nothing => Ok(Restored::Already),
@@ -140,7 +142,7 @@ impl Restore {
         let begun = self.undo.record_replacement(&place.dir, place.name(), &place.path);
         let done = begun
             .check()
-            .and_then(|()| self.put_object(batch, change, &place, now.as_ref()));
+            .and_then(|()| self.put_object(batch, change, &place, now.as_ref(), time));
         self.undo.finish(&begun, &place.dir, place.name(), None);
         let done = done?;
         batch.sync(&place)?;
@@ -153,6 +155,7 @@ impl Restore {
         change: &ObjectChange,
         place: &Place,
         now: Option<&Meta>,
+        time: Option<i128>,
     ) -> io::Result<Restored> {
         let dir = &place.dir;
         let name = place.name();
@@ -182,7 +185,7 @@ impl Restore {
                 let OldContent::Content(number) = change.keep else {
                     return Err(io::Error::other("its content was not saved"));
                 };
-                let time = self.undo.restored_time(&path_of(&change.path), file.mtime());
+                let time = time.unwrap_or(file.mtime());
                 batch.restore(&self.dir, number, file, time, place, &self.undo.digests())?;
             }
             ObjectState::Link { target, rights } => {

@@ -62,7 +62,7 @@ impl UndoFixture {
     fn back(&self, run: u32) -> Option<u32> {
         let back = self.open(run);
         for change in back.changes() {
-            back.put(change, false).unwrap();
+            back.put(&mut RestoreBatch::default(), change, false, None).unwrap();
         }
         back.undo.close();
         back.undo.run()
@@ -166,13 +166,16 @@ fn later_change_needs_force() {
 
     let back = fixture.open(1);
     let change = back.changes().next().unwrap();
-    assert!(back.put(change, false).is_err());
+    assert!(back.put(&mut RestoreBatch::default(), change, false, None).is_err());
     // Not even force removes a directory.
-    assert!(back.put(change, true).is_err());
+    assert!(back.put(&mut RestoreBatch::default(), change, true, None).is_err());
     fs::remove_dir(fixture.path("f")).unwrap();
     fixture.put("f", "own", 0o600);
-    assert!(back.put(change, false).is_err());
-    assert_eq!(back.put(change, true).unwrap(), Restored::Back);
+    assert!(back.put(&mut RestoreBatch::default(), change, false, None).is_err());
+    assert_eq!(
+        back.put(&mut RestoreBatch::default(), change, true, None).unwrap(),
+        Restored::Back
+    );
     assert_eq!(fixture.read("f").as_deref(), Some("old"));
 }
 
@@ -191,7 +194,10 @@ fn missing_or_changed_content_is_not_restored() {
     fs::remove_file(kept).unwrap();
     assert!(matches!(fixture.verdicts(1).as_slice(), [Verdict::Lost(why)] if why.contains("missing")));
     let back = fixture.open(1);
-    assert!(back.put(back.changes().next().unwrap(), true).is_err());
+    assert!(
+        back.put(&mut RestoreBatch::default(), back.changes().next().unwrap(), true, None)
+            .is_err()
+    );
     assert_eq!(fixture.read("f").as_deref(), Some("new"));
 }
 
@@ -267,7 +273,10 @@ fn new_directory_with_other_files_stays() {
     undo.close();
     fixture.put("d/own", "mine", 0o600);
     let back = fixture.open(1);
-    let done: Vec<Restored> = back.changes().map(|change| back.put(change, false).unwrap()).collect();
+    let done: Vec<Restored> = back
+        .changes()
+        .map(|change| back.put(&mut RestoreBatch::default(), change, false, None).unwrap())
+        .collect();
     assert_eq!(done, [Restored::Back, Restored::Stays]);
     assert_eq!(fixture.read("d/own").as_deref(), Some("mine"));
     assert!(!fixture.path("d/e").exists());
@@ -335,8 +344,11 @@ fn set_id_bit_needs_unchanged_content() {
 
     let back = fixture.open(1);
     let change = back.changes().next().unwrap();
-    assert!(back.put(change, false).is_err());
-    assert_eq!(back.put(change, true).unwrap(), Restored::Back);
+    assert!(back.put(&mut RestoreBatch::default(), change, false, None).is_err());
+    assert_eq!(
+        back.put(&mut RestoreBatch::default(), change, true, None).unwrap(),
+        Restored::Back
+    );
     let mode = fs::metadata(fixture.path("f")).unwrap().permissions().mode() & 0o7777;
     assert_eq!(
         mode, 0o755,
@@ -403,7 +415,10 @@ fn killed_undo_is_continued() {
 
     let back = fixture.open(1);
     let gone = back.changes().last().unwrap();
-    assert_eq!(back.put(gone, false).unwrap(), Restored::Back);
+    assert_eq!(
+        back.put(&mut RestoreBatch::default(), gone, false, None).unwrap(),
+        Restored::Back
+    );
     assert_eq!(
         fs::metadata(fixture.path("gone")).unwrap().permissions().mode() & 0o7777,
         0o711
@@ -432,6 +447,14 @@ fn digest_of_an_earlier_run_hides_no_change() {
     back.undo
         .digests()
         .learn_installed(&fixture.dir().meta("f".into()).unwrap(), blake3::hash(b"new").into());
-    assert!(back.put(back.changes().next().unwrap(), false).is_err());
+    assert!(
+        back.put(
+            &mut RestoreBatch::default(),
+            back.changes().next().unwrap(),
+            false,
+            None
+        )
+        .is_err()
+    );
     assert_eq!(fixture.read("f").unwrap(), "own");
 }

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use bstr::{BStr, BString, ByteSlice, ByteVec};
 use serde::{Deserialize, Serialize};
 
+use crate::changes::undo::{NetChange, ObjectState};
 use crate::records::leftovers::{self, Leftover};
 use crate::records::releases::ReleaseRecords;
 use crate::records::rewrites::{self, Rewrites};
@@ -96,6 +97,16 @@ impl Copied {
         self.has_digest(blake3::hash(target).as_bytes())
     }
 
+    /// Whether the copied file was missing before a change, or had content that `is_known` does not know.
+    pub(crate) fn had_drifted(&self, change: &NetChange, is_known: impl Fn(&Copied, &[u8; 32]) -> bool) -> bool {
+        match change.was() {
+            _ if self.is_dir || self.is_blank() => false,
+            ObjectState::Nothing => true,
+            ObjectState::File(_) => change.old_digest().is_some_and(|digest| !is_known(self, &digest)),
+            _ => false,
+        }
+    }
+
     /// Whether a file or link is still as a copy has left it.
     pub fn is_unchanged(&self, dir: &Dir, name: &BStr, meta: &Meta) -> io::Result<bool> {
         if meta.is_link() {
@@ -133,6 +144,8 @@ pub struct Observed {
     pub failed: HashSet<usize>,
     pub providers: HashSet<String>,
     pub provided: HashSet<PathBuf>,
+    /// The paths for which this phase provides other content than the last one.
+    pub updated: HashSet<PathBuf>,
     /// The provided paths that were free before.
     pub created: Vec<PathBuf>,
     /// The files that the host had before any copy provided them.

@@ -9,8 +9,8 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use super::outcome::Withdrawal;
-use super::record::Record;
+use super::marked::Withdrawal;
+use super::record::{Objection, Record};
 use super::revert::revert_marked;
 use super::stack::{Generations, Stack};
 use super::state::{Event, State};
@@ -39,8 +39,8 @@ pub enum ConfirmError {
     OtherRevision { has: u64, wanted: u64 },
     #[error("revision {0} was not confirmed in time and has been reverted")]
     Reverted(u64),
-    #[error("{0}")]
-    Objection(String),
+    #[error(transparent)]
+    Objection(Objection),
     #[error("route ssh: no new login: {0}")]
     NoLogin(LoginError),
     #[error("route ssh: no new login while {0} exists: {1}")]
@@ -79,7 +79,7 @@ fn record_of(generations: &Generations, stack: &Stack, wanted: u64) -> Result<Re
 }
 
 fn check_services(paths: &Paths, record: &Record) -> Result<(), ConfirmError> {
-    for service in record.services.values().filter(|service| service.is_loaded()) {
+    for service in record.effects.services.values().filter(|service| service.is_loaded()) {
         services::check_health(&service.spec, paths)
             .map_err(|failure| ConfirmError::Unhealthy(service.spec.name.clone(), failure.to_string()))?;
     }
@@ -209,7 +209,7 @@ pub fn await_confirmation(paths: &Paths) -> Result<Option<Withdrawal>, ConfirmEr
                 let undo = Undo::below(&state, clock::seconds());
                 let mut withdrawal = revert_marked(paths, &undo, &generations, stack);
                 undo.close();
-                if let Some(error) = withdrawal.unfinished.take() {
+                if let Some(error) = withdrawal.outcome.unfinished.take() {
                     return Err(error.into());
                 }
                 return Ok(Some(withdrawal));

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::record::{Record, SavedCommand, Service};
+use super::record::Record;
 use super::stack::{Generation, Generations, OLD_APPLIED, OLD_PENDING, Stack};
 use super::state::State;
 use crate::changes::undo::{Journal, Scope};
+use crate::going_back::{SavedCommand, Service, SideEffects};
 use crate::services::Spec;
 use dsau_transfer::fsx::Dir;
 use dsau_transfer::state::Store;
@@ -113,8 +114,11 @@ impl Generations {
             services.insert(key, service);
         }
         let record = Record {
-            services,
-            commands: pending.commands,
+            effects: SideEffects {
+                services,
+                commands: pending.commands,
+                ..SideEffects::default()
+            },
             has_effect: true,
             ..Record::default()
         };

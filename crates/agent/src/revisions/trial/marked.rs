@@ -1,177 +1,242 @@
-//! The generations that are marked for a revert, and what the revert means for their commands and services.
+//! The generations that are marked for a revert: their plan, and the records that a revert leaves.
 //!
 //! A *generation* is one revision as one push gave it to this host. The generations form a stack, and a revert takes the top ones off:
-//! with 7, 8 and 9 on the stack and 8 withdrawn, 9 and 8 are marked, and the host returns to 7.
+//! with 7, 8 and 9 on the stack and 8 withdrawn, 9 and 8 are marked, and the host returns to 7. The *leftovers* of a generation are the
+//! things that its revert has not undone, such as an installed package.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 
-use super::goals::{Goal, goals, neighbours};
-use super::loads::Loads;
-use super::record::{Record, Reverted, SavedCommand};
-use super::stack::{Generation, Generations, Stack};
-use crate::changes::undo::{NetChange, Undo};
-use crate::records::leftovers::Remnant;
-use crate::services::{ConfigChange, Neighbours};
+use super::record::Record;
+use super::stack::{Generation, Generations, Leftovers, Stack};
+use crate::changes::undo::Undo;
+use crate::going_back::{History, Outcome, Parameters, Plan};
+use crate::records::ledger::{DIR as LEDGERS, Ledger};
+use crate::records::remnant::Remnant;
+use crate::services::Watch;
+use dsau_base::sys::Paths;
+use dsau_transfer::fsx::{Dir, remove_tree};
 
-/// The marked generations, the latest first, and their services.
-pub(super) struct Marked {
-    pub generations: Vec<(Generation, Record)>,
-    /// The state to which each of their services returns, by its key.
-    pub goals: BTreeMap<String, Goal>,
-    /// The record of the generation that the host returns to, if there is one.
-    pub earlier: Option<Record>,
-    /// Whether the revert leaves the neighbours as they are; see [`Marked::neighbours`]. A shortcut sets this if the next revision takes
-    /// the services over.
-    pub spares_neighbours: bool,
+/// The most reverted generations whose leftovers are remembered.
+const MAX_LEFTOVERS: usize = 4;
+
+/// The most lines of leftovers for one generation.
+const MAX_REMAINS: usize = 20;
+
+/// What the revert of generations has done, or would do.
+#[derive(Default)]
+pub struct Withdrawal {
+    /// The numbers of the revisions, the latest first.
+    pub revisions: Vec<u64>,
+    pub outcome: Outcome,
+    /// The services whose files a shortcut has changed, by their keys. The run that follows takes these watches over, and each service
+    /// then accepts or rejects its changes.
+    pub(crate) begun_services: BTreeMap<String, Watch>,
+    /// The journals have brought back the whole policy of the earlier revision.
+    pub(crate) has_earlier_policy: bool,
 }
 
-impl Marked {
-    pub fn of(generations: &Generations, stack: &Stack) -> Marked {
+pub(super) struct Marked<'g> {
+    pub store: &'g Generations,
+    pub stack: Stack,
+    /// The latest first.
+    pub generations: Vec<(Generation, Record)>,
+    /// The record of the generation that the host returns to, if there is one.
+    pub earlier: Option<Record>,
+}
+
+/// Saves the ledgers, which say what copies have installed, in the directory of a new generation. A ledger file is only ever replaced,
+/// never written in place, so a hard link is as good as a copy.
+pub(super) fn save_ledgers(state: &Path, generation: &Path) -> io::Result<()> {
+    fs::create_dir(generation.join(LEDGERS))?;
+    for entry in fs::read_dir(state.join(LEDGERS)).into_iter().flatten() {
+        let (from, name) = entry.map(|entry| (entry.path(), entry.file_name()))?;
+        let to = generation.join(LEDGERS).join(name);
+        fs::hard_link(&from, &to).or_else(|_| fs::copy(&from, &to).map(drop))?;
+    }
+    Ok(())
+}
+
+pub(super) fn restore_ledgers(state: &Path, generation: &Path) -> io::Result<()> {
+    if !generation.join(LEDGERS).is_dir() {
+        return Ok(());
+    }
+    remove_tree(&Dir::open(state)?, LEDGERS.into(), &mut |_, _, _| ())?;
+    fs::rename(generation.join(LEDGERS), state.join(LEDGERS))
+}
+
+/// Cuts leftovers to their limits. The unreported lines of a generation that is dropped go to the next one.
+fn limit(leftovers: &mut Vec<Leftovers>) {
+    while leftovers.len() > MAX_LEFTOVERS {
+        let dropped = leftovers.remove(0);
+        if !dropped.is_reported {
+            leftovers[0].remains.splice(0..0, dropped.remains);
+            leftovers[0].commands.splice(0..0, dropped.commands);
+            leftovers[0].commands.truncate(MAX_REMAINS);
+        }
+    }
+    for Leftovers { remains, .. } in leftovers
+        .iter_mut()
+        .filter(|leftover| leftover.remains.len() > MAX_REMAINS)
+    {
+        let more = remains.drain(MAX_REMAINS - 1..).count();
+        remains.push(format!("and {more} more"));
+    }
+}
+
+impl<'g> Marked<'g> {
+    pub fn of(store: &'g Generations, stack: Stack) -> Marked<'g> {
         let (marked, kept): (Vec<_>, Vec<_>) = stack
             .generations
             .iter()
             .partition(|generation| generation.is_reverting());
-        let with_record = |generation: &Generation| (generation.clone(), generations.record(generation));
-        let marked: Vec<_> = marked.into_iter().rev().map(with_record).collect();
-        let earlier = match kept.last() {
-            Some(top) if !marked.is_empty() => Some(generations.record(top)),
-            _ => None,
-        };
         Marked {
-            goals: goals(
-                marked.iter().map(|(_, record)| record),
-                earlier.as_ref().unwrap_or(&Record::default()),
-            ),
-            generations: marked,
-            earlier,
-            spares_neighbours: false,
+            earlier: marked.first().and(kept.last()).map(|top| store.record(top)),
+            generations: marked
+                .into_iter()
+                .rev()
+                .map(|generation| (generation.clone(), store.record(generation)))
+                .collect(),
+            store,
+            stack,
         }
     }
 
-    /// The earlier state of the units that systemd has started, stopped, enabled or disabled along with the services of these
-    /// generations.
-    pub fn neighbours(&self) -> Neighbours {
-        if self.spares_neighbours {
-            return Neighbours::default();
-        }
-        neighbours(self.generations.iter().map(|(_, record)| record))
+    /// The plan to revert them. It has a stage for each generation.
+    pub fn plan(&self, paths: &Paths, undo: &Undo, parameters: Parameters<'_>) -> Plan {
+        let ledgers = Vec::from_iter(
+            self.generations
+                .iter()
+                .map(|(generation, _)| Ledger::of(&self.store.dir_of(generation))),
+        );
+        let histories = self
+            .generations
+            .iter()
+            .zip(&ledgers)
+            .map(|((generation, record), ledger)| self.history(generation, record, ledger, undo))
+            .collect();
+        let parameters = Parameters {
+            earlier: self.earlier.as_ref().map(|record| &record.effects),
+            pauses_on_full_disk: true,
+            ..parameters
+        };
+        Plan::new(paths, histories, &parameters)
     }
 
-    /// The generations whose files are reverted already: the record of each, and what is still to be done for it.
-    pub fn reverted(&self) -> impl Iterator<Item = (&Record, &Reverted)> {
+    fn history<'l>(&self, generation: &Generation, record: &Record, ledger: &'l Ledger, undo: &Undo) -> History<'l> {
+        let changes = match record.reverted {
+            Some(_) => Vec::new(),
+            None => self.store.net_changes(generation, undo),
+        };
+
+        let mut gaps = Vec::new();
+        if self.store.is_incomplete(generation) {
+            let number = generation.number;
+            gaps.push(format!(
+                "what revision {number} added may remain: its journal is missing or incomplete"
+            ));
+        }
+        if record.is_interrupted() {
+            gaps.push("the command or package at which its run was killed, if any".into());
+        }
+
+        // The record is written after the last command, so the time of its directory is the end of the last build.
+        let written = self.store.dir_of(generation).metadata();
+        History {
+            changes,
+            effects: record.effects.clone(),
+            commands: Vec::new(),
+            gaps: gaps.into_iter().map(Remnant::Other).collect(),
+            ledger: Some(ledger),
+            built_at: written.map_or(0, |meta| i128::from(meta.mtime()) * 1_000_000_000),
+            sequel: record.reverted.clone(),
+        }
+    }
+
+    pub fn revisions(&self) -> Vec<u64> {
         self.generations
             .iter()
-            .map(|(_, record)| record)
-            .filter_map(|record| Some((record, record.reverted.as_ref()?)))
-    }
-
-    /// The commands that a restored file triggers, each once. Those that a service has repeated already are left out.
-    pub fn commands(&self) -> Vec<&SavedCommand> {
-        let mut commands = Vec::<&SavedCommand>::new();
-        for (record, reverted) in self.reverted() {
-            for command in record
-                .commands
-                .iter()
-                .filter(|command| command.is_triggered(&reverted.classes) && !reverted.repeated.contains(&command.line))
-            {
-                if commands.iter().all(|known| known.line != command.line) {
-                    commands.push(command);
-                }
-            }
-        }
-        commands
-    }
-
-    /// The services that may have to load their files once more, after the earlier policy has run, each with what it has to load.
-    ///
-    /// A generation may have run a command, such as the checkout of a version, that only a command of the earlier policy takes back.
-    /// Until then, the restored files of a service may not work.
-    pub fn awaiting_commands(&self) -> BTreeMap<String, ConfigChange> {
-        if !self.generations.iter().any(|(_, record)| record.needs_earlier_commands) {
-            return BTreeMap::new();
-        }
-        let greatest_change = |key: &String| {
-            self.reverted()
-                .filter_map(|(_, reverted)| reverted.services.get(key).or(reverted.recovered.get(key)))
-                .max()
-        };
-        self.goals
-            .iter()
-            .filter(|(_, goal)| goal.has_earlier_rule())
-            .filter_map(|(key, _)| Some((key.clone(), *greatest_change(key)?)))
+            .map(|(generation, _)| generation.number)
             .collect()
     }
 
-    /// The services that the revert must attend to, each with what it has to load. These are the services whose files were restored,
-    /// and those that a generation has started, stopped or reloaded, because their earlier state must come back.
-    pub fn services(&self) -> impl Iterator<Item = (&Goal, Option<ConfigChange>)> {
-        self.goals.iter().filter_map(|(key, goal)| {
-            // The greatest change covers the others: the restart for a unit file also loads all other files.
-            let change = self
-                .reverted()
-                .filter_map(|(_, reverted)| reverted.services.get(key))
-                .max();
-            let has_files_to_load = change.is_some();
-            (has_files_to_load || goal.service.was_acted_on()).then_some((goal, change.copied()))
-        })
+    /// Notes in the stack what the next run must follow up, and what was not undone. The failures of the revert are listed with the
+    /// latest generation.
+    pub fn note_outcome(&mut self, plan: &Plan, withdrawal: &mut Withdrawal) {
+        withdrawal.revisions = self.revisions();
+        let outcome = &mut withdrawal.outcome;
+        let follow_up = self.stack.follow_up.get_or_insert_default();
+        follow_up.commands.clone_from(&outcome.repeated);
+        follow_up.reloads.extend(outcome.reloads.clone());
+
+        let mut failures: Vec<String> = outcome
+            .failures
+            .iter()
+            .map(|(object, cause)| format!("{object}, with the previous files: {cause}"))
+            .chain(outcome.remains.iter().map(Remnant::to_string))
+            .collect();
+
+        // The latest generation comes first, so inserting each at the same index puts the oldest first.
+        let index = self.stack.leftovers.len();
+        for ((generation, _), stage) in self.generations.iter().zip(&plan.stages) {
+            follow_up.classes.extend(stage.sequel.classes.iter().cloned());
+            outcome.remains.extend(stage.sequel.remains.iter().cloned());
+
+            let leftovers = Leftovers {
+                generation: generation.name,
+                number: generation.number,
+                remains: failures
+                    .drain(..)
+                    .chain(stage.sequel.remains.iter().map(Remnant::to_string))
+                    .collect(),
+                commands: stage
+                    .effects
+                    .irreversible
+                    .command_lines()
+                    .into_iter()
+                    .map(|line| line.0)
+                    .collect(),
+                is_reported: false,
+            };
+            self.stack.leftovers.insert(index, leftovers);
+        }
+        limit(&mut self.stack.leftovers);
+    }
+
+    /// Takes the generations off the stack.
+    pub fn remove(&mut self) -> io::Result<()> {
+        // If the bottom generation is reverted with an incomplete journal, its changes can no longer be told from the host's own files.
+        // The next generation is then incomplete from its start.
+        let first = self.stack.generations.first();
+        if first.is_some_and(|first| first.is_reverting() && self.store.is_incomplete(first)) {
+            self.store.set_incomplete(None);
+        }
+
+        self.stack.generations.retain(|generation| !generation.is_reverting());
+        self.store.save(&self.stack)
     }
 }
 
-impl Reverted {
-    /// Sums up the revert of one generation's files: which classes the restored files define, and what was not undone. Each thing that
-    /// was not undone becomes a [`Remnant`], which is one line of the report.
-    ///
-    /// `incomplete_revision` is the number of the revision if its journal lacks changes. `unrestored_paths` are the files that could not
-    /// be restored, and `file_remnants` are the lines that the revert of the files has produced for the report.
-    pub(super) fn of(
-        record: &Record,
-        incomplete_revision: Option<u64>,
-        unrestored_paths: &BTreeSet<PathBuf>,
-        file_remnants: Vec<Remnant>,
-    ) -> Reverted {
-        let classes = record.classes_restored(unrestored_paths);
-        // A command is undone by running it again with the restored files. If no restored file triggers a command, its effect stays.
-        let unrepeated = record.commands.iter().filter(|command| !command.is_triggered(&classes));
-        let mut not_undone = record.irreversible.clone();
-        not_undone.extend(unrepeated.map(|command| format!("shellcommands {}", command.program())));
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-        let mut remains = Vec::new();
-        if let Some(number) = incomplete_revision {
-            remains.push(Remnant::other(format!(
-                "what revision {number} added may remain: its journal is missing or incomplete"
-            )));
-        }
-        if record.is_interrupted() {
-            remains.push(Remnant::other(
-                "the command or package at which its run was killed, if any".to_string(),
-            ));
-        }
-        remains.extend(not_undone.into_iter().map(Remnant::from_stored));
-        remains.extend(file_remnants);
-        Reverted {
-            remains,
-            classes,
-            ..Reverted::default()
-        }
+    #[test]
+    fn limit_drops_no_unreported_line() {
+        let of = |number: u64| Leftovers {
+            commands: Vec::new(),
+            generation: number,
+            number,
+            remains: vec![number.to_string()],
+            is_reported: number == 1,
+        };
+        let mut leftovers = Vec::from_iter((1..=7).map(of));
+        limit(&mut leftovers);
+        assert_eq!(leftovers.len(), MAX_LEFTOVERS);
+        let lines: Vec<_> = leftovers.into_iter().flat_map(|one| one.remains).collect();
+        assert_eq!(lines, ["2", "3", "4", "5", "6", "7"]);
     }
-
-    /// Adds what the services have to load, and which commands need not run again.
-    pub(super) fn with(self, loads: Loads) -> Reverted {
-        Reverted {
-            services: loads.services,
-            recovered: loads.recovered,
-            repeated: loads.repeated,
-            ..self
-        }
-    }
-}
-
-/// What a generation has changed, from the first state of each path to the last. If its journal cannot be read, there are no changes, and
-/// the generation is marked as incomplete.
-pub(super) fn net_changes(generations: &Generations, generation: &Generation, undo: &Undo) -> Vec<NetChange> {
-    let changes = generations.journal(generation).net_changes(undo);
-    changes
-        .inspect_err(|_| generations.set_incomplete(Some(generation)))
-        .unwrap_or_default()
 }

@@ -11,34 +11,26 @@
 //! | file | owns |
 //! |---|---|
 //! | `state` | the life of a generation, as a pure state machine |
-//! | `record` | what a generation has done besides changing files |
+//! | `record` | what the runs of a generation have done and shown |
 //! | `stack` | the generations on the disk, their lock and their limits |
 //! | `import` | the trial of version 0.3 |
 //! | `session` | what a run records in its generation: [`Trial`] |
 //! | `open`, `promises` | how a run opens and closes its generation; what each promise adds to the record |
 //! | `revert` | leaving withdrawn generations by reverting them: [`withdraw()`] |
 //! | `shortcut` | leaving them straight for the next revision, without the state in between |
-//! | `marked` | for both ways: the generations to leave |
-//! | `outcome` | for both ways: what was done and what remains ([`Withdrawal`]), and the steps that they share |
-//! | `preview` | for both ways: the dry run |
-//! | `files`, `goals`, `restorer` | reverting the files of a generation; the earlier state of its services; the steps to that state |
-//! | `loads` | what these services have to load, and what they have already reverted by themselves |
+//! | `marked` | for both ways: the generations to leave, their plan for `going_back`, and what they leave: [`Withdrawal`] |
 //! | `own` | the trials that a host on the route ssh sets itself |
 //! | `confirm` | the proofs of a trial, and the watchdog that ends it without them |
 
 mod confirm;
-mod files;
-mod goals;
 mod import;
-mod loads;
+
 mod marked;
 mod open;
-mod outcome;
 mod own;
-mod preview;
+
 mod promises;
 mod record;
-mod restorer;
 mod revert;
 mod session;
 mod shortcut;
@@ -46,15 +38,15 @@ mod stack;
 mod state;
 
 pub use confirm::{ConfirmError, Fetch, await_confirmation, confirm, verify};
-pub(crate) use files::is_transient;
+
+pub use marked::Withdrawal;
 pub(crate) use open::resume;
-pub use outcome::Withdrawal;
 pub use own::{choose, present_revision, settle};
-pub(crate) use preview::preview;
+
 pub(crate) use promises::PromiseEnd;
 pub(crate) use revert::{is_due, withdraw, withdrawn_trials};
 pub use session::RevisionOutcome;
 pub(crate) use session::{Entered, Trial};
-pub(crate) use shortcut::{Promised, Shortcut, Way, revert_update_conf, way};
+pub(crate) use shortcut::{Promised, Shortcut, Way, preview, revert_update_conf, way};
 pub use stack::{Leftovers, is_pending};
 pub(crate) use stack::{has_revision, reachable};

@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use bstr::BString;
 
-use super::outcome::save_ledgers;
-use super::record::{INTERRUPTED, Record, Service};
+use super::marked::save_ledgers;
+use super::record::{Objection, Record};
 use super::stack::{FollowUp, Generation, Generations, Stack, generation_of, is_pending};
 use super::state::{Event, State};
 use crate::changes::undo::Journal;
+use crate::going_back::Service;
 use crate::options::RunOptions;
 use crate::services::Spec;
 use dsau_base::sys::Paths;
@@ -51,7 +52,7 @@ pub(super) struct Open {
     /// The highest durability that a promise of this run needs.
     pub durability: Durability,
     /// The first reason that this run has found against a confirmation.
-    pub objection: Option<String>,
+    pub objection: Option<Objection>,
     /// [`Undo::changes`] when the main phase began.
     pub changes_before: u64,
 }
@@ -170,7 +171,7 @@ impl Open {
         // A missing record is derived from the generation below. The first generation has none below it, so it needs a stored record.
         if stack.generations.len() == 1 {
             let record = Record {
-                objection: Some(INTERRUPTED.into()),
+                objection: Some(Objection::Interrupted),
                 ..Record::default()
             };
             generations.save_record(&generation, &record)?;
@@ -190,7 +191,7 @@ impl Open {
 
     /// Records that the run is under way. Without that, a kill would go unnoticed, so an error marks the generation as incomplete.
     pub fn save_as_running(&mut self) {
-        self.record.objection = Some(INTERRUPTED.into());
+        self.record.objection = Some(Objection::Interrupted);
         if self.save().is_err() {
             self.generations.set_incomplete(Some(&self.generation));
         }
@@ -202,12 +203,12 @@ impl Open {
             // An implied record is one that was derived because none was stored, and its objection says so. Now that it is stored, it
             // gets the objection of an unfinished run instead, until the run ends.
             if self.record.is_implied() {
-                self.record.objection = Some(INTERRUPTED.into());
+                self.record.objection = Some(Objection::Interrupted);
             }
             let written = self
                 .generations
                 .save_record_as(&self.generation, &self.record, durability);
-            if written.is_err() && !self.record.reverts_like(&self.saved) {
+            if written.is_err() && !self.record.effects.reverts_like(&self.saved.effects) {
                 self.generations.set_incomplete(Some(&self.generation));
             }
             written?;
@@ -239,7 +240,7 @@ impl Open {
 
     /// Adds a service to the record, or updates its spec there.
     pub fn watch(&mut self, spec: Spec) -> &mut Service {
-        let service = self.record.services.entry(spec.key().to_string());
+        let service = self.record.effects.services.entry(spec.key().to_string());
         let service = service.or_insert_with(|| Service::of(spec.clone()));
         service.spec = spec;
         service
@@ -247,7 +248,7 @@ impl Open {
 
     /// Notes a reason against a confirmation, unless the run has found one before.
     pub fn note_objection(&mut self, objection: impl FnOnce() -> String) {
-        self.objection.get_or_insert_with(objection);
+        self.objection.get_or_insert_with(|| Objection::Failure(objection()));
     }
 
     /// Completes the journal and the record, and lets the time for a confirmation begin. `is_whole`: the run has gone through the whole

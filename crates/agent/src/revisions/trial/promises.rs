@@ -12,6 +12,7 @@ use bstr::{BStr, BString, ByteSlice};
 use super::Trial;
 use super::open::Open;
 use crate::changes::undo::Scope;
+use crate::records::remnant::{CommandLine, MODULE, Remnant};
 use crate::reporting::outcome::PromiseOutcome;
 use dsau_base::text::stable_words;
 use dsau_transfer::state::{Durability, key_of};
@@ -20,8 +21,6 @@ use dsau_transfer::state::{Durability, key_of};
 const MAX_PROMISES: usize = 200_000;
 /// The most files that a record names for each promise that defines classes.
 const MAX_SOURCES: usize = 20;
-/// The most irreversible changes that a record names.
-const MAX_IRREVERSIBLE: usize = 100;
 
 /// A promise that has ended.
 pub struct PromiseEnd<'a> {
@@ -30,8 +29,8 @@ pub struct PromiseEnd<'a> {
     pub action: &'a str,
     /// Its name for messages; for a command, without the arguments.
     pub name: &'a str,
-    /// For a command: its text without secrets.
-    pub command_line: Option<String>,
+    /// Set for a command.
+    pub command_line: Option<CommandLine>,
     /// Its path or command line.
     pub object: &'a BStr,
     pub outcome: PromiseOutcome,
@@ -72,12 +71,32 @@ fn names_path(text: &BStr, path: &Path) -> bool {
         .any(|at| !text.get(at + path.len()).is_some_and(continues_name))
 }
 
+impl PromiseEnd<'_> {
+    /// What it leaves behind if no revert takes it back.
+    fn remnant(&self) -> Remnant {
+        let name = self.name.into();
+        let has_failed = !self.has_acted;
+        match self.command_line.clone() {
+            None => Remnant::Promise {
+                action: self.action.into(),
+                name,
+                has_failed,
+            },
+            line => Remnant::Command {
+                program: name,
+                line,
+                has_failed,
+            },
+        }
+    }
+}
+
 impl Open {
     /// Records the files behind each class that the promise defines: the files that it has changed itself, and those behind the classes
     /// that have triggered it. A revert defines a class again if it restores one of these files.
     fn note_sources(&mut self, end: &PromiseEnd<'_>) {
         let recent = self.journal.take_recent();
-        let sources = &mut self.record.sources;
+        let sources = &mut self.record.effects.sources;
         if end.defined.is_empty() || (recent.is_empty() && end.triggers.is_empty()) {
             return;
         }
@@ -148,9 +167,9 @@ impl Open {
         self.record.settled.len() + self.record.failing.len() < MAX_PROMISES
     }
 
-    fn note_irreversible(&mut self, what: String) {
+    fn note_irreversible(&mut self, what: Remnant) {
         // Saved in case the run is killed. An error marks the generation as incomplete.
-        if self.record.irreversible.len() < MAX_IRREVERSIBLE && self.record.irreversible.insert(what) {
+        if self.record.effects.irreversible.add(what) {
             let _ = self.save();
         }
     }
@@ -201,7 +220,8 @@ impl Trial {
             self.failures.push((promise, title()));
         }
         if let Some(promised) = &mut self.promised {
-            promised.titles.insert(title());
+            promised.successor.promises.insert((end.action.into(), end.name.into()));
+            promised.successor.commands.extend(end.command_line.clone());
             promised.has_failed_copy |= has_failed && end.action == "copy";
         }
 
@@ -232,21 +252,13 @@ impl Trial {
         let is_caused_by_revision = belongs_to_revision || (is_triggered && open.is_affected());
         if !end.is_reversible && may_have_acted && is_caused_by_revision {
             open.ran_programs = true;
-            let is_command = end.action == "shellcommands";
-            open.record.needs_earlier_commands |= is_command && (is_new || end.needs_policy);
-            open.record.has_triggered_processes |= is_triggered && end.action == "processes";
+            let is_command = end.command_line.is_some();
+            open.record.effects.needs_earlier_commands |= is_command && (is_new || end.needs_policy);
+            open.record.effects.has_triggered_processes |= is_triggered && end.action == "processes";
             // A triggered command that the earlier revision has too, such as a reload, is undone by running it again.
             let is_repeatable = is_command && is_triggered && !is_new;
             if !is_repeatable {
-                let doubt = if end.has_acted {
-                    ""
-                } else {
-                    " (failed, perhaps halfway)"
-                };
-                if open.record.command_lines.len() < MAX_IRREVERSIBLE {
-                    open.record.command_lines.extend(end.command_line.clone());
-                }
-                open.note_irreversible(title() + doubt);
+                open.note_irreversible(end.remnant());
             }
         }
 
@@ -276,7 +288,10 @@ impl Trial {
 
     pub fn note_secret(&mut self, path: &Path) {
         if let Some(open) = &mut self.open {
-            open.record.secrets.insert(key_of(path.as_os_str().as_encoded_bytes()));
+            open.record
+                .effects
+                .secrets
+                .insert(key_of(path.as_os_str().as_encoded_bytes()));
         }
     }
 
@@ -288,7 +303,7 @@ impl Trial {
     }
 
     /// For a change that the journal does not have, although its action is reversible.
-    pub fn note_irreversible(&mut self, what: impl FnOnce() -> String) {
+    pub fn note_irreversible(&mut self, what: impl FnOnce() -> Remnant) {
         if let Some(open) = self.open.as_mut().filter(|open| open.is_recording) {
             open.note_irreversible(what());
         }
@@ -301,15 +316,15 @@ impl Trial {
         let program = Scope::below([program]);
         let is_first_call = open.record.settled.insert(module);
         let is_new = is_first_call && !open.record.inherited.contains(&module);
-        let title = format!("module {name}");
+        let remnant = Remnant::promise(MODULE, name);
         // The module counts as an effect of the revision, which no revert takes back, if it is new, if an earlier call of it has counted,
         // or if this run has changed its program.
         if is_new
-            || open.record.irreversible.contains(&title)
+            || open.record.effects.irreversible.0.contains(&remnant)
             || open.journal.has_touched(|path| program.contains(path))
         {
             open.record.has_effect = true;
-            open.note_irreversible(title);
+            open.note_irreversible(remnant);
             if status != 0 && open.record.is_new_failure(module) {
                 open.note_objection(|| format!("module {name} ends with status {status}, and did not before"));
             }

@@ -6,9 +6,6 @@
 //! The journal gets all changes until a run has gone through the whole policy. After that it gets only the changes of promises that have
 //! never succeeded, and further changes of paths that it has already. Repairs of drift are left out, so that a revert does not bring the
 //! drift back.
-//!
-//! A *generation* is one revision as one push gave it to this host. Its *journal* has the old files, and its *record* all else that it
-//! has done. *Drift* is a difference that arose on the host, not from the revision.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -17,10 +14,10 @@ use std::path::{Path, PathBuf};
 use bstr::{BString, ByteVec};
 
 use super::open::Open;
-use super::record::{SavedCommand, Service};
 use super::shortcut::Promised;
 use super::stack::{Generations, Leftovers};
 use crate::changes::undo::{MissingJournal, Undo};
+use crate::going_back::{SavedCommand, Service};
 use crate::options::RunOptions;
 use crate::quiet_command::Failed;
 use crate::services::{ConfigChange, Neighbours, Spec, Status, Survey, manager_of};
@@ -234,6 +231,11 @@ impl Trial {
         self.open.as_ref().is_some_and(is_due)
     }
 
+    /// Whether no run has gone through the whole policy since a revert.
+    pub fn follows_revert(&self) -> bool {
+        self.open.as_ref().is_some_and(|open| open.follow_up.is_some())
+    }
+
     /// Whether a triggered command has run with the files that the withdrawal before this run has left.
     pub fn has_repeated(&self, line: &[u8]) -> bool {
         let follow_up = self.open.as_ref().and_then(|open| open.follow_up.as_ref());
@@ -279,7 +281,7 @@ impl Trial {
     /// The rules of a service hold on this host.
     pub fn note_service(&mut self, spec: &Spec) {
         if let Some(promised) = &mut self.promised {
-            promised.services.insert(spec.key().into());
+            promised.successor.services.insert(spec.key().into());
         }
         if let Some(open) = &mut self.open {
             open.watch(spec.clone()).applies = true;
@@ -297,7 +299,7 @@ impl Trial {
     pub fn absent_services(&self, paths: &Paths) -> Vec<Spec> {
         let open = self.open.iter().filter(|open| open.is_affected());
         let untouched = open
-            .flat_map(|open| open.record.services.values())
+            .flat_map(|open| open.record.effects.services.values())
             .filter(|service| !service.was_acted_on())
             .map(|service| &service.spec);
         let is_absent = |spec: &&Spec| manager_of(spec, paths).status().is_ok_and(|status| !status.installed);
@@ -346,9 +348,9 @@ impl Trial {
         };
 
         let mut neighbours = survey.changes(spec, paths).map_err(survey_error)?;
-        neighbours.forget(|key| open.record.has_acted_on(key));
+        neighbours.forget(|key| open.record.effects.has_acted_on(key));
         let has_none = neighbours == Neighbours::default();
-        open.record.neighbours.add_later(neighbours);
+        open.record.effects.neighbours.add_later(neighbours);
         let service = open.watch(spec.clone());
         service.has_neighbours = true;
 
@@ -363,7 +365,7 @@ impl Trial {
     /// Records the classes that changes have defined.
     pub fn note_classes<'c>(&mut self, classes: impl Iterator<Item = &'c BString>) {
         if let Some(open) = self.open.as_mut().filter(|open| open.journal.is_touched()) {
-            open.record.classes.extend(classes.map(|class| key_of(class)));
+            open.record.effects.classes.extend(classes.map(|class| key_of(class)));
         }
     }
 
@@ -373,13 +375,13 @@ impl Trial {
             return Ok(());
         };
         let triggers: BTreeSet<String> = triggers.iter().map(|class| key_of(class)).collect();
-        open.record.classes.extend(triggers.iter().cloned());
-        open.record.triggers.extend(triggers.iter().cloned());
-        open.record.repeated.remove(line);
+        open.record.effects.classes.extend(triggers.iter().cloned());
+        open.record.effects.triggers.extend(triggers.iter().cloned());
+        open.record.effects.repeated.remove(line);
         if let Some(command) = command {
             let saved = SavedCommand::of(line, command, triggers);
-            if !open.record.commands.contains(&saved) {
-                open.record.commands.push(saved);
+            if !open.record.effects.commands.contains(&saved) {
+                open.record.effects.commands.push(saved);
             }
         }
         open.save()
@@ -388,7 +390,7 @@ impl Trial {
     /// Records that the revert of a service has repeated a triggered command with success.
     pub fn note_repeated(&mut self, line: &[u8]) {
         if let Some(open) = &mut self.open {
-            open.record.repeated.insert(line.to_vec());
+            open.record.effects.repeated.insert(line.to_vec());
         }
     }
 
@@ -441,7 +443,7 @@ impl Trial {
 
         Some(RevisionOutcome {
             has_effect: record.has_effect,
-            has_services: record.services.values().any(Service::is_loaded),
+            has_services: record.effects.services.values().any(Service::is_loaded),
             knows_earlier_failures: record.failed_before.is_some(),
             leftovers,
             ahead_with: self.ahead_with,

@@ -14,20 +14,16 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::files::{RevertedFiles, is_shown};
-use super::goals::Goal;
-use super::loads::Loads;
-use super::marked::{Marked, net_changes};
-use super::outcome::{Withdrawal, revert_changes};
-use super::record::{INTERRUPTED, Record, Reverted, SavedCommand, classes_of};
-use super::restorer::Restorer;
-use super::stack::{Generation, Generations, Stack, generation_of};
+use super::marked::{Marked, Withdrawal};
+use super::record::{Objection, Record};
+use super::stack::{Generation, Generations, generation_of};
 use super::state::State;
 use crate::changes::planned::{Node, Planned};
 use crate::changes::undo::{NetChange, ObjectState, Undo};
-use crate::records::ledger::Ledger;
-use crate::records::leftovers::{self, Remnant};
-use crate::records::rewrites::{self, Rewrites};
+use crate::going_back::{History, Parameters, Plan, Successor, is_shown};
+use crate::records::ledger::{Copied, Ledger};
+use crate::records::leftovers;
+use crate::records::rewrites::Rewrites;
 use crate::services::{Watch, commit};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::Revision;
@@ -35,10 +31,7 @@ use dsau_transfer::fsx::Revision;
 /// What the rules of a dry run have promised.
 #[derive(Debug, Default)]
 pub struct Promised {
-    /// The keys of the services that have a rule.
-    pub services: BTreeSet<String>,
-    /// Action and name of each promise.
-    pub titles: BTreeSet<String>,
+    pub successor: Successor,
     /// The paths that copies provide.
     pub copies: HashSet<PathBuf>,
     pub has_failed_copy: bool,
@@ -62,6 +55,7 @@ fn has_repaired_drift(paths: &Paths, generations: &Generations, generation: &Gen
     let rewrites = Rewrites::read(&paths.state());
     let rejected: Vec<_> = generations
         .record(generation)
+        .effects
         .services
         .values()
         .filter(|service| service.had_rejection)
@@ -69,20 +63,11 @@ fn has_repaired_drift(paths: &Paths, generations: &Generations, generation: &Gen
         .collect();
     let is_explained = |path: &Path| rewrites.get(path).is_some() || rejected.iter().any(|scope| scope.contains(path));
 
-    // The ledger says what a copy had installed before the generation. The file had drifted if it was missing, or had other content.
+    // The saved ledger says what a copy had installed before the generation.
     let is_drift = |change: &NetChange| {
-        let entry = saved
-            .get(&change.path())
-            .ok()
-            .flatten()
-            .filter(|entry| !entry.is_dir && !entry.is_blank());
-        entry.is_some_and(|entry| match change.was() {
-            ObjectState::Nothing => true,
-            ObjectState::File(_) if !change.is_of_permissions() => {
-                change.old_digest().is_some_and(|digest| !entry.is_newest(&digest))
-            }
-            _ => false,
-        })
+        saved
+            .has(&change.path(), |entry| entry.had_drifted(change, Copied::is_newest))
+            .unwrap_or(false)
     };
 
     let changes = generations.journal(generation).net_changes(undo).unwrap_or_default();
@@ -133,17 +118,42 @@ pub fn revert_update_conf(paths: &Paths, undo: &Undo, withdrawn: &[u64]) {
     let path = paths.inputs().join("update.conf");
     let mut stack = generations.peek();
     stack.mark(withdrawn, None);
-    for generation in stack
+
+    let marked = stack
         .generations
         .iter()
         .rev()
-        .filter(|generation| generation.is_reverting())
-    {
-        let mut changes = net_changes(&generations, generation, undo);
-        changes.retain(|change| change.path() == path && matches!(change.was(), ObjectState::File(_)));
-        // The result is ignored, because the next attempt to fetch shows whether the revert has helped.
-        RevertedFiles::of(paths, changes);
-    }
+        .filter(|generation| generation.is_reverting());
+    let histories = marked.map(|generation| History {
+        changes: generations.net_changes(generation, undo),
+        ..History::default()
+    });
+    let parameters = Parameters {
+        only: Some(&|change| change.path() == path && matches!(change.was(), ObjectState::File(_))),
+        ..Parameters::default()
+    };
+    // The result is ignored, because the next attempt to fetch shows whether the revert has helped.
+    Plan::new(paths, histories.collect(), &parameters).execute(paths, undo, &mut |_, _| Ok(()));
+}
+
+/// The revisions that [`super::withdraw()`] or the `shortcut` would revert, and the plan for that.
+pub fn preview(
+    paths: &Paths,
+    withdrawn: &[u64],
+    served: Option<&Revision>,
+    shortcut: Option<&Shortcut>,
+) -> (Vec<u64>, Plan) {
+    let generations = Generations::of(&paths.state());
+    let mut stack = generations.peek();
+    stack.mark(withdrawn, served);
+    let marked = Marked::of(&generations, stack);
+
+    let undo = Undo::default();
+    let plan = match shortcut {
+        Some(shortcut) => shortcut.plan(paths, &undo, &marked),
+        None => marked.plan(paths, &undo, Parameters::default()),
+    };
+    (marked.revisions(), plan)
 }
 
 impl std::fmt::Debug for Shortcut {
@@ -160,21 +170,6 @@ pub struct Shortcut {
     pub outcome: Planned,
     /// What copies have installed so far.
     pub ledger: Ledger,
-    /// The host has had the revision: it is the generation below the withdrawn ones.
-    pub is_known: bool,
-}
-
-/// Opens the journals of services, by their keys.
-fn watch_all(paths: &Paths, goals: &BTreeMap<String, Goal>) -> io::Result<BTreeMap<String, Watch>> {
-    let mut watches = BTreeMap::new();
-    for (key, goal) in goals {
-        commit::resume(&paths.state(), key)?;
-        watches.insert(
-            key.clone(),
-            Watch::open(&paths.state(), key, goal.service.spec.scope(paths)),
-        );
-    }
-    Ok(watches)
 }
 
 fn has_same_content(one: &Node, other: &Node) -> bool {
@@ -211,74 +206,19 @@ impl Shortcut {
         }
     }
 
-    /// Leaves in `changes` only those that must be reverted, and their backups. Policy files are not among them, because the update phase
-    /// replaces these.
-    pub(super) fn spare(&self, paths: &Paths, changes: &mut Vec<NetChange>) {
-        let reverted: BTreeSet<_> = changes
-            .iter()
-            .filter(|change| is_shown(paths, change) && !self.spares(change))
-            .map(NetChange::path)
-            .collect();
-        changes.retain(|change| {
-            reverted.contains(&change.path()) || (change.is_backup() && reverted.contains(&change.main_path()))
-        });
-    }
-
-    /// Takes the services that the next revision has a rule for out of `marked`, and returns them. The run of that revision sets their
-    /// state, so the revert does not.
-    pub(super) fn take_services(&self, marked: &mut Marked) -> BTreeMap<String, Goal> {
-        let (taken_over, others): (BTreeMap<_, _>, _) = std::mem::take(&mut marked.goals)
-            .into_iter()
-            .partition(|(key, _)| self.promised.services.contains(key));
-        marked.goals = others;
-        // A revision that is new to the host also takes over the units that systemd has started or stopped along with these services.
-        marked.spares_neighbours = !self.is_known && taken_over.values().any(|goal| goal.service.was_acted_on());
-        taken_over
-    }
-
-    /// Whether a line begins with the action and name of a promise of the revision, followed by a space, a colon or nothing.
-    fn has_promise(&self, line: &str) -> bool {
-        line.match_indices([' ', ':'])
-            .map(|(end, _)| end)
-            .chain([line.len()])
-            .any(|end| self.promised.titles.contains(&line[..end]))
-    }
-
-    /// As [`Reverted::of`], when only the paths `restored` have changed.
-    pub(super) fn reverted(
-        &self,
-        record: &Record,
-        incomplete: Option<u64>,
-        restored: &BTreeSet<PathBuf>,
-        remains: Vec<Remnant>,
-    ) -> Reverted {
-        let by_name = classes_of(restored);
-        let has_source = |class: &String| {
-            record
-                .sources
-                .get(class)
-                .is_some_and(|files| !files.is_disjoint(restored))
+    /// Policy files are not reverted, because the update phase replaces them.
+    fn plan(&self, paths: &Paths, undo: &Undo, marked: &Marked<'_>) -> Plan {
+        let parameters = Parameters {
+            only: Some(&|change| is_shown(paths, change) && !self.spares(change)),
+            successor: Some(&self.promised.successor),
+            ..Parameters::default()
         };
-        let mut record = record.clone();
-        record.irreversible.retain(|line| !self.has_promise(line));
-        record.commands.clear();
-
-        Reverted {
-            classes: record
-                .classes
-                .iter()
-                .filter(|class| by_name.contains(*class) || has_source(class))
-                .cloned()
-                .collect(),
-            ..Reverted::of(&record, incomplete, &BTreeSet::new(), remains)
-        }
+        marked.plan(paths, undo, parameters)
     }
 
-    /// Whether the shortcut itself must repeat a command: some restored file defines a class, and the next revision has no such command,
-    /// so its run will not execute it.
-    pub(super) fn must_repeat(&self, marked: &Marked, command: &SavedCommand) -> bool {
-        marked.reverted().any(|(_, reverted)| !reverted.classes.is_empty())
-            && !self.has_promise(&format!("shellcommands {}", command.program()))
+    /// Whether the host has had the revision: it is the generation below the withdrawn ones.
+    pub fn is_known(&self) -> bool {
+        !self.promised.successor.is_new
     }
 
     /// Takes the shortcut. After an error or a crash the next run begins again, because the generations stay withdrawn until the end.
@@ -286,57 +226,58 @@ impl Shortcut {
         let generations = Generations::of(&paths.state());
         let mut stack = generations.open()?;
         stack.mark(withdrawn, Some(&self.revision));
-        let mut marked = Marked::of(&generations, &stack);
-        let mut withdrawal = Withdrawal::default();
+        let mut marked = Marked::of(&generations, stack);
         let (Some((top, _)), Some((first, _))) = (marked.generations.first(), marked.generations.last()) else {
-            return Ok(withdrawal);
+            return Ok(Withdrawal::default());
         };
+        let mut plan = self.plan(paths, undo, &marked);
 
-        let top = top.clone();
-        let first_dir = generations.dir_of(first);
-        let taken_over = self.take_services(&mut marked);
-        let watches = watch_all(paths, &taken_over)?;
-        let mut restorer = Restorer::new(paths, marked.neighbours(), marked.goals.values());
-        restorer.stop_first(marked.goals.values(), &mut withdrawal);
-
+        let mut watches = BTreeMap::new();
+        for (key, goal) in &plan.taken_over {
+            commit::resume(&paths.state(), key)?;
+            let watch = Watch::open(&paths.state(), key, goal.service.spec.scope(paths));
+            undo.attach(&watch.journal);
+            watches.insert(key.clone(), watch);
+        }
         // A revision that is new to the host takes over the top journal. That must also record this revert, so that it still leads from
         // the first state to the last.
-        let journal = generations.journal(&top);
+        let journal = generations.journal(top);
         journal.set_optional();
-        if !self.is_known {
+        if !self.is_known() {
             undo.attach(&journal);
         }
-        for watch in watches.values() {
-            undo.attach(&watch.journal);
-        }
 
-        let restored = self.revert_files(paths, undo, &generations, &mut marked, &taken_over, &mut withdrawal);
+        let saved_ledger = Ledger::of(&generations.dir_of(first));
+        let mut outcome = plan.execute(paths, undo, &mut |_, stage| {
+            undo.flush();
+            self.restore_ledger(&saved_ledger, &stage.files.reverted_paths(), &watches)
+        });
+
         undo.flush();
         for watch in watches.values() {
             undo.detach(&watch.journal);
         }
         undo.detach(&journal);
         if journal.finish(false).is_err() {
-            generations.set_incomplete(Some(&top));
+            generations.set_incomplete(Some(top));
+        }
+        if let Some(error) = outcome.unfinished.take() {
+            return Err(error);
         }
 
-        let restored = restored?;
-        self.restore_ledger(&Ledger::of(&first_dir), &restored, &watches)?;
-        rewrites::following(&paths.state(), || {
-            withdrawal.repeat_commands(&marked, &mut stack, |command| self.must_repeat(&marked, command));
-            restorer.restore_all(marked.services(), &restored, &mut withdrawal)
-        })?;
-        withdrawal.begun_services = watches;
-        withdrawal.begun_services.retain(|_, watch| watch.journal.is_touched());
-
-        // The withdrawn generations leave the stack if the next revision is the one below them. Otherwise they become its generations.
-        if self.is_known {
-            withdrawal.conclude(&generations, marked, stack)?;
+        watches.retain(|_, watch| watch.journal.is_touched());
+        let mut withdrawal = Withdrawal {
+            outcome,
+            begun_services: watches,
+            ..Withdrawal::default()
+        };
+        marked.note_outcome(&plan, &mut withdrawal);
+        if self.is_known() {
+            marked.remove()?;
         } else {
-            withdrawal.add_leftovers(&marked, &mut stack);
-            self.rename(&generations, marked, stack)?;
+            self.rename(marked, &plan)?;
         }
-        let _ = leftovers::add_not_undone(&paths.state(), &withdrawal.remains);
+        let _ = leftovers::add_not_undone(&paths.state(), &withdrawal.outcome.remains);
         Ok(withdrawal)
     }
 
@@ -359,66 +300,35 @@ impl Shortcut {
         self.ledger.save()
     }
 
-    /// Returns the restored paths. The services in `taken_over` are only drained here; the run of the revision has them load the files.
-    fn revert_files(
-        &self,
-        paths: &Paths,
-        undo: &Undo,
-        generations: &Generations,
-        marked: &mut Marked,
-        taken_over: &BTreeMap<String, Goal>,
-        withdrawal: &mut Withdrawal,
-    ) -> io::Result<BTreeSet<PathBuf>> {
-        let mut all = BTreeSet::new();
-        for (generation, record) in &mut marked.generations {
-            let mut changes = net_changes(generations, generation, undo);
-            self.spare(paths, &mut changes);
-            withdrawal.drain_before(
-                paths,
-                taken_over,
-                &Loads::of(paths, taken_over, record, &changes),
-                &changes,
-            );
-            let loads = Loads::of(paths, &marked.goals, record, &changes);
-            withdrawal.drain_before(paths, &marked.goals, &loads, &changes);
-            let mut restored: BTreeSet<_> = changes.iter().map(NetChange::path).collect();
-            let files = revert_changes(paths, undo, generations, generation, record, changes);
-            files.check()?;
-            restored.retain(|path| !files.staying.contains(path));
-            withdrawal.changes.extend(files.changes);
-            let incomplete = generations.is_incomplete(generation).then_some(generation.number);
-            record.reverted = Some(self.reverted(record, incomplete, &restored, files.remains).with(loads));
-            all.extend(restored);
-        }
-        Ok(all)
-    }
+    /// Turns the marked generations into generations of the revision, which no run has applied yet. They keep the side effects that it
+    /// takes over.
+    fn rename(&self, marked: Marked<'_>, plan: &Plan) -> io::Result<()> {
+        let Marked {
+            store,
+            mut stack,
+            generations,
+            earlier,
+        } = marked;
+        let successor = &self.promised.successor;
+        let first = earlier.unwrap_or_default().successor();
+        for (index, (generation, Record { mut effects, .. })) in generations.into_iter().enumerate() {
+            effects.services.retain(|key, _| successor.services.contains(key));
+            effects.irreversible.0.retain(|remnant| successor.takes_over(remnant));
+            effects.repeated.clear();
+            effects.has_triggered_processes = false;
+            if plan.neighbours.is_some() {
+                effects.neighbours = Default::default();
+            }
 
-    /// Turns the marked generations into generations of the revision, which no run has applied yet.
-    fn rename(&self, generations: &Generations, marked: Marked, mut stack: Stack) -> io::Result<()> {
-        let first = marked.earlier.unwrap_or_default().successor();
-        let top = marked.generations.first().map_or(0, |(top, _)| top.slot);
-        for (generation, mut old) in marked.generations {
-            old.services.retain(|key, _| self.promised.services.contains(key));
-            old.irreversible.retain(|line| self.has_promise(line));
-            let record = Record {
-                services: old.services,
-                neighbours: if marked.spares_neighbours {
-                    old.neighbours
-                } else {
-                    Default::default()
+            let objection = (index == 0).then_some(Objection::Interrupted);
+            store.save_record(
+                &generation,
+                &Record {
+                    effects,
+                    objection,
+                    ..first.clone()
                 },
-                commands: old.commands,
-                triggers: old.triggers,
-                needs_earlier_commands: old.needs_earlier_commands,
-                classes: old.classes,
-                sources: old.sources,
-                irreversible: old.irreversible,
-                command_lines: old.command_lines,
-                secrets: old.secrets,
-                objection: (generation.slot == top).then(|| INTERRUPTED.into()),
-                ..first.clone()
-            };
-            generations.save_record(&generation, &record)?;
+            )?;
         }
 
         // Only the top generation can be on trial. Those below it get the default state, `Kept`.
@@ -434,6 +344,6 @@ impl Shortcut {
             generation.id.clone_from(&self.revision.id);
             generation.state = std::mem::take(&mut state);
         }
-        generations.save(&stack)
+        store.save(&stack)
     }
 }

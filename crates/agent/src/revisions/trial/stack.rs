@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::record::{Record, UNWRITTEN};
+use super::record::{Objection, Record};
 use super::state::{Event, State};
-use crate::changes::undo::{Journal, Scope};
+use crate::changes::undo::{Journal, NetChange, Scope, Undo};
 use crate::services::ConfigChange;
 use dsau_transfer::fsx::{Dir, Place, Revision, remove_tree};
 use dsau_transfer::state::{Durability, Store};
@@ -247,6 +247,14 @@ impl Generations {
         Journal::new(self.dir_of(generation), Scope::Everything)
     }
 
+    /// What a generation has changed. If its journal cannot be read, there are no changes, and the generation is marked as incomplete.
+    pub fn net_changes(&self, generation: &Generation, undo: &Undo) -> Vec<NetChange> {
+        self.journal(generation)
+            .net_changes(undo)
+            .inspect_err(|_| self.set_incomplete(Some(generation)))
+            .unwrap_or_default()
+    }
+
     /// Reads the record of a generation. A damaged record counts as an empty one, and marks the generation as incomplete. A missing one
     /// is derived from the journal and from the generation below.
     pub fn record(&self, generation: &Generation) -> Record {
@@ -267,7 +275,7 @@ impl Generations {
             Err(_) => Record::default(),
         };
         if record.is_interrupted() && self.dir_of(generation).join(ENDED).exists() {
-            record.objection = Some(UNWRITTEN.into());
+            record.objection = Some(Objection::Unwritten);
         }
         record
     }

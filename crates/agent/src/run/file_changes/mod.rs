@@ -26,6 +26,7 @@ use super::findings::ShownDiff;
 use crate::changes::planned::{NewObject, Node};
 use crate::changes::undo::{self, PendingChange, Perms, Undo};
 use crate::changes::{At, Operation};
+use crate::records::remnant::Remnant;
 use crate::reporting::event::ChangeKind;
 use crate::reporting::notice::Notice;
 use crate::reporting::report::Level;
@@ -174,9 +175,7 @@ impl Effects<'_> {
             if self.state.trial.is_open()
                 && let Some(loss) = operation.loss()
             {
-                self.state
-                    .trial
-                    .note_irreversible(|| format!("{}: {loss}", path.display()));
+                self.state.trial.note_irreversible(|| Remnant::file(path, loss));
             }
             operation.apply(renamed.as_ref())
         });

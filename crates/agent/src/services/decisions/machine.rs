@@ -85,7 +85,7 @@ pub struct Rejected {
     pub is_doubtful: bool,
 }
 
-/// What a revert would achieve. The files that decide logins are never reverted.
+/// What a revert would achieve. The files that decide logins are never reverted, and repairs of drift only as a last resort.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Assessment {
     pub can_revert: bool,
@@ -103,6 +103,8 @@ pub struct Reverted {
     pub has_restored: bool,
     /// False if all rejected paths were directories that had to stay.
     pub has_rejection: bool,
+    /// Files that the run has only repaired were left in place.
+    pub has_repairs: bool,
 }
 
 /// The way back to the previous files.
@@ -169,6 +171,10 @@ pub enum Action {
     PutBack,
     /// Records the changes as rejected. An error is ignored: the files must be reverted on a full disk too.
     Reject(Failure),
+    /// Adds the repairs that the revert has left in place to the rejection, so that the next revert takes them back.
+    RejectRepairs,
+    /// Starts the units again that the rejected files have stopped.
+    RestoreNeighbours,
     /// Adds to the rejection what the rules intended, so that the next run holds these changes. An error is ignored.
     NoteIntents,
     /// Stops the service if it has not run before these files, or if the revert removes its unit file, and with it the stop command.
@@ -521,6 +527,14 @@ fn assessed(facts: &Facts, failure: Failure, assessment: Assessment) -> Next {
 
 /// After the service was activated with its previous files; `failure` is the result of that. Records what later runs must know.
 fn recovered(recovery: Recovery, reverted: Reverted, failure: Option<Failure>) -> Next {
+    // The service may have depended on an edit by hand that the run has repaired.
+    if reverted.has_repairs && failure.as_ref().is_some_and(Failure::blames_files) {
+        return (
+            State::Reverting(recovery),
+            vec![Action::RejectRepairs, Action::NoteIntents, Action::Revert],
+        );
+    }
+
     let Recovery {
         load,
         unresolved,
@@ -537,7 +551,7 @@ fn recovered(recovery: Recovery, reverted: Reverted, failure: Option<Failure>) -
     // If the service fails with its previous files too, the rejected change may not be the cause.
     let is_doubtful = (load.change.is_some() || was_failing) && failure.as_ref().is_some_and(Failure::blames_files);
 
-    let mut actions = Vec::new();
+    let mut actions = vec![Action::RestoreNeighbours];
     if let Some(failure) = failure {
         actions.push(Action::Report(Report::FailureWithPreviousFiles(failure)));
     }

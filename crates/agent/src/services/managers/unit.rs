@@ -16,7 +16,8 @@ pub const PROPERTIES: &str = "--property=Id,Names,LoadState,ActiveState,SubState
     ActiveEnterTimestampMonotonic,ActiveExitTimestampMonotonic,ExecMainExitTimestampMonotonic,\
     StateChangeTimestampMonotonic,\
     Triggers,TriggeredBy,ConsistsOf,PropagatesReloadTo,Wants,Requires,BindsTo,PartOf,WantedBy,RequiredBy,BoundBy,\
-    ExecStartPre,ExecStart,ExecStartPost,ExecStop,ExecStopPost,Result,Requisite,Conflicts,Upholds,StopPropagatedFrom";
+    ExecStartPre,ExecStart,ExecStartPost,ExecStop,ExecStopPost,Result,Requisite,Conflicts,Upholds,StopPropagatedFrom,\
+    ConflictedBy";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {

@@ -151,6 +151,10 @@ impl Rejection {
             || self.intents.get(path).is_some_and(|known| known.contains(intent))
     }
 
+    pub fn has_path(&self, path: &Path) -> bool {
+        self.files.contains_key(&key_of_path(path))
+    }
+
     /// Whether a path is again what it was when it was rejected.
     pub(super) fn has_state(&self, path: &Path) -> bool {
         self.files.get(&key_of_path(path)) == Some(&state_of(path))

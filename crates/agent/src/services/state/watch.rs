@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::DIR;
 use super::checks::AcceptedChecks;
-use super::rejection::{Hold, Rejection, Stated, baseline, is_stable, key_of_path};
+use super::rejection::{Hold, Rejection, Stated, baseline, is_stable, key_of_path, state_of};
 use crate::changes::undo::{Journal, Scope, Undo};
 use crate::method_call::AgentId;
 use crate::services::decisions::failure::Failure;
@@ -25,6 +25,7 @@ use crate::services::decisions::round::PromiseId;
 use crate::services::decisions::spec::Spec;
 use crate::services::links::linked_files;
 use crate::services::managers::history::monotonic_now;
+use crate::services::neighbours::Survey;
 use dsau_base::sys::Paths;
 use dsau_base::sys::lock::LockGuard;
 use dsau_transfer::state::Store;
@@ -92,6 +93,8 @@ pub struct Watch {
     pub since: Duration,
     /// This run has tried to load new files.
     pub has_tried: bool,
+    /// The units of the host before its first try, if that may stop others.
+    pub survey: Option<Survey>,
     pub(super) hold: Hold,
 }
 
@@ -168,6 +171,7 @@ impl Watch {
             aborted_by: None,
             since: monotonic_now(),
             has_tried: false,
+            survey: None,
             hold: Hold::default(),
         };
         watch.read();
@@ -331,6 +335,15 @@ impl Watch {
             rejection.is_retried = earlier.is_retried;
         }
         self.update(|record| record.rejection = Some(rejection))
+    }
+
+    /// Adds further paths to the rejection, as they are now.
+    pub fn reject_too(&mut self, changed: &BTreeSet<PathBuf>) -> io::Result<()> {
+        self.update_rejection(|rejection| {
+            rejection
+                .files
+                .extend(changed.iter().map(|path| (key_of_path(path), state_of(path))))
+        })
     }
 
     /// Takes the directories out of the rejection that the revert has left as they were, because they hold a file of `spared`.

@@ -259,6 +259,7 @@ impl Host {
                     is_complete: true,
                     has_restored: !changed.is_empty(),
                     has_rejection: true,
+                    has_repairs: false,
                 }));
             }
             Action::Reject(_) | Action::Write(_) if self.is_disk_full => {}
@@ -275,6 +276,7 @@ impl Host {
             }
             Action::Write(write) => service.write(write, config),
             Action::Report(report) => self.reports.push((index, report)),
+            Action::RejectRepairs | Action::RestoreNeighbours => {}
             Action::NoteIntents | Action::StopIfNew | Action::Observe | Action::SetEarlyLoad(_) => {}
         }
         None

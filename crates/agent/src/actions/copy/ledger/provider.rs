@@ -141,6 +141,7 @@ impl Provider {
                 }
 
                 let mut entry = old.unwrap_or_default();
+                let is_same_content = digest.is_some_and(|digest| entry.is_newest(&digest));
                 entry.provider = self.name.clone();
                 entry.from = from.clone();
                 entry.note(is_new, digest);
@@ -148,6 +149,9 @@ impl Provider {
                 entry.is_member = item.is_member();
                 has_changed |= ledger.set(&path, Some(entry))?;
                 let mut observed = ledger.observed.borrow_mut();
+                if !is_same_content {
+                    observed.updated.insert(path.clone());
+                }
                 if is_new {
                     observed.created.push(path.clone());
                 }

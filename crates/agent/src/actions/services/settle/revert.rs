@@ -11,12 +11,16 @@ use std::path::{Path, PathBuf};
 use super::{Progress, Promise};
 use crate::actions::services::{report, sharing};
 use crate::actions::{shellcommands, users};
-use crate::changes::undo::{NetChange, ObjectState, Renewal};
+use crate::changes::undo::{NetChange, ObjectState, Scope};
 use crate::commands::owed;
+use crate::going_back::{History, LaterEdits, Parameters, Plan, Repeated, SideEffects, Stage};
+use crate::records::ledger::Copied;
+use crate::records::rewrites::digest_now;
 use crate::reporting::event::ChangeKind;
 use crate::services::machine::{Assessment, Reverted};
 use crate::services::{self, Failure, Inherited, PromiseId, Step, Watch};
-use crate::{Level, Query};
+use crate::{Job, Level, Query};
+use dsau_transfer::fsx::Digests;
 
 /// The most changed paths that a message names.
 const NAMED_PATHS: usize = 3;
@@ -49,10 +53,11 @@ fn joins_revert(query: &Query<'_>, sharer: &Watch, path: &Path) -> bool {
 }
 
 impl Promise<'_, '_> {
-    /// Finds out what a revert would achieve. Files that decide logins are not reverted, so they are taken out of the changed paths.
+    /// Finds out what a revert would achieve. Files that decide logins and repairs of drift stay, so they are taken out of the changed
+    /// paths.
     pub(super) fn assess(&mut self) -> Assessment {
         let spared = users::managed_files(self.run, &self.watch.journal);
-        let staying: BTreeSet<_>;
+        let mut staying: BTreeSet<_>;
         (staying, self.changed) = self.changed.iter().cloned().partition(|path| spared.contains(path));
         // A spared path that leads to a directory is a link. The link stays, and so does everything behind it, so the administrator must
         // be told.
@@ -65,6 +70,14 @@ impl Promise<'_, '_> {
             self.run.effects.report.error(text);
         }
 
+        // If the run has only repaired files, the service has failed with these.
+        self.repairs = self.find_repairs();
+        if self.repairs == self.changed {
+            self.repairs.clear();
+        }
+        self.changed = &self.changed - &self.repairs;
+        staying.extend(self.repairs.iter().cloned());
+
         let can_revert = !self.changed.is_empty();
         Assessment {
             can_revert,
@@ -74,6 +87,49 @@ impl Promise<'_, '_> {
             is_exposed: can_revert
                 && (self.spec.needs_daemon_reload(self.run.query.paths, &self.changed) || self.has_changed_state()),
         }
+    }
+
+    /// The changed files that have got the content which they were last given, after somebody had edited or removed them.
+    fn find_repairs(&self) -> BTreeSet<PathBuf> {
+        // A change that an earlier run has made or rejected is in the ledger already, and would look like a repair.
+        if self.watch.inherited == Inherited::Journal {
+            return BTreeSet::new();
+        }
+        let is_rejected = |path: &Path| {
+            self.watch
+                .record
+                .rejection
+                .as_ref()
+                .is_some_and(|rejection| rejection.has_path(path))
+        };
+
+        let effects = &self.run.effects;
+        let observed = effects.ledger.observed.borrow();
+        let digests = Digests::default();
+        let mut repairs = BTreeSet::new();
+        for change in self.watch.journal.net_changes(&Default::default()).unwrap_or_default() {
+            let path = change.path();
+            let is_explained = observed.updated.contains(&path)
+                || is_rejected(&path)
+                || effects.state.rewrites.known.get(&path).is_some()
+// The ledger that a rollback restores has the files of a rejected change, but the rejection is gone.
+|| (*change.was() == ObjectState::Nothing && effects.state.trial.follows_revert());
+            let is_repaired = |entry: &Copied| {
+                entry.had_drifted(&change, Copied::has_digest)
+                    && entry.newest() == digest_now(&path, &digests).as_deref()
+            };
+            if !is_explained && effects.ledger.has(&path, is_repaired).unwrap_or(false) {
+                repairs.insert(path);
+            }
+        }
+        &repairs & &self.changed
+    }
+
+    /// Makes the repairs the changes to revert.
+    pub(super) fn reject_repairs(&mut self) {
+        self.changed = std::mem::take(&mut self.repairs);
+        // As in `reject`, the files must be reverted even if this cannot be recorded.
+        let _ = self.watch.reject_too(&self.changed);
     }
 
     /// Records the changed paths as rejected, so that later runs do not try them again.
@@ -178,64 +234,104 @@ impl Promise<'_, '_> {
         None
     }
 
+    /// The plan to restore the previous files, and the commands in it.
+    fn plan(&mut self, spared: &Scope) -> io::Result<(Plan, Vec<Job>)> {
+        let run = &mut *self.run;
+        let is_resumed = self.watch.inherited == Inherited::Journal;
+        let (commands, triggers) = shellcommands::triggered_by(run, &self.changed, is_resumed);
+        let (jobs, commands) = commands.into_iter().unzip();
+
+        let mut changes = self.watch.journal.net_changes(&run.effects.undo())?;
+        users::drop_revoked_keys(run, &mut changes);
+        let history = History {
+            changes,
+            effects: SideEffects {
+                classes: triggers.clone(),
+                triggers,
+                secrets: run.effects.report.redaction.files().clone(),
+                ..SideEffects::default()
+            },
+            commands,
+            ledger: Some(&run.effects.ledger),
+            built_at: run.effects.state.triggers.last_end,
+            ..History::default()
+        };
+        let parameters = Parameters {
+            // The service must get its previous files, even if something else has changed them since.
+            later_edits: LaterEdits::Overwrite,
+            only: Some(&|change| !spared.contains(&change.location()) && !self.repairs.contains(&change.path())),
+            ..Parameters::default()
+        };
+        Ok((Plan::new(run.query.paths, vec![history], &parameters), jobs))
+    }
+
     /// Restores the previous files, reports them at `level`, and passes the consequences on to other services and to commands.
     pub(super) fn revert(&mut self, level: Level) -> io::Result<Reverted> {
         self.progress = self.progress.max(Progress::Reverted);
-        let name = &self.spec.name;
-        let is_resumed = self.watch.inherited == Inherited::Journal;
-        let spared = users::managed_files(self.run, &self.watch.journal);
+        self.note_lost_neighbours();
         self.run.effects.drain_before_revert(&self.changed);
+        let spared = users::managed_files(self.run, &self.watch.journal);
+        let (mut plan, jobs) = self.plan(&spared)?;
 
+        // The journal stays until the service has loaded the files, but must not record its own revert.
         let undo = self.run.effects.undo();
-        // For the time of the revert: the undo log keeps no copy of a secret, and the sources of a build get a new time (see `Renewal`).
-        undo.set_secrets(self.run.effects.report.redaction.files().clone());
-        let files_to_remove = || {
-            let changes = self.watch.journal.net_changes(&Default::default()).unwrap_or_default();
-            NetChange::new_files(&changes)
-        };
-        undo.set_renewal(shellcommands::renewal(
-            self.run,
-            &self.changed,
-            files_to_remove,
-            is_resumed,
-        ));
+        undo.detach(&self.watch.journal);
+        let mut is_complete = false;
+        let outcome = plan.execute(self.run.query.paths, &undo, &mut |_, stage| {
+            is_complete = self.report_files(stage, level);
+            self.pass_on(&spared);
+            Ok(())
+        });
+        undo.attach(&self.watch.journal);
 
-        let reverted = self.watch.journal.revert(&undo, &spared);
-        undo.set_renewal(Renewal::default());
-        undo.set_secrets(BTreeSet::new());
-        let reverted = reverted?;
-
-        let effects = &mut self.run.effects;
-        if !reverted.restored.is_empty() {
-            effects.report.say(
-                level,
-                format_args!("Service {name}: reverted {}", list(&reverted.restored)),
-            );
+        self.run.reread_rewrites();
+        for (number, result) in outcome.commands {
+            if matches!(result, Repeated::Done) {
+                self.run.effects.state.trial.note_repeated(&jobs[number].object);
+            }
+            shellcommands::conclude_repetition(self.run, &jobs[number], result);
         }
 
-        for path in &reverted.restored {
+        let has_restored = !self.to_load.is_empty();
+        self.to_load.extend(self.repairs.iter().cloned());
+        Ok(Reverted {
+            is_complete,
+            has_restored,
+            has_rejection: self.watch.record.rejection.is_some(),
+            has_repairs: !self.repairs.is_empty(),
+        })
+    }
+
+    /// Reports the restored files, and makes them the ones to load. Returns false if a file has failed.
+    fn report_files(&mut self, Stage { files, .. }: &Stage, level: Level) -> bool {
+        let name = &self.spec.name;
+        let effects = &mut self.run.effects;
+        self.to_load = files.restored().map(NetChange::path).collect();
+        if !self.to_load.is_empty() {
+            effects
+                .report
+                .say(level, format_args!("Service {name}: reverted {}", list(&self.to_load)));
+        }
+        for path in &self.to_load {
             effects.changed(path.display(), ChangeKind::Reverted, "");
         }
-        for (path, error) in &reverted.failed {
+
+        let failures = files.failures();
+        for (path, cause) in &failures {
             effects.report.error(format_args!(
-                "Service {name}: cannot revert {}: {error}",
+                "Service {name}: cannot revert {}: {cause}",
                 path.display()
             ));
-            effects.failed(path.display(), format_args!("cannot revert: {error}"), &[] as &[&str]);
+            effects.failed(path.display(), format_args!("cannot revert: {cause}"), &[] as &[&str]);
         }
+        failures.is_empty()
+    }
 
-        // Whatever has used the rejected files must follow: the sharers, the services of methods, and the commands that the files
-        // triggered.
-        self.abort_sharers(&reverted.restored);
-        let owed = sharing::owe_reverted(self.run, self.watch, &reverted.restored);
-        let recorded = self.watch.spare_directories(&self.changed, &spared);
+    /// Whatever has used the rejected files must follow: the sharers, and the services of methods.
+    fn pass_on(&mut self, spared: &Scope) {
+        self.abort_sharers(&self.to_load.clone());
+        let owed = sharing::owe_reverted(self.run, self.watch, &self.to_load);
+        let recorded = self.watch.spare_directories(&self.changed, spared);
         self.attempt(owed.and(recorded));
-        shellcommands::repeat_triggered(self.run, &reverted.restored, is_resumed);
-        self.to_load = reverted.restored;
-        Ok(Reverted {
-            is_complete: reverted.failed.is_empty(),
-            has_restored: !self.to_load.is_empty(),
-            has_rejection: self.watch.record.rejection.is_some(),
-        })
     }
 }

@@ -4,16 +4,17 @@
 //! commands that they trigger, and reloaded the service, which has thus *recovered*. None of that is done a second time.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 
 use super::goals::Goal;
-use super::record::{Record, classes_of};
+use super::side_effects::{SavedCommand, SideEffects};
 use crate::changes::undo::{NetChange, Scope, Verdict};
 use crate::services::{ConfigChange, Watch};
 use dsau_base::sys::Paths;
+use serde::{Deserialize, Serialize};
 
-#[derive(Default)]
-pub(super) struct Loads {
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Loads {
     /// What each service has to load, by its key.
     pub services: BTreeMap<String, ConfigChange>,
     /// The recovered services, each with what it has loaded already. It must load that again if a command of the earlier policy changes
@@ -49,20 +50,17 @@ fn change_for(paths: &Paths, goal: &Goal, changes: &[&NetChange]) -> Option<Conf
         .then_some(ConfigChange::Files)
 }
 
-/// The classes that the changes of these paths have defined, by their names or through `define=`.
-fn classes_defined_by(record: &Record, changes: &[&NetChange]) -> BTreeSet<String> {
-    let paths: BTreeSet<PathBuf> = changes.iter().map(|change| change.path()).collect();
-    let mut classes = classes_of(&paths);
-    for (class, files) in &record.sources {
-        if !files.is_disjoint(&paths) {
-            classes.insert(class.clone());
-        }
-    }
-    classes
+fn classes_defined_by(effects: &SideEffects, changes: &[&NetChange]) -> BTreeSet<String> {
+    effects.classes_defined_by(&changes.iter().map(|change| change.path()).collect())
 }
 
 impl Loads {
-    pub fn of(paths: &Paths, goals: &BTreeMap<String, Goal>, record: &Record, changes: &[NetChange]) -> Loads {
+    pub(super) fn of(
+        paths: &Paths,
+        goals: &BTreeMap<String, Goal>,
+        effects: &SideEffects,
+        changes: &[NetChange],
+    ) -> Loads {
         let all = Vec::from_iter(changes);
         let mut loads = Loads::default();
         for (key, goal) in goals {
@@ -78,7 +76,7 @@ impl Loads {
 
         // A change is void if the journal ends as it began, which is so for the files that a service has restored.
         let (void, effective): (Vec<_>, Vec<_>) = all.into_iter().partition(|change| change.is_void());
-        if !loads.find_repeated(record, &void, &effective) {
+        if !loads.find_repeated(effects, &void, &effective) {
             return loads;
         }
         // A service that has recovered has nothing to load, unless the revert changes further files of it.
@@ -94,19 +92,22 @@ impl Loads {
     /// `effective` those that are still in place.
     ///
     /// Returns false if a command must still run for a void change, because the service then has to load its result.
-    fn find_repeated(&mut self, record: &Record, void: &[&NetChange], effective: &[&NetChange]) -> bool {
-        let void_classes = classes_defined_by(record, void);
-        let effective_classes = classes_defined_by(record, effective);
+    fn find_repeated(&mut self, effects: &SideEffects, void: &[&NetChange], effective: &[&NetChange]) -> bool {
+        let void_classes = classes_defined_by(effects, void);
+        let effective_classes = classes_defined_by(effects, effective);
         let mut is_complete = true;
         let mut has_earlier_due_command = false;
 
-        for command in &record.commands {
+        for command in effects.commands.iter().map(SavedCommand::repetition) {
             // A command that no restored file triggers may depend on an earlier command, and then has to run again if that one does.
             let follows_due = has_earlier_due_command && !command.is_triggered(&void_classes);
             // A command is done if the revert of a service has repeated it, and neither a further file nor an earlier command calls for
             // it.
-            if record.repeated.contains(&command.line) && !command.is_triggered(&effective_classes) && !follows_due {
-                self.repeated.insert(command.line.clone());
+            if effects.repeated.contains(command.line.as_slice())
+                && !command.is_triggered(&effective_classes)
+                && !follows_due
+            {
+                self.repeated.insert(command.line.into());
             } else {
                 has_earlier_due_command = true;
                 is_complete &= !command.is_triggered(&void_classes);

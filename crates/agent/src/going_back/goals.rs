@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use super::record::{Record, Service};
+use super::side_effects::{Service, SideEffects};
 use crate::services::{self, Neighbours, Spec};
 use dsau_base::sys::Paths;
 
 /// A service, and what is known about the state to which it returns.
-pub(super) struct Goal {
+pub struct Goal {
     /// The service with its latest rule, and with its status before the earliest withdrawn generation.
     pub service: Service,
     /// The rule of the generation that the host returns to.
@@ -21,7 +21,10 @@ pub(super) struct Goal {
 
 /// The goals of the services, by their keys. `withdrawn` has the latest record first. A service that only the `earlier` rules watch has
 /// a goal too, because it may have loaded the new files at a restart.
-pub(super) fn goals<'a>(withdrawn: impl Iterator<Item = &'a Record>, earlier: &Record) -> BTreeMap<String, Goal> {
+pub(super) fn goals<'a>(
+    withdrawn: impl Iterator<Item = &'a SideEffects>,
+    earlier: Option<&SideEffects>,
+) -> BTreeMap<String, Goal> {
     let mut goals = BTreeMap::new();
     for (key, service) in withdrawn.flat_map(|record| &record.services) {
         let goal = goals.entry(key.clone()).or_insert_with(|| Goal {
@@ -36,7 +39,11 @@ pub(super) fn goals<'a>(withdrawn: impl Iterator<Item = &'a Record>, earlier: &R
         }
     }
 
-    for (key, service) in earlier.services.iter().filter(|(_, service)| service.applies) {
+    for (key, service) in earlier
+        .iter()
+        .flat_map(|earlier| &earlier.services)
+        .filter(|(_, service)| service.applies)
+    {
         let goal = goals.entry(key.clone()).or_insert_with(|| Goal {
             service: Service::of(service.spec.clone()),
             earlier: None,
@@ -49,7 +56,7 @@ pub(super) fn goals<'a>(withdrawn: impl Iterator<Item = &'a Record>, earlier: &R
 
 /// The earliest state of each *neighbour*: a unit that was started or stopped as a side effect of a step on a service. `withdrawn` has
 /// the latest record first.
-pub(super) fn neighbours<'a>(withdrawn: impl Iterator<Item = &'a Record>) -> Neighbours {
+pub(super) fn neighbours<'a>(withdrawn: impl Iterator<Item = &'a SideEffects>) -> Neighbours {
     withdrawn.fold(Neighbours::default(), |mut later, record| {
         // If this generation has acted on a unit as a service, the unit's goal restores an earlier state than the later generations have
         // seen. So what they have noted about the unit as a neighbour is dropped.

@@ -8,9 +8,8 @@ use std::io;
 use std::path::PathBuf;
 
 use super::goals::Goal;
-use super::outcome::Withdrawal;
+use super::outcome::Outcome;
 use crate::quiet_command::Failed;
-use crate::records::leftovers::Remnant;
 use crate::services::machine::{self, Action, Event, Load, Report, State, Write};
 use crate::services::{self, AcceptedChecks, ConfigChange, Failure, Neighbours, Restored, Spec, Survey, Watch};
 use dsau_base::sys::Paths;
@@ -43,12 +42,12 @@ impl<'a> Restorer<'a> {
 
     /// Stops the services and units that are not to run. This precedes the revert of the files, which may remove the start script or
     /// unit that is needed to stop a service.
-    pub fn stop_first<'g>(&mut self, goals: impl Iterator<Item = &'g Goal>, withdrawal: &mut Withdrawal) {
+    pub fn stop_first<'g>(&mut self, goals: impl Iterator<Item = &'g Goal>, outcome: &mut Outcome) {
         let acted_on = Vec::from_iter(goals.filter(|goal| goal.service.was_acted_on()));
         for goal in &acted_on {
             let spec = goal.spec(self.paths);
             if !spec.running {
-                self.activate(goal, &spec, None, withdrawal);
+                self.activate(goal, &spec, None, outcome);
                 // A full disk must not hold up the way back.
                 let _ = AcceptedChecks::note_stop(&self.paths.state(), spec.key());
             }
@@ -60,20 +59,17 @@ impl<'a> Restorer<'a> {
 
         // The links that the withdrawn steps have created for their services are removed. A service that is to stay enabled gets its
         // links again later, from its earlier unit file.
-        withdrawal.remains.extend(self.neighbours.remove_links());
+        outcome.remains.extend(self.neighbours.remove_links());
         // Stopping the neighbours may stop further units. The survey finds these, so that they are started again with their earlier
         // files.
         let survey = Survey::take(self.paths);
-        report(
-            self.neighbours.take_down(self.paths, &self.restored_services),
-            withdrawal,
-        );
+        report(self.neighbours.take_down(self.paths, &self.restored_services), outcome);
         for goal in acted_on {
             let lost = survey
                 .as_ref()
                 .map_err(Failed::clone)
                 .and_then(|survey| survey.losses(&goal.service.spec, self.paths));
-            self.add_losses(lost, withdrawal);
+            self.add_losses(lost, outcome);
         }
     }
 
@@ -83,11 +79,11 @@ impl<'a> Restorer<'a> {
         &mut self,
         services: impl Iterator<Item = (&'g Goal, Option<ConfigChange>)>,
         reverted: &BTreeSet<PathBuf>,
-        withdrawal: &mut Withdrawal,
+        outcome: &mut Outcome,
     ) -> io::Result<()> {
         let mut results = Vec::new();
         for (goal, change) in services {
-            let failure = self.restore(goal, change, reverted, withdrawal);
+            let failure = self.restore(goal, change, reverted, outcome);
             results.push(failure.map(|failure| (goal, failure, change)));
         }
 
@@ -102,19 +98,19 @@ impl<'a> Restorer<'a> {
             // Nothing has happened since the last service was tried, so it gets no second try.
             results.pop();
         }
-        withdrawal.add_steps(steps);
+        outcome.add_steps(steps);
 
         for (goal, failure, change) in results.into_iter().flatten() {
             // A second try can help only if the service has failed to start or to run, not if a check has refused its files. Its result
             // replaces the first.
             if failure.blames_files() && !failure.precedes_load() {
                 let first_failure = (goal.service.spec.name.clone(), failure.to_string());
-                withdrawal.failures.retain(|failure| *failure != first_failure);
+                outcome.failures.retain(|failure| *failure != first_failure);
                 let change = if failure.leaves_reload() { change } else { None };
-                self.restore(goal, change, reverted, withdrawal);
+                self.restore(goal, change, reverted, outcome);
             }
         }
-        report(self.neighbours.restore(self.paths), withdrawal);
+        report(self.neighbours.restore(self.paths), outcome);
         self.unrecorded.take().map_or(Ok(()), Err)
     }
 
@@ -123,7 +119,7 @@ impl<'a> Restorer<'a> {
         goal: &Goal,
         change: Option<ConfigChange>,
         reverted: &BTreeSet<PathBuf>,
-        withdrawal: &mut Withdrawal,
+        outcome: &mut Outcome,
     ) -> Option<Failure> {
         let spec = goal.spec_after(self.paths, reverted);
         let paths = self.paths;
@@ -135,24 +131,24 @@ impl<'a> Restorer<'a> {
                     .is_ok_and(|status| status.installed)
             };
             if let Some(socket) = spec.sockets().into_iter().find(is_installed) {
-                self.activate(goal, &socket, None, withdrawal);
+                self.activate(goal, &socket, None, outcome);
             }
         }
 
-        let failure = self.activate(goal, &spec, change, withdrawal);
+        let failure = self.activate(goal, &spec, change, outcome);
         if goal.service.was_acted_on()
             && let Err(failed) = services::manager_of(&spec, paths).forget_if_removed()
         {
-            withdrawal
+            outcome
                 .failures
                 .push((spec.name, format!("cannot remove its links {failed}")));
         }
         failure
     }
 
-    fn add_losses(&mut self, lost: Result<Neighbours, Failed>, withdrawal: &mut Withdrawal) {
+    fn add_losses(&mut self, lost: Result<Neighbours, Failed>, outcome: &mut Outcome) {
         let mut lost = lost
-            .inspect_err(|failed| report_unknown(failed, withdrawal))
+            .inspect_err(|failed| report_unknown(failed, outcome))
             .unwrap_or_default();
         lost.forget(|key| self.restored_services.contains(key));
         self.neighbours.add_later(lost);
@@ -164,7 +160,7 @@ impl<'a> Restorer<'a> {
         goal: &Goal,
         spec: &Spec,
         change: Option<ConfigChange>,
-        withdrawal: &mut Withdrawal,
+        outcome: &mut Outcome,
     ) -> Option<Failure> {
         let paths = self.paths;
         let mut survey = None;
@@ -181,7 +177,7 @@ impl<'a> Restorer<'a> {
             }
         };
         let is_dry = false;
-        withdrawal.drain(spec, paths, change, is_dry);
+        outcome.drain(spec, paths, change, is_dry);
         let restart = spec.restart;
         machine::drive(State::Idle, Event::Withdrawn(Load { change, restart }), |action| {
             match action {
@@ -189,7 +185,7 @@ impl<'a> Restorer<'a> {
                     let mut manager = services::manager_of(spec, paths);
                     let _claim = services::cluster::claim(manager.as_mut(), paths);
                     let result = services::activate(spec, manager.as_mut(), load.change, files, &mut begin);
-                    withdrawal.add_steps(result.steps.iter().map(|step| (spec.name.clone(), *step)));
+                    outcome.add_steps(result.steps.iter().map(|step| (spec.name.clone(), *step)));
                     return Some(Event::Activated(result));
                 }
                 Action::Report(Report::FailureWithPreviousFiles(cause)) => failure = Some(cause),
@@ -203,9 +199,9 @@ impl<'a> Restorer<'a> {
         });
 
         if let Some(survey) = survey {
-            self.add_losses(survey.and_then(|survey| survey.losses(spec, paths)), withdrawal);
+            self.add_losses(survey.and_then(|survey| survey.losses(spec, paths)), outcome);
         }
-        withdrawal
+        outcome
             .failures
             .extend(failure.iter().map(|failure| (spec.name.clone(), failure.to_string())));
         if let Err(error) = recorded {
@@ -215,24 +211,22 @@ impl<'a> Restorer<'a> {
     }
 }
 
-fn report(restored: Result<Restored, Failed>, withdrawal: &mut Withdrawal) {
+fn report(restored: Result<Restored, Failed>, outcome: &mut Outcome) {
     let restored = restored
-        .inspect_err(|failed| report_unknown(failed, withdrawal))
+        .inspect_err(|failed| report_unknown(failed, outcome))
         .unwrap_or_default();
-    withdrawal.add_steps(restored.steps);
-    withdrawal.failures.extend(
+    outcome.add_steps(restored.steps);
+    outcome.failures.extend(
         restored
             .failures
             .into_iter()
             .map(|(unit, failure)| (unit, failure.to_string())),
     );
-    withdrawal
-        .remains
-        .extend(restored.remains.into_iter().map(Remnant::from_stored));
+    outcome.remains.extend(restored.remains);
 }
 
-fn report_unknown(failed: &Failed, withdrawal: &mut Withdrawal) {
-    withdrawal.failures.push((
+fn report_unknown(failed: &Failed, outcome: &mut Outcome) {
+    outcome.failures.push((
         "systemctl".into(),
         format!("cannot get the state of other units {failed}"),
     ));

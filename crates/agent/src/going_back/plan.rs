@@ -1,0 +1,409 @@
+//! Decides what going back does to a host. This file reads journals and the disk, and changes nothing.
+//!
+//! A plan has a [`Stage`] for each journal, the latest first. A stage has the files to restore, and a [`Sequel`]: what follows from them
+//! for commands and services, and what cannot be undone. If a file unexpectedly stays, the sequel is derived again by the same function.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::path::{Path, PathBuf};
+
+use bstr::{ByteSlice, ByteVec};
+use serde::{Deserialize, Serialize};
+
+use super::commands::Repetition;
+use super::files::{Files, LaterEdits};
+use super::goals::{Goal, goals, neighbours};
+use super::loads::Loads;
+use super::renewal::Renewal;
+use super::side_effects::{SavedCommand, SideEffects};
+use crate::changes::undo::{NetChange, ObjectState};
+use crate::records::ledger::Ledger;
+use crate::records::releases::ReleaseRecords;
+use crate::records::remnant::{CommandLine, Remnant};
+use crate::services::{ConfigChange, Neighbours};
+use dsau_base::sys::Paths;
+
+/// How the entries differ. The default takes everything back that nobody has changed since.
+#[derive(Default)]
+pub struct Parameters<'a> {
+    pub later_edits: LaterEdits,
+    /// Selects a part of the files. A backup goes with its original, and only the commands that this part has triggered are repeated.
+    pub only: Option<&'a dyn Fn(&NetChange) -> bool>,
+    /// The revision that the host returns to. Its rules say in which state the services end.
+    pub earlier: Option<&'a SideEffects>,
+    /// The revision that runs next. What it has a rule for is left to that run.
+    pub successor: Option<&'a Successor>,
+    /// A full disk ends the attempt before the commands, and a later one continues. Otherwise the files that stay only count as failed.
+    pub pauses_on_full_disk: bool,
+    /// An earlier attempt has done everything, but could not record that. Unless a file is restored again, nothing else is repeated.
+    pub was_completed: bool,
+}
+
+/// What one journal has recorded.
+#[derive(Default)]
+pub struct History<'a> {
+    pub changes: Vec<NetChange>,
+    pub effects: SideEffects,
+    /// Triggered commands that are not saved in `effects`.
+    pub commands: Vec<Repetition>,
+    /// What the journal is known to lack.
+    pub gaps: Vec<Remnant>,
+    /// Names the other sources of a build.
+    pub ledger: Option<&'a Ledger>,
+    /// The end of its last command, in nanoseconds since the epoch.
+    pub built_at: i128,
+    /// Set if an interrupted attempt has restored its files. To revert them again would undo the work on the journal below.
+    pub sequel: Option<Sequel>,
+}
+
+/// The rules of the revision that runs after the revert, as its dry run has found them.
+#[derive(Debug, Default)]
+pub struct Successor {
+    /// The host has never had this revision.
+    pub is_new: bool,
+    /// The keys of its services.
+    pub services: BTreeSet<String>,
+    pub commands: BTreeSet<CommandLine>,
+    /// The action and the name of each other promise.
+    pub promises: BTreeSet<(String, String)>,
+}
+
+/// Work that must be done before a part of the plan can be carried out. The run that follows does it, and completes that part.
+#[derive(Debug)]
+pub enum Preparation {
+    /// The release to which this link returns has to be built.
+    Build(PathBuf),
+}
+
+/// What follows from the files of a stage. A generation stores it once they are restored.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Sequel {
+    /// What is not undone.
+    pub remains: Vec<Remnant>,
+    #[serde(flatten)]
+    pub loads: Loads,
+    /// The reverted paths that services watch, except those that are not UTF-8, which JSON cannot hold.
+    pub watched: BTreeSet<PathBuf>,
+    /// The classes whose files are restored. They trigger the commands to repeat.
+    pub classes: BTreeSet<String>,
+}
+
+/// The way back through one journal.
+pub struct Stage {
+    pub files: Files,
+    pub sequel: Sequel,
+    /// Without the irreversible changes that the successor makes too.
+    pub effects: SideEffects,
+    /// Its files have been restored, as far as that was possible.
+    pub is_tried: bool,
+    pub(super) commands: Vec<Repetition>,
+    pub(super) renewal: Renewal,
+    /// What the services that the successor takes over will have to load. They are only drained.
+    pub(super) loads_of_successor: Loads,
+    gaps: Vec<Remnant>,
+    is_partial: bool,
+}
+
+pub struct Plan {
+    /// The latest journal first.
+    pub stages: Vec<Stage>,
+    /// Each preparation, with the paths that wait for it. They are in no stage.
+    pub waiting: Vec<(Preparation, Vec<PathBuf>)>,
+    /// The state to which each service returns, by its key.
+    pub(super) goals: BTreeMap<String, Goal>,
+    /// The same for the services that the successor has a rule for.
+    pub taken_over: BTreeMap<String, Goal>,
+    /// The earlier state of the units that systemd has changed along with the services; `None` if the successor takes them over.
+    pub neighbours: Option<Neighbours>,
+    /// The commands that the successor has too. `None` without a successor.
+    pub(super) commands_of_successor: Option<BTreeSet<CommandLine>>,
+    pub(super) pauses_on_full_disk: bool,
+    pub(super) was_completed: bool,
+    later_edits: LaterEdits,
+}
+
+impl Successor {
+    /// Whether its run would do this too, so that it does not count as left over.
+    pub fn takes_over(&self, remnant: &Remnant) -> bool {
+        match remnant {
+            Remnant::Command { line: Some(line), .. } => self.commands.contains(line),
+            Remnant::Promise { action, name, .. } => self.promises.contains(&(action.clone(), name.clone())),
+            _ => false,
+        }
+    }
+
+    fn has_release(&self, link: &Path) -> bool {
+        self.promises
+            .iter()
+            .any(|(action, name)| action == "releases" && Path::new(name) == link)
+    }
+}
+
+/// Keeps the changes that pass the test, and their backups.
+fn select(changes: &mut Vec<NetChange>, is_selected: &dyn Fn(&NetChange) -> bool) {
+    let selected: HashSet<_> = changes
+        .iter()
+        .filter(|change| is_selected(change))
+        .map(NetChange::location)
+        .collect();
+    changes.retain(|change| {
+        selected.contains(&change.location()) || (change.is_backup() && selected.contains(&change.main_path()))
+    });
+}
+
+/// Takes the changes out of the histories that must wait for a build: a link whose revert would leave the host without a release that it
+/// is meant to have, and the files of the release that runs meanwhile.
+fn split_off_waiting(
+    paths: &Paths,
+    histories: &mut [History<'_>],
+    successor: Option<&Successor>,
+) -> Vec<(Preparation, Vec<PathBuf>)> {
+    let mut waiting = Vec::new();
+    for (link, _) in ReleaseRecords::read(&paths.state()).by_link() {
+        let oldest = histories
+            .iter()
+            .flat_map(|history| &history.changes)
+            .rfind(|change| change.path() == link);
+        let needs_build = match oldest.map(NetChange::was) {
+            Some(ObjectState::Nothing) => successor.is_some_and(|successor| successor.has_release(&link)),
+            Some(ObjectState::Link { target, .. }) => {
+                let is_wanted = successor.is_none_or(|successor| successor.has_release(&link));
+                is_wanted
+                    && !link
+                        .with_file_name(&*Vec::unescape_bytes(target).to_path_lossy())
+                        .is_dir()
+            }
+            _ => false,
+        };
+
+        if needs_build
+            && let Ok(running) = link.read_link()
+            && link.is_dir()
+        {
+            let waits = |change: &mut NetChange| change.path() == link || change.path().starts_with(&running);
+            let mut held = Vec::new();
+            for history in histories.iter_mut() {
+                held.extend(history.changes.extract_if(.., waits).map(|change| change.path()));
+            }
+            waiting.push((Preparation::Build(link), held));
+        }
+    }
+    waiting
+}
+
+impl Plan {
+    /// The plan to take these histories back. The latest comes first.
+    pub fn new(paths: &Paths, mut histories: Vec<History<'_>>, parameters: &Parameters<'_>) -> Plan {
+        let Parameters {
+            later_edits,
+            only,
+            earlier,
+            successor,
+            pauses_on_full_disk,
+            was_completed,
+        } = *parameters;
+        if let Some(is_selected) = only {
+            for history in &mut histories {
+                select(&mut history.changes, is_selected);
+            }
+        }
+
+        // Only a revision has a policy that could do a preparation.
+        let has_policy = earlier.is_some() || successor.is_some();
+        let waiting = if has_policy {
+            split_off_waiting(paths, &mut histories, successor)
+        } else {
+            Vec::new()
+        };
+
+        let effects = histories.iter().map(|history| &history.effects);
+        let (taken_over, goals): (BTreeMap<_, _>, _) = goals(effects.clone(), earlier)
+            .into_iter()
+            .partition(|(key, _)| successor.is_some_and(|successor| successor.services.contains(key)));
+        let are_neighbours_taken_over = successor.is_some_and(|successor| successor.is_new)
+            && taken_over.values().any(|goal| goal.service.was_acted_on());
+
+        let mut plan = Plan {
+            stages: Vec::new(),
+            waiting,
+            goals,
+            taken_over,
+            neighbours: (!are_neighbours_taken_over).then(|| neighbours(effects)),
+            commands_of_successor: successor.map(|successor| successor.commands.clone()),
+            pauses_on_full_disk,
+            was_completed,
+            later_edits,
+        };
+        for history in histories {
+            let stage = plan.next_stage(paths, history, parameters);
+            plan.stages.push(stage);
+        }
+        plan
+    }
+
+    fn next_stage(&self, paths: &Paths, history: History<'_>, parameters: &Parameters<'_>) -> Stage {
+        let History {
+            changes,
+            mut effects,
+            mut commands,
+            gaps,
+            ledger,
+            built_at,
+            sequel,
+        } = history;
+        commands.extend(effects.commands.iter().map(SavedCommand::repetition));
+        if let Some(successor) = parameters.successor {
+            effects.irreversible.0.retain(|remnant| !successor.takes_over(remnant));
+        }
+
+        let scopes: Vec<_> = self.goals.values().map(|goal| goal.service.spec.scope(paths)).collect();
+        let is_watched = |path: &PathBuf| scopes.iter().any(|scope| scope.contains(path)) && path.to_str().is_some();
+        let restored_above = self
+            .stages
+            .iter()
+            .flat_map(|stage| stage.files.restored())
+            .map(NetChange::path)
+            .collect();
+
+        let mut stage = Stage {
+            is_tried: sequel.is_some(),
+            sequel: sequel.unwrap_or_else(|| Sequel {
+                loads: Loads::of(paths, &self.goals, &effects, &changes),
+                watched: changes.iter().map(NetChange::path).filter(is_watched).collect(),
+                ..Sequel::default()
+            }),
+            loads_of_successor: Loads::of(paths, &self.taken_over, &effects, &changes),
+            renewal: ledger
+                .map(|ledger| Renewal::of(&changes, &effects, ledger, built_at))
+                .unwrap_or_default(),
+            files: Files::plan(changes, self.later_edits, &restored_above),
+            is_partial: parameters.only.is_some(),
+            effects,
+            commands,
+            gaps,
+        };
+        if !stage.is_tried {
+            stage.derive_sequel(paths);
+        }
+        stage
+    }
+
+    /// Whether nothing may be restored; see [`LaterEdits::Refuse`].
+    pub fn is_refused(&self) -> bool {
+        self.later_edits == LaterEdits::Refuse && self.stages.iter().any(|stage| stage.files.staying().next().is_some())
+    }
+
+    /// The restored paths that services watch.
+    pub(super) fn watched(&self) -> BTreeSet<PathBuf> {
+        self.stages
+            .iter()
+            .flat_map(|stage| &stage.sequel.watched)
+            .cloned()
+            .collect()
+    }
+
+    /// The services that the revert must attend to, each with what it has to load. These are the services whose files are restored,
+    /// and those that a revision has started, stopped or reloaded, because their earlier state must come back.
+    pub(super) fn services(&self) -> impl Iterator<Item = (&Goal, Option<ConfigChange>)> {
+        self.goals.iter().filter_map(|(key, goal)| {
+            // The greatest change covers the others: the restart for a unit file also loads all other files.
+            let change = self
+                .stages
+                .iter()
+                .filter_map(|stage| stage.sequel.loads.services.get(key))
+                .max();
+            (change.is_some() || goal.service.was_acted_on()).then_some((goal, change.copied()))
+        })
+    }
+
+    /// Whether a service watches a path that waits for a preparation. Its restart then waits too.
+    pub(super) fn awaits_preparation(&self, paths: &Paths, goal: &Goal) -> bool {
+        let has_rule = match self.commands_of_successor {
+            Some(_) => self.taken_over.contains_key(goal.service.spec.key()),
+            None => goal.has_earlier_rule(),
+        };
+        has_rule
+            && self
+                .waiting
+                .iter()
+                .flat_map(|(_, held)| held)
+                .any(|path| goal.service.spec.scope(paths).contains(path))
+    }
+
+    /// The services that may have to load their files once more, after the earlier policy has run, each with what it has to load.
+    ///
+    /// A revision may have run a command, such as the checkout of a version, that only a command of the earlier policy takes back.
+    /// Until then, the restored files of a service may not work.
+    pub(super) fn awaiting_commands(&self) -> BTreeMap<String, ConfigChange> {
+        if self.commands_of_successor.is_some() || !self.stages.iter().any(|stage| stage.effects.needs_earlier_commands)
+        {
+            return BTreeMap::new();
+        }
+
+        let greatest_change = |key: &String| {
+            self.stages
+                .iter()
+                .map(|stage| &stage.sequel.loads)
+                .filter_map(|loads| loads.services.get(key).or(loads.recovered.get(key)))
+                .max()
+        };
+        self.goals
+            .iter()
+            .filter(|(_, goal)| goal.has_earlier_rule())
+            .filter_map(|(key, _)| Some((key.clone(), *greatest_change(key)?)))
+            .collect()
+    }
+
+    /// Whether the revert is complete only after a run of the earlier policy: for a preparation, its `processes` rules or its commands,
+    /// or to undrain.
+    pub(super) fn needs_run(&self) -> bool {
+        !self.waiting.is_empty()
+            || self.stages.iter().any(|stage| stage.effects.has_triggered_processes)
+            || !self.awaiting_commands().is_empty()
+            || self.goals.values().any(Goal::drains)
+    }
+}
+
+impl Stage {
+    /// Derives from the fates of the files which classes they define, and what is not undone.
+    pub(super) fn derive_sequel(&mut self, paths: &Paths) {
+        let effects = &self.effects;
+        let mut classes = effects.classes.clone();
+        if self.is_partial {
+            classes = &classes & &effects.classes_defined_by(&self.files.reverted_paths());
+        } else {
+            // A class is left out if all files that defined it stay: a command that has set up a new directory, which therefore stays,
+            // must not run again.
+            let staying: BTreeSet<_> = self.files.staying().map(|(change, _)| change.path()).collect();
+            classes.retain(|class| {
+                effects
+                    .sources
+                    .get(class)
+                    .is_none_or(|files| !files.is_subset(&staying))
+            });
+        }
+
+        // If no restored file triggers a command, its effect stays. After a partial revert, that is because its files stay on purpose.
+        let unrepeated = self
+            .commands
+            .iter()
+            .filter(|command| !self.is_partial && !command.is_triggered(&classes));
+        let mut lasting = Vec::from_iter(effects.irreversible.0.iter().cloned());
+        lasting.extend(unrepeated.map(|command| Remnant::Command {
+            program: command.program(),
+            line: None,
+            has_failed: false,
+        }));
+        lasting.sort_by_cached_key(Remnant::to_string);
+        lasting.dedup_by_key(|remnant| remnant.to_string());
+
+        self.sequel.remains = [self.gaps.clone(), lasting, self.files.remains(paths)].concat();
+        self.sequel.classes = classes;
+    }
+
+    /// Whether a command must run again, when these classes hold. One that the revert of a service has repeated need not.
+    pub(super) fn calls_for(&self, command: &Repetition, classes: &BTreeSet<String>) -> bool {
+        let has_cause = !self.is_partial || !classes.is_empty();
+        has_cause && command.is_triggered(classes) && !self.sequel.loads.repeated.contains(command.line.as_slice())
+    }
+}
