@@ -85,6 +85,10 @@ pub fn call(tool: &'static Tool, args: &[OsString]) -> Exit {
 
 /// Prints the error of a tool, if it has one, and returns its exit status.
 fn exit_status(tool: &Tool, ended: Result<Exit, Fail>) -> Exit {
+    for damage in dsau_transfer::state::take_damage() {
+        diag::stderr_line(&format!("{}: warning: {damage}", tool.name));
+    }
+
     // Output that could not be written fails a tool that has no error of its own.
     let result = match (ended, diag::lost_output()) {
         (Ok(_), Some(error)) => Err(Fail::new(Exit::Failed, "cannot write the output").because(error)),

@@ -56,7 +56,7 @@ pub use action::{Action, Promises, Work};
 pub use actions::{ACTIONS, account_error, editfiles};
 pub use options::RunOptions;
 pub use phases::{Ending, Setup, exit_status};
-pub use records::ledger::{dismiss_leftovers, read_leftovers};
+pub use records::listed::{dismiss_leftovers, read_leftovers};
 pub use records::triggers::dismiss_commands;
 pub use reporting::event::Event;
 pub use reporting::level::{Level, Levels, RuleSwitches};

@@ -79,7 +79,7 @@ pub fn forget(records: &Path, name: &str) -> io::Result<()> {
 }
 
 fn update(records: &Path, change: impl FnOnce(&mut Attempts)) -> io::Result<()> {
-    Store::open(records)?.update(FILE, change).map(drop)
+    Store::open(records)?.update(FILE, change)
 }
 
 /// Moves the list of an earlier version from a state directory into the records.
@@ -88,7 +88,7 @@ pub fn import(state: &Path, records: &Path) -> io::Result<()> {
     struct FailedHosts {
         failed: BTreeSet<String>,
     }
-    let Ok(Some(old)) = Store::peek::<FailedHosts>(&state.join(OLD_FILE)) else {
+    let Some(old) = Store::load::<Option<FailedHosts>>(&state.join(OLD_FILE)) else {
         return Ok(());
     };
     update(records, |known| {

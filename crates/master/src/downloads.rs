@@ -238,8 +238,7 @@ impl DownloadStore {
 
     /// The warnings about a download that no push has shown yet.
     pub fn warnings(&self, key: &str) -> Vec<String> {
-        let warnings = Store::peek(&self.dir.join(format!("{key}{WARNINGS}")));
-        warnings.ok().flatten().unwrap_or_default()
+        Store::load(&self.dir.join(format!("{key}{WARNINGS}")))
     }
 
     pub fn forget_warnings(&self, key: &str) -> io::Result<()> {
@@ -258,7 +257,7 @@ impl DownloadStore {
 
     /// `None` for a download that only a preview has fetched, or a master before version 0.7.0.
     pub fn arrival(&self, key: &str) -> Option<Arrival> {
-        Store::peek(&self.arrival_file(key)).ok().flatten()
+        Store::load(&self.arrival_file(key))
     }
 
     pub fn set_arrival(&self, key: &str, arrival: &Arrival) -> io::Result<()> {

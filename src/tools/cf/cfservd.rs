@@ -26,12 +26,12 @@ use dsau_base::sys::accounts::UNPRIVILEGED_USERS;
 use dsau_base::sys::pid_file::PidFile;
 use dsau_base::sys::{memory, wait};
 use dsau_policy::PolicyError;
-use dsau_server::{Server, Timeouts, UnprivilegedUser};
+use dsau_server::{LinkEnd, Server, Timeouts, UnprivilegedUser};
 use dsau_transfer::keys::KeyStore;
 use dsau_transfer::state;
 
-use dsau_server::LinkEnd;
 use dsau_transfer::route::Uplink;
+use dsau_transfer::state::take_damage;
 use keeper::Keeper;
 
 /// Interval between checks for a changed policy while no client connects.
@@ -317,10 +317,11 @@ impl Daemon {
                     hosts.forget(i64::MIN);
                 })
             });
-            match written {
-                Ok(None) => {}
-                Ok(Some(damage)) => warn!("{damage}"),
-                Err(error) => warn!("cannot record client connections in {}: {error}", dir.display()),
+            if let Err(error) = written {
+                warn!("cannot record client connections in {}: {error}", dir.display());
+            }
+            for damage in take_damage() {
+                warn!("{damage}");
             }
         };
         self.saver = thread::Builder::new().name("clients".into()).spawn(work).ok();

@@ -10,10 +10,9 @@ use super::sshd_config::{Config, Line};
 use super::sshd_daemon::Daemon;
 use crate::BytesPath;
 use dsau_transfer::state::Store;
+use dsau_transfer::state::files::SSHD_SETTINGS;
 
 const PID_FILE: &str = "/run/sshd.pid";
-/// In the state directory: the [`digest`] of what each daemon has read, by [`Daemon::last_load`].
-const FILE: &str = "sshd-settings";
 /// The beginnings of the keywords that `key_sources` and `login` ask for.
 const KEYWORDS: &str = "authorizedkeys pubkey allowusers allowgroups denyusers denygroups authenticationmethods \
     permitrootlogin requiredrsasize revokedkeys chrootdirectory forcecommand strictmodes usepam";
@@ -57,7 +56,7 @@ pub(super) fn loaded(host: Host<'_>, config: &Config, daemons: &[Daemon]) -> Loa
     let digest = digest(config);
     let store = host.store;
     let known: BTreeMap<String, String> = store
-        .and_then(|store| Store::peek(&store.dir().join(FILE)).ok().flatten())
+        .and_then(|store| Store::load(&store.dir().join(SSHD_SETTINGS)))
         .unwrap_or_default();
     // The digest of what a daemon has loaded: from the record, or that of the files if they are not newer than the load.
     let settings_of = |daemon: &Daemon| {
@@ -76,7 +75,9 @@ pub(super) fn loaded(host: Host<'_>, config: &Config, daemons: &[Daemon]) -> Loa
         && !proved.is_empty()
     {
         // Without the record, the next run compares the times again.
-        let _ = store.update(FILE, |known: &mut BTreeMap<String, String>| known.clone_from(&proved));
+        let _ = store.update(SSHD_SETTINGS, |known: &mut BTreeMap<String, String>| {
+            known.clone_from(&proved)
+        });
     }
 
     if proved.values().filter(|read| **read == digest).count() == daemons.len() {

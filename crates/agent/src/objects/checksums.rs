@@ -10,6 +10,7 @@ use crate::Run;
 use crate::reporting::report::Level;
 use crate::rules::promise::{BadAttr, BytesPath};
 use dsau_transfer::fsx::{Dir, digest_of};
+use dsau_transfer::state::files::SETUID;
 use dsau_transfer::state::{Classes, Digests, key_of};
 
 /// Minutes for which the class `checksum_alerts` holds after a change.
@@ -36,10 +37,7 @@ fn known<'a>(run: &'a mut Run<'_>) -> io::Result<&'a Digests> {
     if run.effects.state.watched.known.is_none()
         && let Some(store) = run.effects.state.store()
     {
-        let (known, damage) = store.read::<Digests>(Digests::FILE)?;
-        if let Some(damage) = damage {
-            run.effects.report.error(damage);
-        }
+        let (known, _) = store.read::<Digests>(Digests::FILE)?;
         run.effects.state.watched.known = Some(known);
     }
     Ok(run.effects.state.watched.known.get_or_insert_default())
@@ -130,7 +128,7 @@ pub fn purge(run: &mut Run<'_>) {
         known.files.retain(|key, _| !forgotten.contains(key));
     });
     match written {
-        Ok(_) => {
+        Ok(()) => {
             for key in forgotten {
                 let text = format!("File {} no longer exists; removing its checksum", path_of(&key));
                 run.effects.report.say(Level::Silent, text);
@@ -177,7 +175,7 @@ pub fn note_setuid(run: &mut Run<'_>, path: &Path) {
         return;
     };
 
-    let written = store.update("setuid", |seen: &mut Digests| {
+    let written = store.update(SETUID, |seen: &mut Digests| {
         seen.files.entry(key).or_default();
     });
     if let Err(error) = written {

@@ -13,7 +13,7 @@ use crate::revisions::trial::RevisionOutcome;
 use crate::run::statistics;
 use dsau_base::sys::clock;
 use dsau_policy::{Program, SiteRules};
-use dsau_transfer::state::{Pause, RunSummary, key_of};
+use dsau_transfer::state::{Pause, RunSummary, Store, key_of, take_damage};
 
 /// Bytes of the policy's version that are recorded.
 const MAX_VERSION: usize = 100;
@@ -166,6 +166,14 @@ impl AgentRun<'_> {
         messages::conclude(parts, run, is_recorded);
         if is_recorded {
             parts.state.checkpoint();
+        }
+
+        for mut damage in take_damage() {
+            if !parts.options.dry_run && damage.is_due_to_be_set_aside() {
+                // If this fails, the next run reports the file again.
+                let _ = Store::rename_damaged(&mut damage);
+            }
+            parts.report.error(damage);
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::reporting::report::{Level, Report};
 use crate::run::{Run, RunParts};
 use dsau_base::text::DiagnosticKind;
 use dsau_policy::{self as policy, Context, PolicyError};
-use dsau_transfer::state::{Durability, RunSummary, Runs};
+use dsau_transfer::state::{RunSummary, Runs};
 
 /// Prints the errors in a policy: first the message of cfengine 2, which tools look for, then the position and a hint on lines of their
 /// own.
@@ -100,13 +100,11 @@ pub(super) fn conclude(parts: &mut RunParts<'_>, run: RunSummary, is_recorded: b
         return;
     };
 
-    match store.update_as(Runs::FILE, Durability::Unsynced, |runs: &mut Runs| runs.add(run)) {
-        Ok(None) => {}
-        Ok(Some(damage)) => parts.report.error(damage),
-        Err(error) => parts.report.error(format_args!(
+    if let Err(error) = store.update(Runs::FILE, |runs: &mut Runs| runs.add(run)) {
+        parts.report.error(format_args!(
             "Cannot record the result of this run in {}: {error}",
             store.dir().display()
-        )),
+        ));
     }
 }
 

@@ -42,10 +42,7 @@ use bstr::BString;
 use crate::action::ActionTable;
 use crate::method_call::Called;
 use crate::options::RunOptions;
-use crate::records::ledger;
-use crate::records::releases::ReleaseRecords;
-use crate::records::rewrites::Rewrites;
-use crate::records::roles::RoleRecords;
+use crate::records::listed;
 use crate::reporting::downloads::Downloads;
 use crate::reporting::report::{Levels, Report, Sink};
 use crate::revisions::trial::{self, Promised, Trial};
@@ -121,22 +118,15 @@ pub(super) fn run(setup: Setup<'_>, actions: &'static ActionTable) -> FinishedRu
         run.conclude(status, began);
     }
 
-    // Collect the result for the caller. If this run has not examined the leftovers, the stored list applies.
+    // Collect the result for the caller.
     let mut trial = std::mem::take(&mut run.parts.state.trial);
-    let examined_leftovers = run.parts.state.leftovers.take();
-    let rewritten = std::mem::take(&mut run.parts.state.rewrites.new);
-    let left_by_roles = std::mem::take(&mut run.parts.state.roles.newly_left);
-    let left_by_releases = run.parts.state.releases.leftovers.take();
+    let mut found = std::mem::take(&mut run.parts.state.found);
     drop(run.parts);
-
-    let mut leftovers = examined_leftovers.unwrap_or_else(|| ledger::read_remains(&paths.state()));
-    leftovers.extend(Rewrites::read(&paths.state()).leftovers(&rewritten));
-    leftovers.extend(RoleRecords::read(&paths.state()).leftovers(&left_by_roles));
-    if let Some(examined) = left_by_releases {
-        leftovers.extend(examined);
-    } else if options.applies_revision() {
-        leftovers.extend(ReleaseRecords::read(&paths.state()).leftovers(&Default::default()));
+    // Only the host's own policy has releases.
+    if !options.applies_revision() {
+        found.of_releases.get_or_insert_default();
     }
+    let leftovers = listed::list(&paths.state(), found);
 
     let ending = Ending {
         status,

@@ -9,10 +9,9 @@ use bstr::{ByteSlice, ByteVec};
 use serde::{Deserialize, Serialize};
 
 use super::remnant::Remnant;
+use dsau_transfer::state::files::NOT_UNDONE;
 use dsau_transfer::state::{Store, key_of};
 
-/// The list of what rollbacks have not undone, in the state directory. Unlike the ledger, it is not restored by a further rollback.
-const NOT_UNDONE: &str = "not-undone";
 const MAX_NOT_UNDONE: usize = 100;
 
 /// What a leftover is about.
@@ -124,11 +123,11 @@ impl Leftover {
 
 /// What rollbacks have not undone, the oldest first.
 pub fn not_undone(state: &Path) -> Vec<Leftover> {
-    Store::peek(&state.join(NOT_UNDONE)).ok().flatten().unwrap_or_default()
+    Store::load(&state.join(NOT_UNDONE))
 }
 
 fn update(state: &Path, change: impl FnOnce(&mut Vec<Leftover>)) -> io::Result<()> {
-    Store::open(state)?.update(NOT_UNDONE, change).map(drop)
+    Store::open(state)?.update(NOT_UNDONE, change)
 }
 
 /// Adds what a withdrawal has left.

@@ -8,8 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use dsau_policy::Rule;
 use dsau_transfer::state::Store;
-
-const FILE: &str = "members";
+use dsau_transfer::state::files::MEMBERS;
 
 /// A member that a rule of `tidy:` has removed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -29,13 +28,12 @@ pub struct MemberRecords {
 }
 
 impl MemberRecords {
-    /// A damaged file counts as an empty one.
     pub fn read(state: &Path) -> MemberRecords {
-        Store::peek(&state.join(FILE)).ok().flatten().unwrap_or_default()
+        Store::load(&state.join(MEMBERS))
     }
 
     pub fn update(store: &Store, change: impl FnOnce(&mut MemberRecords)) -> io::Result<()> {
-        store.update(FILE, change).map(drop)
+        store.update(MEMBERS, change)
     }
 }
 

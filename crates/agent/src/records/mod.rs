@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `ledger` | what copies have put on this host |
 //! | `leftovers` | what no longer applies and cannot be removed |
+//! | `listed` | the one list of all leftovers |
 //! | `members` | the members of downloads that are not installed again |
 //! | `releases` | the built releases and their migrations |
 //! | `remnant` | what a revert does not take back |
@@ -15,6 +16,7 @@
 
 pub(crate) mod ledger;
 pub mod leftovers;
+pub(crate) mod listed;
 pub(crate) mod members;
 pub(crate) mod present_roles;
 pub(crate) mod releases;

@@ -10,9 +10,8 @@ use bstr::ByteVec;
 use serde::{Deserialize, Serialize};
 
 use super::leftovers::Leftover;
+use dsau_transfer::state::files::RELEASES;
 use dsau_transfer::state::{Store, key_of};
-
-const FILE: &str = "releases";
 
 /// Undoes [`key_of`].
 pub fn path_of(key: &str) -> PathBuf {
@@ -74,9 +73,22 @@ pub struct ReleaseRecords {
 }
 
 impl ReleaseRecords {
-    /// A damaged file counts as an empty one.
+    /// Fails if the records are damaged. Without them, a migration could run again, and a release that a rollback needs could be removed.
+    pub fn check(state: &Path) -> io::Result<()> {
+        let path = state.join(RELEASES);
+        Store::peek::<ReleaseRecords>(&path)
+            .map(drop)
+            .map_err(|error| io::Error::new(error.kind(), format!("cannot read {}: {error}", path.display())))
+    }
+
+    /// Stops listing the lines, and sets damaged records aside.
+    pub fn dismiss(state: &Path) -> io::Result<()> {
+        Store::open(state)?.read::<ReleaseRecords>(RELEASES)?;
+        ReleaseRecords::update(state, |records| records.dismissed = records.lines.clone())
+    }
+
     pub fn read(state: &Path) -> ReleaseRecords {
-        Store::peek(&state.join(FILE)).ok().flatten().unwrap_or_default()
+        Store::load(&state.join(RELEASES))
     }
 
     /// Changes the records durably. Nothing is written if they stay the same.
@@ -87,7 +99,8 @@ impl ReleaseRecords {
         if new == old {
             return Ok(());
         }
-        Store::open(state)?.update(FILE, change).map(drop)
+        ReleaseRecords::check(state)?;
+        Store::open(state)?.update(RELEASES, change)
     }
 
     /// The rules' paths, each with its releases.

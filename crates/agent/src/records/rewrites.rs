@@ -14,10 +14,9 @@ use serde::{Deserialize, Serialize};
 use crate::records::leftovers::Leftover;
 use crate::records::short_digest;
 use dsau_transfer::fsx::{Digests, Place};
+use dsau_transfer::state::files::REWRITES;
 use dsau_transfer::state::{Store, key_of};
 
-/// The record, in the state directory. A withdrawal restores the ledger, but not this file, which has the earlier versions anyway.
-const FILE: &str = "rewrites";
 const MAX_FILES: usize = 20_000;
 /// Versions that are kept of one file, because a revert may bring an earlier one back.
 const MAX_VERSIONS: usize = 12;
@@ -135,13 +134,12 @@ impl Origins {
 }
 
 impl Rewrites {
-    /// A damaged record reads as empty: the files are then repaired and found again.
     pub fn read(state: &Path) -> Rewrites {
-        Store::peek(&state.join(FILE)).ok().flatten().unwrap_or_default()
+        Store::load(&state.join(REWRITES))
     }
 
     pub fn save(&self, state: &Path) -> io::Result<()> {
-        Store::open(state)?.put(FILE, self)
+        Store::open(state)?.put(REWRITES, self)
     }
 
     pub fn is_empty(&self) -> bool {

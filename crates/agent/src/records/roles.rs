@@ -8,8 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::leftovers::Leftover;
 use dsau_transfer::state::Store;
-
-const FILE: &str = "role-records";
+use dsau_transfer::state::files::ROLES;
 
 /// The records that a rollback leaves alone, because it removes neither packages nor data.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -24,9 +23,8 @@ pub struct RoleRecords {
 }
 
 impl RoleRecords {
-    /// A damaged file reads as empty.
     pub fn read(state: &Path) -> RoleRecords {
-        Store::peek(&state.join(FILE)).ok().flatten().unwrap_or_default()
+        Store::load(&state.join(ROLES))
     }
 
     pub fn update(state: &Path, change: impl FnOnce(&mut RoleRecords)) -> io::Result<()> {
@@ -36,7 +34,7 @@ impl RoleRecords {
         if new == old {
             return Ok(());
         }
-        Store::open(state)?.put(FILE, &new)
+        Store::open(state)?.put(ROLES, &new)
     }
 
     pub fn lines(&self) -> BTreeSet<String> {

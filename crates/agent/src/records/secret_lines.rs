@@ -7,9 +7,9 @@ use std::path::Path;
 
 use bstr::{ByteSlice, ByteVec};
 
-use dsau_transfer::state::{Durability, Store, key_of};
+use dsau_transfer::state::files::SECRET_LINES;
+use dsau_transfer::state::{Store, key_of};
 
-const FILE: &str = "secret-lines";
 /// Versions of a file that are remembered: the newest may have failed to arrive, or have been reverted.
 const MAX_VERSIONS: usize = 4;
 
@@ -49,7 +49,7 @@ fn key(path: &Path) -> String {
 
 /// The versions that copies have installed at a path.
 pub fn installed(state: &Path, path: &Path) -> Vec<Fingerprints> {
-    let all = Store::peek::<Versions>(&state.join(FILE)).ok().flatten();
+    let all = Store::load::<Option<Versions>>(&state.join(SECRET_LINES));
     all.and_then(|mut all| all.remove(&key(path))).unwrap_or_default()
 }
 
@@ -68,7 +68,7 @@ pub fn add(store: &Store, path: &Path, version: Fingerprints) -> io::Result<()> 
         versions.insert(0, version);
         versions.truncate(MAX_VERSIONS);
     };
-    store.update_as(FILE, Durability::Unsynced, update).map(drop)
+    store.update(SECRET_LINES, update)
 }
 
 #[cfg(test)]

@@ -13,8 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::quiet_command::Failed;
 use dsau_transfer::state::Store;
-
-const FILE: &str = "owed-commands";
+use dsau_transfer::state::files::OWED_COMMANDS;
 
 /// The policy that has the rule, the command as it is written there, and the number of its expansion.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -58,17 +57,16 @@ pub struct Triggers {
 pub type OwedCommands = BTreeMap<CommandId, Owed>;
 
 pub fn read(state: &Path) -> io::Result<OwedCommands> {
-    let list: Option<Vec<(CommandId, Owed)>> = Store::peek(&state.join(FILE))?;
+    let list: Option<Vec<(CommandId, Owed)>> = Store::peek(&state.join(OWED_COMMANDS))?;
     Ok(list.into_iter().flatten().collect())
 }
 
 pub fn update(state: &Path, change: impl FnOnce(&mut OwedCommands)) -> io::Result<()> {
-    let updated = Store::open(state)?.update(FILE, |list: &mut Vec<(CommandId, Owed)>| {
+    Store::open(state)?.update(OWED_COMMANDS, |list: &mut Vec<(CommandId, Owed)>| {
         let mut owed = list.drain(..).collect();
         change(&mut owed);
         list.extend(owed);
-    });
-    updated.map(drop)
+    })
 }
 
 /// Forgets all owed commands, and returns them.

@@ -9,8 +9,8 @@ use std::path::Path;
 
 use super::event::{ActionFinding, ChangeKind, What};
 use dsau_transfer::state::Store;
+use dsau_transfer::state::files::DOWNLOADS;
 
-const FILE: &str = "downloads";
 /// Files of the host that are named when a download replaces them. Private ones are named in any case.
 const MAX_NAMED: usize = 20;
 
@@ -61,7 +61,7 @@ pub(super) fn file_change(finding: &ActionFinding) -> Option<(ChangeKind, &'stat
 impl Downloads {
     pub fn read(state: &Path) -> Downloads {
         Downloads {
-            places: Store::peek(&state.join(FILE)).ok().flatten().unwrap_or_default(),
+            places: Store::load(&state.join(DOWNLOADS)),
             ..Downloads::default()
         }
     }
@@ -96,7 +96,7 @@ impl Downloads {
     /// Saves the places of downloads. If this fails, a later run only reports more lines.
     pub fn save(&mut self, store: &Store) {
         if std::mem::take(&mut self.has_changed) {
-            let _ = store.put(FILE, &self.places);
+            let _ = store.put(DOWNLOADS, &self.places);
         }
     }
 

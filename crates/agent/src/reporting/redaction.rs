@@ -11,11 +11,9 @@ use bstr::{BString, ByteSlice, ByteVec};
 
 use dsau_base::sys::{Paths, at};
 use dsau_base::text::read_to_limit;
+use dsau_transfer::state::files::SECRET_FILES;
 use dsau_transfer::state::{Store, key_of};
 
-/// The list of files that have had a secret, in the state directory, with escaped paths. No path is ever dropped,
-/// because a revert may bring its secret back.
-const FILES: &str = "secret-files";
 /// Shorter lines of a secret would be found everywhere.
 const MIN_LENGTH: usize = 4;
 /// The minimum for the lines of a file and their parts, most of which are no secret.
@@ -63,10 +61,7 @@ pub fn note_input<'p>(mut sources: impl Iterator<Item = &'p Path>, text: &[u8]) 
 }
 
 fn recorded_files(paths: &Paths) -> BTreeSet<String> {
-    Store::peek(&paths.state().join(FILES))
-        .ok()
-        .flatten()
-        .unwrap_or_default()
+    Store::load(&paths.state().join(SECRET_FILES))
 }
 
 fn texts_of(files: &BTreeSet<String>) -> Vec<String> {
@@ -179,7 +174,7 @@ impl Redaction {
         if let Some(store) = store
             && keys.iter().any(|key| !self.files.contains(key))
         {
-            store.update(FILES, |files: &mut BTreeSet<String>| files.extend(keys.clone()))?;
+            store.update(SECRET_FILES, |files: &mut BTreeSet<String>| files.extend(keys.clone()))?;
         }
         self.files.extend(keys);
         Ok(())

@@ -20,12 +20,12 @@ use crate::rules::promise::BytesPath;
 use dsau_policy::facts::{HostFacts, Machine};
 use dsau_policy::role_paths::ROLES;
 use dsau_policy::{CommandOutput, FileFacts, Program, World, data};
-use dsau_transfer::state::{CurrentPolicy, Store, key_of};
+use dsau_transfer::state::{CurrentPolicy, Store, files, key_of};
 
 /// The snapshot of `cfagent.conf` with its imports.
-pub const MAIN: &str = "last_good.main";
+pub const MAIN: &str = files::LAST_GOOD_MAIN;
 /// The snapshot of `update.conf`.
-pub const UPDATE: &str = "last_good.update";
+pub const UPDATE: &str = files::LAST_GOOD_UPDATE;
 
 /// All files of a policy. Bytes are escaped by [`key_of`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

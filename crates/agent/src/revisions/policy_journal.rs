@@ -11,10 +11,8 @@ use serde::{Deserialize, Serialize};
 use crate::reporting::report::Report;
 use crate::rules::promise::BytesPath;
 use dsau_transfer::fsx::Dir;
+use dsau_transfer::state::files::POLICY_JOURNAL;
 use dsau_transfer::state::{Store, key_of};
-
-/// The journal's name in the state directory.
-const FILE: &str = "inputs.pending";
 
 /// A rename within one directory. Bytes are escaped by [`key_of`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,29 +63,29 @@ impl PolicyJournal {
     /// Writes down the renames that are about to be made. From here on a killed update is completed.
     pub fn begin(&self, renames: Vec<Rename>) -> io::Result<()> {
         let pending = Journal { steps: renames };
-        self.0.update(FILE, |old: &mut Journal| *old = pending).map(|_| ())
+        self.0
+            .update(POLICY_JOURNAL, |old: &mut Journal| *old = pending)
+            .map(|_| ())
     }
 
     /// Clears the journal, because all renames are done, or because those that were done are about to be rolled back.
     pub fn clear(&self) -> io::Result<()> {
-        self.0.remove(FILE)
+        self.0.remove(POLICY_JOURNAL)
     }
 }
 
 /// Completes the update that a killed run left in the journal. Must come before any policy is read.
 pub fn recover(store: &Store, report: &mut Report<'_>) {
-    let (pending, damage) = match store.read::<Journal>(FILE) {
+    let (pending, _) = match store.read::<Journal>(POLICY_JOURNAL) {
         Ok(read) => read,
         Err(error) => {
             return report.error(format_args!(
                 "Cannot read {}: {error}",
-                store.dir().join(FILE).display()
+                store.dir().join(POLICY_JOURNAL).display()
             ));
         }
     };
-    if let Some(damage) = damage {
-        report.error(damage);
-    }
+
     if pending.steps.is_empty() {
         return;
     }
@@ -102,10 +100,10 @@ pub fn recover(store: &Store, report: &mut Report<'_>) {
         }
     }
 
-    if let Err(error) = store.remove(FILE) {
+    if let Err(error) = store.remove(POLICY_JOURNAL) {
         report.error(format_args!(
             "Cannot remove {}: {error}",
-            store.dir().join(FILE).display()
+            store.dir().join(POLICY_JOURNAL).display()
         ));
     }
 }
@@ -144,6 +142,9 @@ mod tests {
             assert_eq!(std::fs::read(inputs.join(name)).unwrap(), b"new");
         }
         assert_eq!(dir.names().unwrap(), ["a", "b"]);
-        assert_eq!(store.read::<Journal>(FILE).unwrap(), (Journal::default(), None));
+        assert_eq!(
+            store.read::<Journal>(POLICY_JOURNAL).unwrap(),
+            (Journal::default(), None)
+        );
     }
 }

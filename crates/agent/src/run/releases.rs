@@ -8,7 +8,6 @@ use std::rc::Rc;
 use bstr::ByteSlice;
 
 use super::Query;
-use crate::records::leftovers::Leftover;
 use crate::rules::promise::{BytesPath, Job};
 use dsau_policy::Section;
 use dsau_policy::release::{RELEASES_SUFFIX, SHARED_SUFFIX, with_suffix};
@@ -92,8 +91,6 @@ pub(crate) struct ReleaseState {
     /// The services of these releases must not load their other changes either.
     pub failed: BTreeSet<PathBuf>,
     pub current: BTreeMap<PathBuf, Current>,
-    /// What releases have left behind, if this run has examined that.
-    pub leftovers: Option<Vec<Leftover>>,
 }
 
 impl ReleaseState {

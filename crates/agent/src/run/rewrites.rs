@@ -27,8 +27,6 @@ pub(crate) struct RewriteState {
     pub known: Rewrites,
     /// This phase may change the record: it is no dry run, and has a state directory.
     is_active: bool,
-    /// The rewritten files that this run has found.
-    pub new: BTreeSet<PathBuf>,
     /// The copy rules of this run (their names in the ledger) that repair every difference in content.
     /// Other copies may only seed a file with data.
     pub exact_providers: BTreeSet<String>,
@@ -280,7 +278,7 @@ impl Run<'_> {
         for (path, _) in found {
             let text = format_args!("{} was rewritten by {writer}", path.display());
             self.effects.report.say(Level::Verbose, text);
-            self.effects.state.rewrites.new.insert(path);
+            self.effects.state.found.rewritten.insert(path);
         }
         self.effects.state.trial.note_rewrite();
         self.save_rewrites();

@@ -1,6 +1,6 @@
 //! What a run knows about the roles that describe themselves. `actions/roles` acts on it.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -38,6 +38,4 @@ pub struct RoleState {
     pub examined: Vec<BString>,
     /// The files that have been seen at those paths.
     pub seen: HashSet<PathBuf>,
-    /// What this run has added to the list of things that roles have left behind.
-    pub newly_left: BTreeSet<String>,
 }

@@ -3,7 +3,6 @@
 //! The *lock* of a promise is the time of its last check. Runs skip the promise for `IfElapsed` minutes after that time.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -12,6 +11,7 @@ use super::releases::ReleaseState;
 use super::rewrites::RewriteState;
 use super::roles::RoleState;
 use crate::changes::undo::Undo;
+use crate::records::listed::Found;
 use crate::records::triggers::Triggers;
 use crate::reporting::report::Report;
 use crate::revisions::trial::{Shortcut, Trial};
@@ -20,7 +20,7 @@ use crate::services::drain::{Drainer, Drains};
 use crate::services::{Watch, Watches};
 use dsau_policy::Phase;
 use dsau_transfer::fsx::Digests;
-use dsau_transfer::state::{DamagedFile, Digests as FileDigests, Durability, Promises, Store, key_of};
+use dsau_transfer::state::{Digests as FileDigests, Durability, Promises, Store, key_of};
 
 /// How long locks may stay unwritten. Writing them all takes longer than checking many promises.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -74,8 +74,8 @@ pub struct RunState {
     pub(crate) has_planned_withdrawal: bool,
     /// The shortcut that this dry run shows in the place of a revert.
     pub(crate) shortcut: Option<Shortcut>,
-    /// What is left behind on this host; `None` unless the run has examined that.
-    pub(crate) leftovers: Option<Vec<crate::records::leftovers::Leftover>>,
+    /// The leftovers that this run has examined.
+    pub(crate) found: Found,
     /// When the locks were last saved.
     written: Instant,
     /// Digests of copied files; read when first needed.
@@ -113,7 +113,7 @@ impl RunState {
             is_resumed: false,
             has_planned_withdrawal: false,
             shortcut: None,
-            leftovers: None,
+            found: Found::default(),
             written: Instant::now(),
             digests: None,
             undo: Undo::default(),
@@ -177,12 +177,7 @@ impl RunState {
     pub fn read_locks(&mut self, report: &mut Report<'_>) {
         let Some(store) = &self.store else { return };
         match store.read::<Promises>(Promises::FILE) {
-            Ok((known, damage)) => {
-                self.known = known;
-                if let Some(damage) = damage {
-                    report.error(damage);
-                }
-            }
+            Ok((known, _)) => self.known = known,
             Err(error) => report.error(format_args!(
                 "Cannot read the promise locks in {}: {error}",
                 store.dir().display()
@@ -305,13 +300,11 @@ impl RunState {
             }
             promises.merge(&fresh, newest - LOCK_LIFETIME)
         });
-        match result {
-            Ok(None) => {}
-            Ok(Some(damage)) => report.error(damage),
-            Err(error) => report.error(format_args!(
+        if let Err(error) = result {
+            report.error(format_args!(
                 "Cannot write the promise locks in {}: {error}",
                 store.dir().display()
-            )),
+            ));
         }
         self.known.merge(&fresh, newest - LOCK_LIFETIME);
     }
@@ -362,14 +355,8 @@ impl WatchedDigests {
                 digests.files.entry(key).or_default().extend(news);
             }
         });
-        report_result(written, report);
-    }
-}
-
-fn report_result(written: io::Result<Option<DamagedFile>>, report: &mut Report<'_>) {
-    match written {
-        Ok(None) => {}
-        Ok(Some(damage)) => report.error(damage),
-        Err(error) => report.error(format_args!("Cannot record checksums: {error}")),
+        if let Err(error) = written {
+            report.error(format_args!("Cannot record checksums: {error}"));
+        }
     }
 }

@@ -13,7 +13,7 @@ use crate::reporting::outcome::PromiseOutcome;
 use crate::rules::promise::{Job, boolean};
 use dsau_policy::facts::{MEASURES, Measure, measure};
 use dsau_policy::{Context, Phase, Section};
-use dsau_transfer::state::{Audit, AuditEntry, DamagedFile, Durability, History, Hosts, RunningAverage, Store, key_of};
+use dsau_transfer::state::{Audit, AuditEntry, Durability, History, Hosts, RunningAverage, Store, key_of};
 
 /// The duration of a promise is recorded if it is at least this long, or if the promise has a recorded duration from an earlier run.
 const SLOW: Duration = Duration::from_millis(10);
@@ -23,10 +23,9 @@ const ALWAYS_TIMED: &[&str] = &["shellcommands", "packages", "processes", "metho
 /// Measures the machine and sets the classes and variables of cfenvd: `Users_normal`, `value_users`, `average_users`,
 /// `stddev_users`.
 pub(crate) fn look_at_machine(state: &mut RunState, context: &mut Context) {
-    // A damaged file is reported when it is written.
     let history: History = state
         .store()
-        .and_then(|store| Store::peek(&store.dir().join(History::FILE)).ok().flatten())
+        .and_then(|store| Store::load(&store.dir().join(History::FILE)))
         .unwrap_or_default();
     let values = measure();
     for (measure, value) in MEASURES.iter().zip(values) {
@@ -146,13 +145,9 @@ pub(crate) fn keep(parts: &mut RunParts<'_>) {
 
     let now = parts.now.timestamp().as_second();
     let mut failure = None;
-    let mut note_result = |result: std::io::Result<Option<DamagedFile>>| match result {
-        Ok(None) => {}
-        Ok(Some(damage)) => parts.report.error(damage),
-        Err(error) => failure = Some(error),
-    };
+
     if let Some(values) = record.measures {
-        let result = store.update_as(History::FILE, Durability::Unsynced, |history: &mut History| {
+        let result = store.update(History::FILE, |history: &mut History| {
             history.add_classes(record.classes, now);
             for (promise, seconds) in &record.times {
                 history.add_time(promise, *seconds, now);
@@ -162,7 +157,7 @@ pub(crate) fn keep(parts: &mut RunParts<'_>) {
                 history.measures.entry(measure.name.to_string()).or_default().add(value);
             }
         });
-        note_result(result);
+        failure = result.err().or(failure);
     }
 
     if let Some(days) = record.friends
@@ -174,11 +169,14 @@ pub(crate) fn keep(parts: &mut RunParts<'_>) {
             }
             hosts.forget(now.saturating_sub(days.saturating_mul(24 * 3600)));
         });
-        note_result(result);
+        failure = result.err().or(failure);
     }
 
     if !record.audit.is_empty() {
-        note_result(store.update(Audit::FILE, |audit: &mut Audit| audit.add(record.audit)));
+        failure = store
+            .update(Audit::FILE, |audit: &mut Audit| audit.add(record.audit))
+            .err()
+            .or(failure);
     }
     if let Some(error) = failure {
         parts.report.error(format_args!(

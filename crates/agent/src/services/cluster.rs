@@ -115,9 +115,7 @@ struct Waiting {
 }
 
 fn store<T: Default + Serialize + for<'a> Deserialize<'a>>(paths: &Paths, name: &str, value: T) -> io::Result<()> {
-    Store::open(&History::dir(paths))?
-        .update(name, |old: &mut T| *old = value)
-        .map(drop)
+    Store::open(&History::dir(paths))?.update(name, |old: &mut T| *old = value)
 }
 
 fn identity(revision: &Revision) -> (u64, String) {
@@ -141,7 +139,7 @@ pub fn note_run(paths: &Paths, revision: Option<&Revision>, watches: &Watches) {
 
 /// The number of the revision of the last complete run since the boot.
 pub(super) fn last_revision(paths: &Paths) -> Option<u64> {
-    let last = Store::peek::<LastRun>(&History::dir(paths).join(LAST_RUN)).ok()??;
+    let last = Store::load::<Option<LastRun>>(&History::dir(paths).join(LAST_RUN))?;
     Some(last.revision?.0)
 }
 
@@ -160,7 +158,7 @@ pub fn consult(
         .collect();
     let name = format!("{service}{WAITING}");
     let record = History::dir(paths).join(&name);
-    let earlier = Store::peek::<Waiting>(&record).ok().flatten();
+    let earlier = Store::load::<Option<Waiting>>(&record);
     // If the same changes have waited in an earlier run, the wait goes on from then.
     let (since, causes) = match earlier {
         Some(earlier) if earlier.files == files => (earlier.since, earlier.causes),
@@ -273,9 +271,7 @@ pub fn answer_standby(paths: &Paths, node: &str, question: &Question) -> Verdict
     let is_running = AgentLock::holder(&state).is_ok_and(|holder| holder.is_some());
     let has_same_files = question.files.iter().all(|(path, theirs)| state_of(path) == *theirs);
     let watch = Watch::open(&state, key, Scope::Below(Vec::new()));
-    let last = Store::peek::<LastRun>(&History::dir(paths).join(LAST_RUN))
-        .ok()
-        .flatten();
+    let last = Store::load::<Option<LastRun>>(&History::dir(paths).join(LAST_RUN));
     let rejection = watch.record.rejection.as_ref().and_then(|rejection| {
         // For each path that both nodes have changed: whether the rejected version is that of the standby.
         let compare = |(path, theirs): (&PathBuf, &String)| Some(rejection.files.get(&key_of_path(path))? == theirs);

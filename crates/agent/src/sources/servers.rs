@@ -9,8 +9,7 @@ use bstr::{BStr, ByteSlice};
 
 use super::{OpenOptions, Sources, is_local};
 
-use dsau_base::hosts::HostName;
-use dsau_base::hosts::kernel_host_name;
+use dsau_base::hosts::{HostName, kernel_host_name};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{Local, Revision, Source, SourceError};
 use dsau_transfer::keys::KeyStore;
@@ -240,9 +239,7 @@ impl Servers {
     fn connect(&mut self, name: &str, options: &OpenOptions) -> Result<(), SourceError> {
         let defaults = sync::Options::default();
         if self.policy.is_none() {
-            self.policy = Store::peek(&self.paths.state().join(CurrentPolicy::FILE))
-                .ok()
-                .flatten();
+            self.policy = Store::load(&self.paths.state().join(CurrentPolicy::FILE));
         }
         let connection = sync::Options {
             paths: self.paths.clone(),

@@ -119,18 +119,12 @@ pub fn alert<E>(
 ) -> io::Result<Result<(), E>> {
     let mut result = Ok(());
     let store = Store::open(records)?;
-    let mut failures_saved = Ok(None);
+    let mut failures_saved = Ok(());
     let mut others_saved = Ok(());
     // `update` locks a file, and saves what its closure leaves. The delivery happens within both closures, and so under both locks.
     store.update(FILE, |reported: &mut Reported| {
-        let reported_pauses: BTreeSet<String> = Store::peek(&records.join(PAUSES_FILE))
-            .ok()
-            .flatten()
-            .unwrap_or_default();
-        let outages: Outages = Store::peek(&records.join(Outages::FILE))
-            .ok()
-            .flatten()
-            .unwrap_or_default();
+        let reported_pauses: BTreeSet<String> = Store::load(&records.join(PAUSES_FILE));
+        let outages: Outages = Store::load(&records.join(Outages::FILE));
         failures_saved = store.update(FAILURES_FILE, |known: &mut BTreeMap<String, Failures>| {
             let mut new_pauses = long_pauses(overview);
             new_pauses.retain(|key, _| !reported_pauses.contains(key));

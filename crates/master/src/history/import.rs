@@ -82,6 +82,5 @@ impl PushLog {
         }
         self.store
             .update(&file_of(number), |tree: &mut TreeState| *tree = state)
-            .map(drop)
     }
 }

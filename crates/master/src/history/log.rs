@@ -157,11 +157,7 @@ impl PushLog {
 
     /// As [`PushLog::pushes`] for the log in this directory, without its lock; empty if it cannot be read.
     pub(crate) fn peek(dir: &Path) -> Vec<Push> {
-        Store::peek::<Pushes>(&dir.join(LOG))
-            .ok()
-            .flatten()
-            .unwrap_or_default()
-            .pushes
+        Store::load::<Pushes>(&dir.join(LOG)).pushes
     }
 
     /// All pushes, the oldest first.
@@ -307,7 +303,7 @@ impl PushLog {
                 change(push);
             }
         };
-        self.store.update(LOG, update).map(drop)
+        self.store.update(LOG, update)
     }
 
     /// The numbers of the trees that are kept.

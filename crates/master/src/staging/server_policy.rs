@@ -35,7 +35,7 @@ impl Master {
 
         // If its own revision is lost, the node still serves the others.
         let mut revisions = [own_revision].into_iter().chain(targets.current().into_iter().rev());
-        let load = |number| Store::peek::<TreeState>(&pushes.join(file_of(number))).ok().flatten();
+        let load = |number| Store::load::<Option<TreeState>>(&pushes.join(file_of(number)));
         let Some(tree) = revisions.find_map(load) else {
             return Ok(BTreeMap::new());
         };

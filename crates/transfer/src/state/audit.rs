@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use super::files;
 use serde::{Deserialize, Serialize};
 
 /// The file keeps at most this many entries.
@@ -31,7 +32,7 @@ pub struct AuditEntry {
 
 impl Audit {
     /// The name of the file in the store.
-    pub const FILE: &'static str = "audit";
+    pub const FILE: &'static str = files::AUDIT;
 
     /// Adds the entries of a run and drops the oldest if there are too many.
     pub fn add(&mut self, entries: impl IntoIterator<Item = AuditEntry>) {

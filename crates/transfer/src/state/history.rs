@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::RunningAverage;
 use super::running_average::WINDOW;
+use super::{RunningAverage, files};
 
 /// Entries that were not seen for 90 days are removed; in seconds.
 const MAX_AGE: i64 = 90 * 24 * 3600;
@@ -52,7 +52,7 @@ pub struct Timing {
 
 impl History {
     /// The name of the file in the store.
-    pub const FILE: &'static str = "history";
+    pub const FILE: &'static str = files::HISTORY;
 
     /// Counts a run with these classes.
     pub fn add_classes(&mut self, classes: impl IntoIterator<Item = String>, now: i64) {

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use super::history::keep_newest;
-use super::{CurrentPolicy, RunningAverage};
+use super::{CurrentPolicy, RunningAverage, files};
 
 /// The file keeps at most this many hosts.
 const MAX_ENTRIES: usize = 10_000;
@@ -75,7 +75,7 @@ pub struct Sighting {
 
 impl Hosts {
     /// The name of the file in the store.
-    pub const FILE: &'static str = "hosts";
+    pub const FILE: &'static str = files::HOSTS;
 
     /// Records a contact. [`Hosts::forget`] limits the table. A host that was always refused is not recorded.
     pub fn add(&mut self, seen: &Sighting) {

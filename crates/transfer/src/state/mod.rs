@@ -4,7 +4,8 @@
 //! | file | owns |
 //! |---|---|
 //! | `store` | [`Store`]: reads, updates and locks state files |
-//! | `durability` | which of them survive a power cut: [`Durability`] |
+//! | `files` | the table of all state files, and the damage that was found in them |
+//! | `durability` | how they survive a power cut: [`Durability`] |
 //! | `cache` | cache files |
 //! | `records` | what is in them: [`Promises`], [`Digests`], [`Classes`], [`Runs`], [`CurrentPolicy`] |
 //! | `history` | statistics of past runs: [`History`] |
@@ -19,6 +20,7 @@ mod agent_lock;
 mod audit;
 mod cache;
 mod durability;
+pub mod files;
 mod history;
 mod hosts;
 mod pause;
@@ -30,10 +32,11 @@ mod transcript;
 pub use agent_lock::{AgentLock, LockHolder, lock_holder};
 pub use audit::{Audit, AuditEntry};
 pub use durability::Durability;
+pub use files::{DamagedFile, take_damage};
 pub use history::{ClassSeen, History, Timing};
 pub use hosts::{Contact, Direction, Hosts, Sighting};
 pub use pause::Pause;
 pub use records::{Classes, CurrentPolicy, Digests, Promises, RunSummary, Runs, key_of};
 pub use running_average::RunningAverage;
-pub use store::{DamagedFile, Store, Version};
+pub use store::{Store, Version};
 pub use transcript::Transcript;

@@ -10,12 +10,12 @@ use std::path::Path;
 use bstr::ByteSlice;
 use serde::{Deserialize, Serialize};
 
+use super::files::PAUSE;
 use super::store::encode;
 use super::{Durability, Store};
 use crate::fsx::Dir;
 use dsau_base::log::clean;
 
-const FILE: &str = "paused";
 /// The most characters of a reason or a label. The report to the master has room for no more.
 const MAX_TEXT: usize = 200;
 
@@ -81,10 +81,10 @@ impl Pause {
 
     /// The record in a state directory. One that cannot be read is a pause without an end.
     pub fn read(state: &Path, now: i64) -> Option<Pause> {
-        let mut pause = match Store::peek::<Pause>(&state.join(FILE)) {
+        let mut pause = match Store::peek::<Pause>(&state.join(PAUSE)) {
             Ok(pause) => pause?,
             // The error may concern the directory itself. The host counts as paused only if the record is known to exist.
-            Err(_) if !state.join(FILE).exists() => return None,
+            Err(_) if !state.join(PAUSE).exists() => return None,
             Err(_) => Pause {
                 reason: "the reason was not recorded".into(),
                 ..Pause::default()
@@ -103,19 +103,19 @@ impl Pause {
     /// starts from an empty list.
     pub fn update(state: &Path, now: i64, change: impl FnOnce(&mut Vec<Pause>)) -> io::Result<Option<Pause>> {
         let store = Store::open(state)?;
-        let (dir, _lock) = store.lock(FILE)?;
+        let (dir, _lock) = store.lock(PAUSE)?;
         let mut pauses = Pause::current(state, now).map(|pause| pause.all()).unwrap_or_default();
         change(&mut pauses);
         let record = Pause::of_all(pauses);
         if let Some(record) = &record {
-            store.write(&dir, FILE, &encode(record)?, Durability::Synced)?;
+            store.write(&dir, PAUSE, &encode(record)?, Durability::Synced)?;
         }
         Ok(record)
     }
 
     /// Pauses the host without a reason or an end. The record is an empty file, which can be written even on a full disk.
     pub fn write_empty(state: &Path) -> io::Result<()> {
-        let file = Dir::open(state)?.open_or_create(FILE.as_bytes().as_bstr(), 0o600)?;
+        let file = Dir::open(state)?.open_or_create(PAUSE.as_bytes().as_bstr(), 0o600)?;
         file.set_len(0)?;
         file.sync_all()
     }
@@ -123,9 +123,9 @@ impl Pause {
     /// Removes the record if `is_obsolete` holds for it.
     pub fn remove_if(state: &Path, now: i64, is_obsolete: impl Fn(&Pause) -> bool) -> io::Result<()> {
         let store = Store::open(state)?;
-        let _lock = store.lock(FILE)?;
+        let _lock = store.lock(PAUSE)?;
         match Pause::read(state, now) {
-            Some(pause) if is_obsolete(&pause) => store.remove(FILE),
+            Some(pause) if is_obsolete(&pause) => store.remove(PAUSE),
             _ => Ok(()),
         }
     }

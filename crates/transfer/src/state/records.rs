@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use super::files;
 use bstr::ByteSlice;
 use dsau_base::text::counted;
 use serde::{Deserialize, Serialize};
@@ -26,7 +27,7 @@ pub struct Promises {
 
 impl Promises {
     /// The file's name in the store.
-    pub const FILE: &'static str = "promises";
+    pub const FILE: &'static str = files::PROMISES;
     /// The cache file with the last results of promises.
     pub const RESULTS: &'static str = "results";
 
@@ -49,7 +50,7 @@ pub struct Digests {
 
 impl Digests {
     /// The file's name in the store.
-    pub const FILE: &'static str = "digests";
+    pub const FILE: &'static str = files::DIGESTS;
 }
 
 /// The file `classes`: persistent classes (`SetState`).
@@ -61,7 +62,7 @@ pub struct Classes {
 
 impl Classes {
     /// The file's name in the store.
-    pub const FILE: &'static str = "classes";
+    pub const FILE: &'static str = files::CLASSES;
 
     /// The classes that have not ended.
     pub fn holding(&self, now: i64) -> impl Iterator<Item = &str> {
@@ -94,7 +95,7 @@ pub struct CurrentPolicy {
 
 impl CurrentPolicy {
     /// The file's name in the store.
-    pub const FILE: &'static str = "generation";
+    pub const FILE: &'static str = files::CURRENT_POLICY;
     /// Digits of `id`.
     pub const ID: usize = 12;
     /// Bytes of the version that are kept.
@@ -135,7 +136,7 @@ pub struct RunSummary {
 
 impl Runs {
     /// The file's name in the store.
-    pub const FILE: &'static str = "runs";
+    pub const FILE: &'static str = files::RUNS;
     /// Runs in the file.
     pub const MAX: usize = 100;
 

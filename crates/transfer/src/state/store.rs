@@ -11,7 +11,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::durability::{self, Durability, MAX_BYTES};
+use super::files::{DamagedFile, durability_of, note_damage};
 use crate::fsx::Dir;
+use dsau_base::diag::plain;
 use dsau_base::sys::lock;
 
 const MAGIC: &str = "dsau-state 1 ";
@@ -32,27 +34,6 @@ impl Version {
         let mut version = Version([0; MAGIC.len() + 64]);
         file.read_exact(&mut version.0).ok()?;
         Some(version)
-    }
-}
-
-/// A state file with a wrong checksum or format.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DamagedFile {
-    /// Its path.
-    pub file: PathBuf,
-    /// Its new name; `None`: a read-only store left it in place.
-    pub set_aside: Option<PathBuf>,
-    /// What is wrong with it, such as "its checksum is wrong".
-    pub why: String,
-}
-
-impl std::fmt::Display for DamagedFile {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} is damaged ({})", self.file.display(), self.why)?;
-        match &self.set_aside {
-            Some(place) => write!(f, "; renamed it to {} and started a new one", place.display()),
-            None => Ok(()),
-        }
     }
 }
 
@@ -82,7 +63,7 @@ impl Store {
         &self.dir
     }
 
-    /// Reads a file; a missing one gives the default. A damaged one is renamed.
+    /// Reads a file; a missing one gives the default. So does a damaged one, which is renamed and noted for the report.
     pub fn read<T: DeserializeOwned + Default>(&self, name: &str) -> io::Result<(T, Option<DamagedFile>)> {
         let Some(bytes) = durability::read(&self.dir.join(name))? else {
             return Ok((T::default(), None));
@@ -101,7 +82,52 @@ impl Store {
         } else {
             fs::rename(&file, &aside).map(|()| Some(aside))?
         };
-        Ok(DamagedFile { file, set_aside, why })
+        let damage = DamagedFile { file, set_aside, why };
+        note_damage(damage.clone());
+        Ok(damage)
+    }
+
+    /// Renames a file that [`Store::load`] has found damaged, unless somebody has replaced it since. It must have a wrong checksum: one with
+    /// an unknown format may be that of a later version.
+    pub fn rename_damaged(damage: &mut DamagedFile) -> io::Result<()> {
+        let (Some(dir), Some(name)) = (
+            damage.file.parent(),
+            damage.file.file_name().and_then(|name| name.to_str()),
+        ) else {
+            return Ok(());
+        };
+        let _lock = Store::open(dir)?.lock(name)?;
+        if durability::read(&damage.file)?.is_some_and(|bytes| checked_body(&bytes).is_err()) {
+            let aside = dir.join(format!("{name}.damaged"));
+            fs::rename(&damage.file, &aside)?;
+            damage.set_aside = Some(aside);
+        }
+        Ok(())
+    }
+
+    /// Reads a file without a store. A missing one gives the default, and so does a damaged one, which is noted for the report.
+    pub fn load<T: DeserializeOwned + Default>(path: &Path) -> T {
+        Store::load_or(path, T::default)
+    }
+
+    /// As [`Store::load`], with another value for a damaged file.
+    pub fn load_or<T: DeserializeOwned + Default>(path: &Path, if_damaged: impl FnOnce() -> T) -> T {
+        let why = match durability::read(path) {
+            Ok(None) => return T::default(),
+            Ok(Some(bytes)) => match decode(&bytes) {
+                Ok(value) => return value,
+                Err(why) => why,
+            },
+            // An ordinary user cannot read the state of root, and runs without it.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return if_damaged(),
+            Err(error) => format!("it cannot be read: {}", plain(&error.to_string())),
+        };
+        note_damage(DamagedFile {
+            file: path.into(),
+            set_aside: None,
+            why,
+        });
+        if_damaged()
     }
 
     /// Reads a file without a store: a damaged one is an error and stays in place. `None` if it is missing.
@@ -113,13 +139,13 @@ impl Store {
         decode(&bytes).map(Some).map_err(damaged)
     }
 
-    /// Reads, changes and replaces a file under a lock, durably.
+    /// Reads, changes and replaces a file under a lock, as durably as `files` says.
     pub fn update<T: Serialize + DeserializeOwned + Default>(
         &self,
         name: &str,
         change: impl FnOnce(&mut T),
-    ) -> io::Result<Option<DamagedFile>> {
-        self.update_as(name, Durability::Synced, change)
+    ) -> io::Result<()> {
+        self.update_as(name, durability_of(&self.dir.join(name)), change)
     }
 
     /// As [`Store::update`], with this durability.
@@ -128,12 +154,11 @@ impl Store {
         name: &str,
         durability: Durability,
         change: impl FnOnce(&mut T),
-    ) -> io::Result<Option<DamagedFile>> {
+    ) -> io::Result<()> {
         let (dir, _lock) = self.lock(name)?;
-        let (mut value, damage) = self.read::<T>(name)?;
+        let (mut value, _) = self.read::<T>(name)?;
         change(&mut value);
-        self.write(&dir, name, &encode(&value)?, durability)?;
-        Ok(damage)
+        self.write(&dir, name, &encode(&value)?, durability)
     }
 
     /// Replaces a file without decoding its old content. One with a wrong checksum is renamed first.

@@ -5,9 +5,8 @@
 
 use nix::syslog::{Facility, Priority, Severity, syslog};
 
-use dsau_agent::Servers;
 use dsau_agent::trial::{self, Fetch, Withdrawal};
-use dsau_agent::{Ending, Levels, RunOptions, Setup, Sink};
+use dsau_agent::{Ending, Levels, RunOptions, Servers, Setup, Sink};
 use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::{self, Argv, Command};

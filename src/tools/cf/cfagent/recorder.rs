@@ -13,8 +13,7 @@ use bstr::ByteSlice;
 
 use dsau_agent::drain::{self, DrainState};
 use dsau_agent::event::{ActionFinding, PromiseEvent};
-use dsau_agent::report::Listing;
-use dsau_agent::report::PolicyFile;
+use dsau_agent::report::{Listing, PolicyFile};
 use dsau_agent::{Ending, Event, RunOptions, Servers, exit_status, trial};
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::PUSHED;
@@ -157,7 +156,7 @@ impl Recorder {
         }
 
         let store = Store::reading(&self.paths.state());
-        if let Ok(Some(policy)) = Store::peek::<CurrentPolicy>(&store.dir().join(CurrentPolicy::FILE)) {
+        if let Some(policy) = Store::load::<Option<CurrentPolicy>>(&store.dir().join(CurrentPolicy::FILE)) {
             report.policy = policy.id;
         }
 

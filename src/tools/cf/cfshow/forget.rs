@@ -6,7 +6,7 @@ use std::path::Path;
 use bstr::ByteVec;
 
 use dsau_agent::BytesPath;
-use dsau_transfer::state::{Audit, Digests, History, Hosts, Promises, Store};
+use dsau_transfer::state::{Audit, Digests, History, Hosts, Promises, Store, take_damage};
 
 /// The kind of record, and when it is old.
 #[derive(Clone, Copy)]
@@ -29,7 +29,7 @@ pub(super) enum Forget {
 pub(super) fn records(dir: &Path, oldest: i64, what: Forget) -> io::Result<usize> {
     let store = Store::open(dir)?;
     let mut gone = 0;
-    let damage = match what {
+    match what {
         Forget::Locks => store.update(Promises::FILE, |promises: &mut Promises| {
             let before = promises.last.len();
             promises.last.retain(|_, at| *at >= oldest);
@@ -65,8 +65,8 @@ pub(super) fn records(dir: &Path, oldest: i64, what: Forget) -> io::Result<usize
             audit.entries.retain(|entry| entry.at >= oldest);
             gone = before - audit.entries.len();
         }),
-    };
-    match damage? {
+    }?;
+    match take_damage().next() {
         Some(damage) => Err(io::Error::new(io::ErrorKind::InvalidData, damage.to_string())),
         None => Ok(gone),
     }

@@ -135,12 +135,7 @@ fn change(run: &mut Run<'_>, change: impl FnOnce(&mut Classes)) -> Result<(), St
     let Some(store) = run.effects.state.writable_store().cloned() else {
         return Ok(());
     };
-    match store.update(Classes::FILE, change) {
-        Ok(None) => Ok(()),
-        Ok(Some(damage)) => {
-            run.effects.report.error(damage);
-            Ok(())
-        }
-        Err(error) => Err(format!("Cannot save persistent classes: {error}")),
-    }
+    store
+        .update(Classes::FILE, change)
+        .map_err(|error| format!("Cannot save persistent classes: {error}"))
 }

@@ -354,7 +354,7 @@ fn add_withheld(
     let dir = store.dir().join(crate::records::ledger::DIR);
 
     let file = format!("{}.directories", provider::name_of(job, true));
-    let known: BTreeSet<String> = Store::peek(&dir.join(&file)).ok().flatten().unwrap_or_default();
+    let known: BTreeSet<String> = Store::load(&dir.join(&file));
     for name in known.iter().map(|key| BString::from(Vec::unescape_bytes(key))) {
         if names.contains(&name) || rank(&run.query, name.as_bstr()).is_none() {
             continue;

@@ -89,7 +89,7 @@ fn is_marked(run: &Run<'_>, name: &str) -> bool {
 
 fn mark(run: &Run<'_>, name: &str) -> io::Result<()> {
     match run.effects.state.writable_store() {
-        Some(store) if !is_marked(run, name) => store.update(name, |fetched: &mut bool| *fetched = true).map(drop),
+        Some(store) if !is_marked(run, name) => store.update(name, |fetched: &mut bool| *fetched = true),
         _ => Ok(()),
     }
 }

@@ -241,5 +241,5 @@ fn list(run: &mut Run<'_>, current: &BTreeSet<Promised>) {
             run.effects.report.say(Level::Inform, text);
         }
     }
-    run.effects.state.leftovers = Some(all);
+    run.effects.state.found.former = Some(all);
 }

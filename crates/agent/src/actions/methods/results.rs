@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::method_rule::MethodRule;
 use crate::Run;
-use dsau_transfer::state::key_of;
+use dsau_transfer::state::{files, key_of};
 
 /// Seconds after which a result is dropped: 90 days.
 const FORGET: i64 = 90 * 24 * 3600;
@@ -60,7 +60,7 @@ pub struct StoredResult {
 }
 
 impl Methods {
-    pub const FILE: &'static str = "methods";
+    pub const FILE: &'static str = files::METHODS;
 
     /// Adds a result, and drops old and surplus ones.
     fn add(&mut self, key: &str, kept: StoredResult, now: i64) {
@@ -201,14 +201,7 @@ pub(crate) fn try_change(run: &mut Run<'_>, change: impl FnOnce(&mut Methods)) -
         .writable_store()
         .cloned()
         .ok_or("no state directory is available")?;
-    match store.update(Methods::FILE, change) {
-        Ok(None) => Ok(()),
-        Ok(Some(damage)) => {
-            run.effects.report.error(damage);
-            Ok(())
-        }
-        Err(error) => Err(error.to_string()),
-    }
+    store.update(Methods::FILE, change).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

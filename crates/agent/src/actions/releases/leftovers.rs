@@ -42,7 +42,7 @@ pub(super) fn update(run: &mut Run<'_>) -> io::Result<()> {
     }
     let new_lines = &lines - &records.lines;
     records.lines = lines;
-    run.effects.state.releases.leftovers = Some(records.leftovers(&new_lines));
+    run.effects.state.found.of_releases = Some(records.leftovers(&new_lines));
     Ok(())
 }
 

@@ -38,6 +38,7 @@ use std::rc::Rc;
 use bstr::ByteSlice;
 
 use crate::quiet_command::Failed;
+use crate::records::releases::ReleaseRecords;
 use crate::releases::Spec;
 use crate::releases::command::Step;
 use crate::reporting::report::RuleSwitches;
@@ -121,6 +122,7 @@ fn keep(run: &mut Run<'_>, job: &Job, link: &std::path::Path) -> Result<Option<O
             return Ok(None);
         }
     };
+    ReleaseRecords::check(&run.query.paths.state())?;
     let spec = Spec::of(&run.query, job, &offer).map_err(ReleaseError::Rule)?;
 
     let present = Present::at(run, &spec)?;

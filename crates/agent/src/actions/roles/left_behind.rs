@@ -53,7 +53,7 @@ pub fn list(run: &mut Run<'_>) {
         return;
     }
 
-    run.effects.state.roles.newly_left = new;
+    run.effects.state.found.of_roles = new;
     let saved = RoleRecords::update(&state, |stored| {
         stored.dismissed = &stored.dismissed & &records.lines();
         stored.left_behind = records.left_behind;

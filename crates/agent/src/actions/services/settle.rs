@@ -14,9 +14,10 @@ use std::io;
 use std::path::PathBuf;
 
 use super::{digest_of_causes, other_rules, report};
-use crate::services::Neighbours;
 use crate::services::machine::{self, Action, Event, Load, State, Turn, Write};
-use crate::services::{self, AcceptedChecks, Activated, Failure, Files, Observed, Spec, Step, Watch, cluster};
+use crate::services::{
+    self, AcceptedChecks, Activated, Failure, Files, Neighbours, Observed, Spec, Step, Watch, cluster,
+};
 use crate::{Level, Outcome, Run};
 
 /// How far the promise of a service has come.

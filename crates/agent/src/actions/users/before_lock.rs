@@ -2,7 +2,6 @@
 //! `state=present` can restore it.
 
 use std::collections::BTreeMap;
-use std::io;
 
 use serde::{Deserialize, Serialize};
 
@@ -10,9 +9,7 @@ use super::UserError;
 use crate::Run;
 use crate::accounts::database::Account;
 use dsau_transfer::state::Store;
-
-/// In the state directory.
-const FILE: &str = "locked-accounts";
+use dsau_transfer::state::files::LOCKED_ACCOUNTS;
 
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct BeforeLock {
@@ -27,7 +24,7 @@ type ByName = BTreeMap<String, BeforeLock>;
 
 impl BeforeLock {
     pub fn read(run: &Run<'_>, account: &Account) -> Result<BeforeLock, UserError> {
-        let path = run.query.paths.state().join(FILE);
+        let path = run.query.paths.state().join(LOCKED_ACCOUNTS);
         let all = Store::peek::<ByName>(&path)
             .map_err(UserError::file(&path))?
             .unwrap_or_default();
@@ -49,12 +46,12 @@ impl BeforeLock {
             return Ok(());
         };
 
-        let saved: io::Result<_> = store.update(FILE, |all: &mut ByName| {
+        let saved = store.update(LOCKED_ACCOUNTS, |all: &mut ByName| {
             // The account may have an entry under an earlier name.
             all.retain(|_, before| before.uid != account.uid);
             all.insert(account.name.to_string(), self);
             all.retain(|_, before| *before != BeforeLock::default());
         });
-        saved.map(drop).map_err(UserError::file(&store.dir().join(FILE)))
+        saved.map_err(UserError::file(&store.dir().join(LOCKED_ACCOUNTS)))
     }
 }

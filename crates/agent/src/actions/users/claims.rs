@@ -15,9 +15,7 @@ use dsau_base::sys::at;
 use dsau_policy::AccountRule;
 use dsau_transfer::fsx;
 use dsau_transfer::state::Store;
-
-/// In the state directory.
-const FILE: &str = "account-claims";
+use dsau_transfer::state::files::ACCOUNT_CLAIMS;
 
 /// What one rule of one agent has asked of an account. `place` is the position of the rule, and `purges` its `purgekeys=`.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -69,7 +67,7 @@ impl Claims {
             return None;
         }
         let store = run.effects.state.writable_store()?;
-        Some(Store::peek(&store.dir().join(FILE)).ok().flatten().unwrap_or_default())
+        Some(Store::load(&store.dir().join(ACCOUNT_CLAIMS)))
     }
 
     pub fn save(self, run: &mut Run<'_>) {
@@ -77,7 +75,7 @@ impl Claims {
             .effects
             .state
             .store()
-            .map(|store| store.update(FILE, |stored| *stored = self));
+            .map(|store| store.update(ACCOUNT_CLAIMS, |stored| *stored = self));
         if let Some(Err(error)) = saved {
             let text = format_args!("Cannot record the rules of accounts: {error}");
             run.effects.report.error(text);

@@ -19,12 +19,7 @@ use dsau_base::sys::at;
 use dsau_policy::Section;
 use dsau_transfer::fsx::digest_of;
 use dsau_transfer::state::Store;
-
-/// In the state directory: the key files that a service watches. A later run may revert what this one has written.
-const KEY_FILES: &str = "watched-key-files";
-/// In the state directory: sshd's lists of revoked keys that a service watches. Their paths are stored because a broken `sshd_config`,
-/// which is about to be reverted, may have ceased to name them.
-const REVOCATIONS: &str = "watched-revocations";
+use dsau_transfer::state::files::{KEY_FILES, REVOCATIONS};
 
 /// To be called for each key file of a rule, before it is changed.
 pub(super) fn note_key_file(run: &mut Run<'_>, path: &Path) {
@@ -75,7 +70,7 @@ fn named_files(query: &Query<'_>, job: &Job, attribute: &str) -> Vec<PathBuf> {
 }
 
 fn recorded(store: &Store, list: &str) -> BTreeSet<PathBuf> {
-    Store::peek(&store.dir().join(list)).ok().flatten().unwrap_or_default()
+    Store::load(&store.dir().join(list))
 }
 
 /// What a revert of `journal` must leave alone: the key files of accounts, sshd's lists of revoked keys, the files from which rules take

@@ -18,8 +18,7 @@ use super::packaged::{Adoption, PackagedFiles};
 use super::record::{After, FileState, LogLine, ObjectChange, ObjectState, OldContent, Perms, RunRecord};
 use super::{Journal, Restore, Restored, SET_ID_BITS, Undo, Verdict, hex, path_of};
 use dsau_base::sys::threads::{FILES_PER_PART, map_parts};
-use dsau_transfer::fsx::{Digests, Place, digest_of};
-use dsau_transfer::fsx::{FileAttributes, StagedFile};
+use dsau_transfer::fsx::{Digests, FileAttributes, Place, StagedFile, digest_of};
 
 const BACKUP_SUFFIX: &[u8] = b".cfsaved";
 /// The largest file that is read only because its owner has changed.

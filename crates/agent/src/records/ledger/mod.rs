@@ -14,19 +14,15 @@ use bstr::{BStr, BString, ByteSlice, ByteVec};
 use serde::{Deserialize, Serialize};
 
 use crate::changes::undo::{NetChange, ObjectState};
-use crate::records::leftovers::{self, Leftover};
-use crate::records::releases::ReleaseRecords;
-use crate::records::rewrites::{self, Rewrites};
-use crate::records::roles::RoleRecords;
 use crate::records::short_digest;
 use crate::records::triggers::changed_classes;
 use dsau_transfer::fsx::{self, Dir, Meta};
+use dsau_transfer::state::files::LEDGER;
 use dsau_transfer::state::{Durability, Store, Version, key_of};
 pub use progress::{Progress, Promised};
 
 /// The directory of the ledger, in the state directory. It is saved with the changes of each revision, and a withdrawal restores it.
 pub const DIR: &str = "classdirs";
-const ENTRIES: &str = "ledger";
 /// The suffix of a provider that copies the elements of a list. Version 0.4 keeps a file for each provider, named after it.
 pub const OF_ELEMENTS: &str = ".elements";
 /// Versions of a file that are remembered: the newest may have failed to arrive, or have been reverted.
@@ -199,8 +195,8 @@ impl Ledger {
     fn loaded(&self) -> io::Result<RefMut<'_, Loaded>> {
         let mut loaded = self.loaded.borrow_mut();
         if loaded.is_none() {
-            let version = self.store.version(ENTRIES);
-            let (entries, damage) = self.store.read(ENTRIES)?;
+            let version = self.store.version(LEDGER);
+            let (entries, damage) = self.store.read(LEDGER)?;
             let mut new = Loaded {
                 entries,
                 version: if damage.is_none() { version } else { None },
@@ -292,10 +288,10 @@ impl Ledger {
         // If nobody else has written the file since it was read, `put_over` replaces it as a whole and returns the new version. Otherwise
         // the version is `None`, and only the changed keys are merged into the stored entries.
         if let Some(version) = loaded.version {
-            loaded.version = store.put_over(ENTRIES, version, &loaded.entries)?;
+            loaded.version = store.put_over(LEDGER, version, &loaded.entries)?;
         }
         if loaded.version.is_none() {
-            store.update(ENTRIES, |stored: &mut Entries| {
+            store.update(LEDGER, |stored: &mut Entries| {
                 for key in &loaded.changed {
                     match loaded.entries.get(key) {
                         Some(entry) => stored.insert(key.clone(), entry.clone()),
@@ -367,50 +363,6 @@ impl Loaded {
         self.imported.push(provider);
         Ok(())
     }
-}
-
-/// All that this host lists as left behind, not undone or rewritten.
-pub fn read_leftovers(state: &Path) -> Vec<Leftover> {
-    [
-        read_remains(state),
-        Rewrites::read(state).leftovers(&BTreeSet::new()),
-        RoleRecords::read(state).leftovers(&BTreeSet::new()),
-        ReleaseRecords::read(state).leftovers(&BTreeSet::new()),
-    ]
-    .concat()
-}
-
-/// As [`read_leftovers`], without the rewritten files and what roles and releases list.
-pub(crate) fn read_remains(state: &Path) -> Vec<Leftover> {
-    let former = Store::peek::<Progress>(&state.join(DIR).join(Progress::FILE));
-    [
-        former.ok().flatten().unwrap_or_default().leftovers,
-        leftovers::not_undone(state),
-    ]
-    .concat()
-}
-
-/// Empties the list of [`read_leftovers`], and returns it. dsau no longer manages the files in it.
-pub fn dismiss_leftovers(state: &Path) -> io::Result<Vec<Leftover>> {
-    let all = read_leftovers(state);
-    let ledger = Ledger::of(state);
-    let former = std::mem::take(&mut ledger.progress().leftovers);
-    for Leftover { subject, .. } in &former {
-        ledger
-            .progress()
-            .promised
-            .retain(|promised| promised.subject != *subject);
-        if let Some(path) = subject.path() {
-            ledger.set(&path, None)?;
-        }
-    }
-
-    ledger.save()?;
-    leftovers::forget_not_undone(state, &all)?;
-    rewrites::dismiss(state)?;
-    RoleRecords::update(state, |records| records.dismissed = records.lines())?;
-    ReleaseRecords::update(state, |records| records.dismissed = records.lines.clone())?;
-    Ok(all)
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use crate::records::leftovers::{Leftover, Subject};
+use dsau_transfer::state::files;
 
 /// Leftovers that are listed. Further files stay in the ledger, and are listed when there is room.
 const MAX_LEFTOVERS: usize = 1000;
@@ -42,7 +43,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    pub(super) const FILE: &str = "progress";
+    pub(super) const FILE: &str = files::PROGRESS;
 
     /// Begins anew if the run is served another revision than the recorded one. To be called before anything else.
     pub fn of(&mut self, revision: &str) -> &mut Progress {

@@ -55,8 +55,8 @@ impl Generations {
         // The watchdog of that version may still run. It ends when it finds no state under this lock.
         let old = Journal::new(self.state.join("confirm"), Scope::Everything);
         old.lock()?;
-        let pending: Option<Pending> = Store::peek(&self.state.join(OLD_PENDING)).ok().flatten();
-        let applied: Option<Applied> = Store::peek(&self.state.join(OLD_APPLIED)).ok().flatten();
+        let pending: Option<Pending> = Store::load(&self.state.join(OLD_PENDING));
+        let applied: Option<Applied> = Store::load(&self.state.join(OLD_APPLIED));
         let new_generation = |number: u64, id: &str, state| Generation {
             name: number,
             number,

@@ -15,11 +15,10 @@ use super::state::{Event, State};
 use crate::changes::undo::{Journal, NetChange, Scope, Undo};
 use crate::services::ConfigChange;
 use dsau_transfer::fsx::{Dir, Place, Revision, remove_tree};
-use dsau_transfer::state::{Durability, Store};
+use dsau_transfer::state::files::{GENERATION, STACK};
+use dsau_transfer::state::{Durability, Store, files};
 
 const DIR: &str = "revisions";
-const STACK: &str = "stack";
-const RECORD: &str = "record";
 /// The name of a marker file. It is empty, so that it can be created even on a full disk. In the directory of a generation it means that
 /// the journal lacks changes. Beside the stack it means that a run has changed files without being able to begin a generation.
 const INCOMPLETE: &str = "incomplete";
@@ -29,7 +28,7 @@ const RESTORED: &str = "restored";
 /// An empty file in the directory of a generation: the run that its record shows as interrupted has ended.
 const ENDED: &str = "ended";
 /// The file in which version 0.3 kept the revision of the last run.
-pub(super) const OLD_APPLIED: &str = "revision";
+pub(super) const OLD_APPLIED: &str = files::OLD_APPLIED;
 /// The file that version 0.3 had while a confirmation was pending.
 pub(super) const OLD_PENDING: &str = "confirm/state";
 
@@ -192,7 +191,7 @@ impl Generations {
 
     /// The stack without the lock; empty if it is damaged.
     pub fn peek(&self) -> Stack {
-        Store::peek(&self.dir().join(STACK)).ok().flatten().unwrap_or_default()
+        Store::load(&self.dir().join(STACK))
     }
 
     /// Takes the lock until this value is dropped, and reads the stack. A damaged one is set aside.
@@ -258,8 +257,10 @@ impl Generations {
     /// Reads the record of a generation. A damaged record counts as an empty one, and marks the generation as incomplete. A missing one
     /// is derived from the journal and from the generation below.
     pub fn record(&self, generation: &Generation) -> Record {
-        let read =
-            Store::peek(&self.dir_of(generation).join(RECORD)).inspect_err(|_| self.set_incomplete(Some(generation)));
+        let stored = Store::load_or(&self.dir_of(generation).join(GENERATION), || {
+            self.set_incomplete(Some(generation));
+            Some(Record::default())
+        });
         let from_below = || {
             let below = self
                 .peek()
@@ -269,11 +270,7 @@ impl Generations {
             let journaled = self.journal(generation).earlier_paths().unwrap_or_default();
             Some(self.record(&below).implied_successor(&journaled))
         };
-        let mut record = match read {
-            Ok(Some(record)) => record,
-            Ok(None) => from_below().unwrap_or_default(),
-            Err(_) => Record::default(),
-        };
+        let mut record = stored.or_else(from_below).unwrap_or_default();
         if record.is_interrupted() && self.dir_of(generation).join(ENDED).exists() {
             record.objection = Some(Objection::Unwritten);
         }
@@ -286,9 +283,7 @@ impl Generations {
 
     pub fn save_record_as(&self, generation: &Generation, record: &Record, durability: Durability) -> io::Result<()> {
         let store = Store::open(&self.dir_of(generation))?;
-        store
-            .update_as(RECORD, durability, |old| *old = record.clone())
-            .map(drop)
+        store.update_as(GENERATION, durability, |old| *old = record.clone())
     }
 
     /// Notes that the revert of a generation does not take back all that it has done. `None` stands for the next generation that begins.

@@ -9,8 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::services::decisions::spec::Spec;
 use dsau_transfer::state::Store;
-
-const FILE: &str = "drains";
+use dsau_transfer::state::files::DRAINS;
 
 /// Both maps are indexed by the keys of the services.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -48,7 +47,7 @@ pub enum DrainState {
 
 impl Record {
     pub fn read(state: &Path) -> io::Result<Record> {
-        Store::peek(&state.join(FILE)).map(Option::unwrap_or_default)
+        Store::peek(&state.join(DRAINS)).map(Option::unwrap_or_default)
     }
 
     /// Writes only if something changes, so that a host without such rules has no file.
@@ -60,7 +59,7 @@ impl Record {
                 return Ok(());
             }
         }
-        Store::open(state)?.update(FILE, change).map(drop)
+        Store::open(state)?.update(DRAINS, change)
     }
 
     /// Stores the rules of this run. If the record is damaged, any of these services may be drained, so all are recorded as drained.

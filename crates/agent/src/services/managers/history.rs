@@ -71,14 +71,12 @@ impl History {
 
     /// A missing or damaged file is an empty history.
     pub fn read(dir: &Path, key: &str) -> History {
-        Store::peek(&dir.join(key)).ok().flatten().unwrap_or_default()
+        Store::load(&dir.join(key))
     }
 
     pub fn write(&self, dir: &Path, key: &str) -> io::Result<()> {
         let replace = |history: &mut History| history.clone_from(self);
-        Store::open(dir)?
-            .update_as(key, Durability::Unsynced, replace)
-            .map(drop)
+        Store::open(dir)?.update_as(key, Durability::Unsynced, replace)
     }
 
     /// The automatic restarts of a unit since its counter was recorded; `None` if there were none.

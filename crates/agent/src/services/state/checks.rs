@@ -16,9 +16,7 @@ use super::DIR;
 use crate::services::decisions::outcome::Passed;
 use crate::services::decisions::spec::Spec;
 use dsau_transfer::state::Store;
-
-/// The name of the record in the state directory of the service.
-const FILE: &str = "checks";
+use dsau_transfer::state::files::CHECKS;
 
 /// What the rule of one service said when its promise last succeeded.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -40,7 +38,7 @@ pub struct AcceptedChecks {
 impl AcceptedChecks {
     /// Reads the record from the state directory of a service. `None` if the file is missing or damaged.
     pub fn read(dir: &Path) -> Option<AcceptedChecks> {
-        Store::peek(&dir.join(FILE)).ok().flatten()
+        Store::load(&dir.join(CHECKS))
     }
 
     /// As [`AcceptedChecks::read`], for the service with this key. `state` is the state directory of the agent.
@@ -56,8 +54,7 @@ impl AcceptedChecks {
             return Ok(());
         }
         let store = Store::open(&state.join(DIR).join(key))?;
-        let updated = store.update(FILE, |checks: &mut AcceptedChecks| checks.is_stopped = true);
-        updated.map(drop)
+        store.update(CHECKS, |checks: &mut AcceptedChecks| checks.is_stopped = true)
     }
 
     /// Returns `spec` as it applies to the old files after a revert: with the recorded checks in place of its own, and with the longer of
@@ -102,7 +99,6 @@ impl AcceptedChecks {
         if old.as_ref() == Some(&new) {
             return Ok(());
         }
-        let updated = Store::open(dir)?.update(FILE, |checks: &mut AcceptedChecks| checks.clone_from(&new));
-        updated.map(drop)
+        Store::open(dir)?.update(CHECKS, |checks: &mut AcceptedChecks| checks.clone_from(&new))
     }
 }

@@ -10,29 +10,27 @@ use std::path::Path;
 use super::DIR;
 use crate::changes::undo::{Journal, Scope};
 use dsau_transfer::state::Store;
-
-/// In the state directory.
-const FILE: &str = "accepted-services";
+use dsau_transfer::state::files::ACCEPTED_SERVICES;
 
 type Keys = BTreeSet<String>;
 
 /// Lists the services as accepted, before their journals are cleared.
 pub fn begin(state: &Path, keys: &Keys) -> io::Result<()> {
-    Store::open(state)?
-        .update(FILE, |listed: &mut Keys| listed.extend(keys.iter().cloned()))
-        .map(drop)
+    Store::open(state)?.update(ACCEPTED_SERVICES, |listed: &mut Keys| {
+        listed.extend(keys.iter().cloned())
+    })
 }
 
 /// Takes the services off the list, after their journals are cleared.
 pub fn end(state: &Path, keys: &Keys) -> io::Result<()> {
-    Store::open(state)?
-        .update(FILE, |listed: &mut Keys| listed.retain(|key| !keys.contains(key)))
-        .map(drop)
+    Store::open(state)?.update(ACCEPTED_SERVICES, |listed: &mut Keys| {
+        listed.retain(|key| !keys.contains(key))
+    })
 }
 
 /// Completes an interrupted commit for one service. To be called before its journal records anything new.
 pub fn resume(state: &Path, key: &str) -> io::Result<()> {
-    let is_listed = || matches!(Store::peek::<Keys>(&state.join(FILE)), Ok(Some(listed)) if listed.contains(key));
+    let is_listed = || Store::load::<Keys>(&state.join(ACCEPTED_SERVICES)).contains(key);
     if !is_listed() {
         return Ok(());
     }

@@ -46,7 +46,7 @@ impl OtherRules {
             return Ok(());
         }
         let write = |stored: &mut Stored| stored.0 = Some((spec.clone(), spec.onchange.clone()));
-        Store::open(&self.dir)?.update(&file_name(&self.own), write).map(drop)
+        Store::open(&self.dir)?.update(&file_name(&self.own), write)
     }
 
     /// Removes the rules of each call of this agent for which `is_obsolete` returns true, and of the methods that such a call has called
@@ -113,7 +113,7 @@ impl OtherRules {
     }
 
     fn read(&self, id: &AgentId) -> Option<Spec> {
-        let (spec, onchange) = Store::peek::<Stored>(&self.dir.join(file_name(id))).ok()??.0?;
+        let (spec, onchange) = Store::load::<Option<Stored>>(&self.dir.join(file_name(id)))?.0?;
         Some(Spec { onchange, ..spec })
     }
 

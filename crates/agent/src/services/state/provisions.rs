@@ -17,9 +17,8 @@ use crate::services::decisions::spec::Spec;
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx;
 use dsau_transfer::state::Store;
+use dsau_transfer::state::files::PROVISIONS;
 
-/// In the directory of the service.
-const FILE: &str = "provisions";
 /// The most files that are listed for one service.
 pub const MAX_FILES: usize = 10_000;
 /// In bytes. A larger file is not recorded.
@@ -110,7 +109,7 @@ pub struct Provisions(BTreeMap<String, Vec<(String, Provision)>>);
 
 impl Provisions {
     pub fn read(dir: &Path) -> Provisions {
-        Store::peek(&dir.join(FILE)).ok().flatten().unwrap_or_default()
+        Store::load(&dir.join(PROVISIONS))
     }
 
     /// `None` if the file has changed since.
@@ -162,7 +161,7 @@ impl Provisions {
         if new == old {
             Ok(())
         } else {
-            Store::open(dir)?.put(FILE, &new)
+            Store::open(dir)?.put(PROVISIONS, &new)
         }
     }
 }

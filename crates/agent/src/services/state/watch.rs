@@ -29,8 +29,8 @@ use crate::services::neighbours::Survey;
 use dsau_base::sys::Paths;
 use dsau_base::sys::lock::LockGuard;
 use dsau_transfer::state::Store;
+use dsau_transfer::state::files::SERVICE;
 
-const RECORD: &str = "record";
 /// `services/NAME#ID` has the rejection of one call of a method. Unlike the rest of the state, it describes the rules of one policy.
 pub(super) const METHOD_MARK: char = '#';
 
@@ -186,14 +186,13 @@ impl Watch {
     }
 
     fn read(&mut self) {
-        let read = |dir: &Path| Store::peek::<Record>(&dir.join(RECORD)).map(Option::unwrap_or_default);
-        self.record = read(self.journal.dir()).unwrap_or_else(|_| Record {
+        self.record = Store::load_or(&self.journal.dir().join(SERVICE), || Record {
             owed: Some(ConfigChange::Files),
             ..Record::default()
         });
         match &self.owner {
             Owner::Policy => {}
-            Owner::Method(dir) => self.record.rejection = read(dir).ok().and_then(|record| record.rejection),
+            Owner::Method(dir) => self.record.rejection = Store::load::<Record>(&dir.join(SERVICE)).rejection,
             Owner::Caller => self.record.rejection = None,
         }
     }
@@ -209,11 +208,7 @@ impl Watch {
                 .rejection
                 .is_some_and(|old| changed.iter().all(|path| old.has_state(path)))
         };
-        self.journal.is_contested()
-            && Store::peek(&self.journal.dir().join(RECORD))
-                .ok()
-                .flatten()
-                .is_some_and(is_rejected)
+        self.journal.is_contested() && is_rejected(Store::load(&self.journal.dir().join(SERVICE)))
     }
 
     /// Keeps other agents away from the service, and reads what they have recorded meanwhile.
@@ -234,7 +229,7 @@ impl Watch {
         let before = self.record.clone();
         change(&mut self.record);
         let new = &self.record;
-        let write = |dir: &Path, change: &dyn Fn(&mut Record)| Store::open(dir)?.update(RECORD, change).map(drop);
+        let write = |dir: &Path, change: &dyn Fn(&mut Record)| Store::open(dir)?.update(SERVICE, change);
         if self.owner == Owner::Policy {
             return if *new == before {
                 Ok(())
